@@ -26,6 +26,7 @@ pub mod log_lines;
 pub mod netem;
 pub mod netns;
 pub mod node;
+pub mod other_firewalls;
 pub mod packet_checks;
 pub mod packets;
 pub mod prerequisites;

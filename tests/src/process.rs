@@ -13,6 +13,12 @@ pub fn rss(pid: u32) -> u64 {
     memory(pid, "VmRSS:")
 }
 
+/// The part of the resident memory that is the process's own data, in bytes. The rest is code, which the kernel can take back.
+#[must_use]
+pub fn own_data(pid: u32) -> u64 {
+    memory(pid, "RssAnon:")
+}
+
 /// The highest resident memory that a process has had, in bytes.
 #[must_use]
 pub fn peak_rss(pid: u32) -> u64 {

@@ -3,15 +3,13 @@
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use appliance_tests::h2::{Connection, Credentials, credentials};
-use appliance_tests::node::Node;
+use appliance_tests::h2::{Connection, Credentials};
 use appliance_tests::rng::Rng;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
-use crate::disk::RECORD_BYTES;
 use crate::load::Target;
 
 /// Clients of the API.
@@ -23,15 +21,6 @@ pub struct ApiClients {
 const SETS: &str = "https://localhost:6443/apis/projectcalico.org/v3/globalnetworksets";
 
 impl ApiClients {
-    /// Opens connections to the local node with its admin kubeconfig.
-    ///
-    /// # Panics
-    /// If there is no kubeconfig, or the node refuses the connection.
-    pub async fn open(node: &Node, connections: usize) -> ApiClients {
-        let address = SocketAddr::from(([127, 0, 0, 1], 6443));
-        ApiClients::open_at(&credentials(node), &[address], connections, RECORD_BYTES).await
-    }
-
     /// Opens connections to these members in turn. New records have `size` bytes.
     ///
     /// # Panics

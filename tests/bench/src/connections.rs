@@ -1,10 +1,11 @@
 //! Measures what a new TCP connection costs. The kernel handles both ends in the thread of the client, so its time is the whole cost.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
 
 use appliance_tests::netns::Host;
 
-use crate::targets::milliseconds;
+use crate::targets::middle;
 
 /// The connections of one measurement.
 pub const BURST: u32 = 100;
@@ -13,7 +14,16 @@ pub const BURST: u32 = 100;
 pub struct Server {
     listener: TcpListener,
     address: SocketAddr,
-    times: Vec<f64>,
+    times: Vec<Times>,
+}
+
+/// What one connection takes, in microseconds.
+#[derive(Clone, Copy)]
+pub struct Times {
+    /// Only `connect()`, in which the first packet meets the policy.
+    pub connect: f64,
+    /// With `accept()` and `close()` at both ends.
+    pub whole: f64,
 }
 
 impl Server {
@@ -41,19 +51,32 @@ impl Server {
         )
     }
 
-    /// The median time of one connection, in microseconds.
+    /// The medians of all bursts.
     #[must_use]
-    pub fn median(mut self) -> f64 {
-        let middle = self.times.len() / 2;
-        *self.times.select_nth_unstable_by(middle, f64::total_cmp).1
+    pub fn median(self) -> Times {
+        Times {
+            connect: middle(self.times.iter().map(|times| times.connect).collect()),
+            whole: middle(self.times.iter().map(|times| times.whole).collect()),
+        }
+    }
+
+    fn burst(&mut self) {
+        let mut connect = Duration::ZERO;
+        let start = Instant::now();
+        for _ in 0..BURST {
+            let before = Instant::now();
+            let _client = TcpStream::connect(self.address).expect("a connection");
+            connect += before.elapsed();
+            let _server = self.listener.accept().expect("its other end");
+        }
+        let each = |time: Duration| time.as_secs_f64() * 1e6 / f64::from(BURST);
+        self.times.push(Times { connect: each(connect), whole: each(start.elapsed()) });
     }
 }
 
 /// Measures each server once. They take turns at being the first, which is slower.
 pub fn burst(servers: &mut [Server], round: u32) {
     for number in 0..servers.len() {
-        let server = &mut servers[(number + round as usize) % servers.len()];
-        let time = milliseconds(|| (0..BURST).for_each(|_| drop(server.connect())));
-        server.times.push(time * 1e3 / f64::from(BURST));
+        servers[(number + round as usize) % servers.len()].burst();
     }
 }

@@ -14,12 +14,12 @@ pub fn print_heading() {
 pub fn print_row(name: &str, value: f64, target: Option<f64>) {
     let is_missed = target.is_some_and(|target| value > target);
     let target = target.map_or_else(|| "-".to_owned(), |target| format!("≤ {target}"));
-    println!("{name:<58} {value:>10.1} {target:>10}{}", if is_missed { "  missed" } else { "" });
+    println!("{name:<58} {value:>10.2} {target:>10}{}", if is_missed { "  missed" } else { "" });
 }
 
 /// Prints the value of another program in the same run, and the ratio of ours to it.
 pub fn print_ratio(other: &str, value: f64, ours: f64) {
-    println!("{:<58} {value:>10.1} {:>10}  ratio {:.2}", format!("  {other}"), "", ours / value.max(1e-9));
+    println!("{:<58} {value:>10.2} {:>10}  ratio {:.2}", format!("  {other}"), "", ours / value.max(1e-9));
 }
 
 /// The time that `work` takes.
@@ -31,7 +31,12 @@ pub fn milliseconds(work: impl FnOnce()) -> f64 {
 
 /// The median of the results of some rounds, which get their numbers.
 pub fn median(round: impl FnMut(usize) -> f64) -> f64 {
-    let mut times: Vec<f64> = (0..ROUNDS).map(round).collect();
-    times.sort_by(f64::total_cmp);
-    times[ROUNDS / 2]
+    middle((0..ROUNDS).map(round).collect())
+}
+
+/// The median of at least one value.
+#[must_use]
+pub fn middle(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }

@@ -1,37 +1,30 @@
 //! A router with a node and with the programs of the other firewalls, whose files are private.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually;
+use appliance_tests::other_firewalls::OtherFirewalls;
 use appliance_tests::packets::{carries_data, open};
-use appliance_tests::prerequisites::{appliance, tool};
-use appliance_tests::process::KillOnDrop;
+use appliance_tests::prerequisites::appliance;
 use appliance_tests::router::Routed;
 use appliance_tests::tree::root;
 
 use super::probes::{Probe, Prober, Service};
 
 pub(super) struct Router {
-    /// The process with the mount namespace.
-    holder: KillOnDrop,
+    pub(super) firewalls: OtherFirewalls,
     prober: Prober,
     pub(super) hosts: Routed,
 }
 
 impl Router {
     pub(super) fn new(backend: &str) -> Router {
-        let _ = tool("firewalls/usr/sbin/ufw");
         let hosts = Routed::new();
-        let mut command = hosts.r1.namespace.command("unshare");
-        command.arg("--mount").arg(root().join("tests/firewalls")).arg(backend).stdout(Stdio::piped());
-        let mut holder = KillOnDrop(command.spawn().expect("start"));
-        let ready = BufReader::new(holder.0.stdout.take().expect("a pipe")).lines().next();
-        assert!(ready.is_some(), "tests/firewalls has failed");
-        let router = Router { holder, prober: Prober::new(&hosts), hosts };
+        let firewalls = OtherFirewalls::install(&hosts.r1.namespace, backend);
+        let router = Router { firewalls, prober: Prober::new(&hosts), hosts };
         eventually("all neighbours", || router.prober.send(&router.hosts).1, BTreeSet::is_empty);
         eventually(
             "the feature level",
@@ -42,11 +35,9 @@ impl Router {
     }
 
     pub(super) fn command(&self, script: &str) -> Command {
-        let mut command = Command::new("nsenter");
         let script = format!("appliance() {{ '{}' \"$@\"; }}\n{script}", appliance().display());
-        command.args(["--mount", "--net", "--target", &self.holder.0.id().to_string(), "sh", "-ec", &script]);
+        let mut command = self.firewalls.command(&script);
         command
-            .env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").expect("PATH")))
             .env("APPLIANCE_SOCKET", self.hosts.node.socket())
             .env("DATA", root().join("tests/data/import"));
         command.env_remove("SSH_CONNECTION");

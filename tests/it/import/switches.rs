@@ -1,9 +1,5 @@
 //! A complete switch from each firewall. `APPLIANCE_CONFIGURATIONS` sets the number of random ones for each tool.
 
-use std::process::Stdio;
-
-use appliance_tests::eventually::eventually;
-use appliance_tests::process::KillOnDrop;
 use appliance_tests::rng::{Rng, seed};
 
 use super::generate;
@@ -110,17 +106,7 @@ fn file_of_nftables_is_never_loaded_into_the_host() {
 fn firewalld_ends_without_a_flush() {
     for source in ["", "-f $DATA/zone.xml"] {
         let router = Router::new("nft");
-        let start = |script| {
-            KillOnDrop(
-                router.command(script).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("start"),
-            )
-        };
-        let _bus = start("exec dbus-daemon --config-file=/run/bus.conf");
-        eventually("the bus", || router.shell("test -S /run/dbus/system_bus_socket").code, |code| *code == 0);
-        let _daemon = start(
-            "cp $DATA/zone.xml /etc/firewalld/zones/public.xml; echo $$ >/run/firewalld.id; exec firewalld --nofork --nopid",
-        );
-        eventually("firewalld", || router.shell("firewall-cmd --state"), |output| output.code == 0);
+        let _daemon = router.firewalls.start_firewalld(include_str!("../../data/import/zone.xml"));
         let _ = router.shell("iptables -N f2b-sshd; iptables -A f2b-sshd -s 172.17.0.2 -p udp -j DROP; iptables -A INPUT -j f2b-sshd").success();
         if source.is_empty() {
             let _ = router

@@ -1,4 +1,4 @@
-//! `make bench`: rules by DNS name. First packets, the time of a lookup, and the memory for many names.
+//! Rules by DNS name. First packets, the time of a lookup, and the memory for many names.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ const NAMES: usize = 100_000;
 
 const NAME: &str = "www.0.example.org";
 
-fn main() {
+pub(crate) fn run(_arguments: &[String]) {
     print_heading();
     first_packets_and_memory();
     lookups();

@@ -1,4 +1,4 @@
-//! `make bench`: what large network sets cost, with one set of 50,000 networks and with ten.
+//! What large network sets cost, with one set of 50,000 networks and with ten.
 //!
 //! It compares 100 rules with different selectors with one rule, and measures a node whose sets are rewritten 1,000 times with one
 //! other network each.
@@ -10,7 +10,7 @@ use appliance_tests::api::Api;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::process::{disk, peak_rss};
-use appliance_tests::{prerequisites, sets};
+use appliance_tests::sets;
 use serde_json::{Value, json};
 
 /// Networks in each set.
@@ -34,8 +34,7 @@ struct Results {
     disk_mebibytes: f64,
 }
 
-fn main() {
-    prerequisites::check();
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     print_heading();
     let [small, large] = [1, 10].map(|sets| measure(&lan, sets));

@@ -1,4 +1,4 @@
-//! `make bench`: the memory of a node with many bans, and a month of a public server.
+//! The memory of a node with many bans, and a month of a public server.
 //!
 //! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. After each day, the clock of
 //! the node is set forward, because the store keeps all changes of the last hour.
@@ -14,7 +14,6 @@ use appliance_tests::api::Api;
 use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::process::{disk, rss};
 use serde_json::{Value, json};
 
@@ -43,15 +42,14 @@ struct Usage {
     disk: u64,
 }
 
-fn main() {
-    prerequisites::check();
-    let (lan, part) = (Lan::new(), std::env::args().nth(1));
+pub(crate) fn run(arguments: &[String]) {
+    let (lan, part) = (Lan::new(), arguments.first().map(String::as_str));
     print_heading();
-    if part.as_deref() != Some("month") {
+    if part != Some("month") {
         in_force(Node::start(&lan.host(2), "h1"));
     }
-    if part.as_deref() != Some("memory") {
-        let days = std::env::args().nth(2).map_or(DAYS, |text| text.parse().expect("a number of days"));
+    if part != Some("memory") {
+        let days = arguments.get(1).map_or(DAYS, |text| text.parse().expect("a number of days"));
         month(Node::start(&lan.host(3), "h1"), days);
     }
 }

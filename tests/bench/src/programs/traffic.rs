@@ -1,4 +1,4 @@
-//! `make bench`: what the records of traffic cost, for allowed connections and in a flood of denied packets.
+//! What the records of traffic cost, for allowed connections and in a flood of denied packets.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::thread;
@@ -8,7 +8,6 @@ use appliance_bench::connections::{Server, burst};
 use appliance_bench::targets::{print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::process::{cpu, rss};
 use serde_json::Value;
 
@@ -21,8 +20,7 @@ const FLOOD_BURST: u32 = 100;
 const FLOOD_SOURCES: u32 = 500;
 const FLOOD_SECONDS: u32 = 20;
 
-fn main() {
-    prerequisites::check();
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     let (client, hosts) = (lan.host(9), [lan.host(2), lan.host(3)]);
     let nodes =
@@ -51,7 +49,7 @@ fn connections(client: &Host, hosts: &[Host; 2], recording: &Node) {
     let load = client
         .namespace
         .inside(|| paced(recording, BURSTS, BURST_INTERVAL, |round| burst(&mut servers, round)));
-    let [on, off] = servers.map(Server::median);
+    let [on, off] = servers.map(|server| server.median().whole);
     print_row("a new allowed connection with recording, µs", on, Some((off * 10.5).round() / 10.0));
     print_ratio("without recording, µs", off, on);
     print_row("node at 1,000 new connections a second, % of a core", load, None);

@@ -1,4 +1,4 @@
-//! `make bench`: a replica at the API port beside one at the peer port, and a device behind a bad link.
+//! A replica at the API port beside one at the peer port, and a device behind a bad link.
 
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const MISSED: usize = 10_000;
 const WRITERS: usize = 10;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
-fn main() {
+pub(crate) fn run(_arguments: &[String]) {
     print_heading();
     compare_ports();
     bad_link();

@@ -1,4 +1,4 @@
-//! `make bench`, third part: the API and `ctl`, with a target for each value, and compared with kubectl and etcd.
+//! The API and `ctl`, with a target for each value, and compared with kubectl and etcd.
 //!
 //! Arguments select sections: get list atomic watches. Without arguments, all run.
 
@@ -47,10 +47,8 @@ const WATCHES_PER_CONNECTION: usize = 100;
 /// The media type with which kubectl asks for a table.
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 
-fn main() {
-    prerequisites::check();
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let runs = |section: &str| wanted.is_empty() || wanted.iter().any(|word| word == section);
+pub(crate) fn run(arguments: &[String]) {
+    let runs = |section: &str| arguments.is_empty() || arguments.iter().any(|word| word == section);
     let lan = Lan::new();
     let hosts = [2, 3, 4].map(|number| lan.host(number));
     print_heading();

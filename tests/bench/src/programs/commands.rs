@@ -1,4 +1,4 @@
-//! `make bench`: `allow`, `status` and `block` as whole processes, on a protected host with 1,000 policies.
+//! `allow`, `status` and `block` as whole processes, on a protected host with 1,000 policies.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use appliance_bench::targets::{median, milliseconds, print_heading, print_ratio, print_row};
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::process::rss;
 
 const POLICIES: usize = 1_000;
@@ -21,8 +20,7 @@ const BLOCKERS: u32 = 8;
 
 const LIST_ENTRIES: u32 = 500_000;
 
-fn main() {
-    prerequisites::check();
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     let node = Node::start(&lan.host(2), "h1");
     command(&node, "protect --yes --ssh-port 22");

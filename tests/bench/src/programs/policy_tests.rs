@@ -1,4 +1,4 @@
-//! `make bench`, fourth part: writes, traces and the impact with 1,000 policies and 1,000 test cases, each as a whole command.
+//! Writes, traces and the impact with 1,000 policies and 1,000 test cases, each as a whole command.
 //!
 //! Each write is compared with the same write without the tests.
 
@@ -10,7 +10,6 @@ use appliance_storage::StoreOptions;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::process::rss;
 use appliance_tests::records::put_all;
 use serde_json::{Value, json};
@@ -48,8 +47,7 @@ const WRITES: [(&str, Write); 4] = [
     ("a setting that concerns each case", settings),
 ];
 
-fn main() {
-    prerequisites::check();
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     let host = lan.host(2);
     // The node is one of the hosts, so it also enforces each change.

@@ -1,9 +1,8 @@
-//! `make bench-fleet`, second part: thousands of light replicas on three members.
+//! Thousands of light replicas on three members.
 //!
 //! The replicas have real certificates and connections, but no store and no enforcement. All of them are on one host, as behind one
 //! NAT address. `--replicas COUNT` sets their number (default 5000).
 
-use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,8 +13,8 @@ use appliance_consensus::transport::Addresses;
 use appliance_consensus::transport::light_replica::LightReplica;
 use appliance_tests::api::Api;
 use appliance_tests::netns::{Host, Lan};
+use appliance_tests::process;
 use appliance_tests::sets::{self, SETS};
-use appliance_tests::{prerequisites, process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 
@@ -37,26 +36,21 @@ const SETTLE: Duration = Duration::from_secs(5);
 /// The name of the set that each policy change replaces.
 const SET: &str = "bench-replicas";
 
-fn main() -> ExitCode {
-    prerequisites::check();
-    let mut words = std::env::args().skip(1);
-    let count = match (words.next().as_deref(), words.next()) {
-        (None, _) => Some(REPLICAS),
-        (Some("--replicas"), Some(count)) => count.parse().ok().filter(|count| (10..=15_000).contains(count)),
+pub(crate) fn run(arguments: &[String]) {
+    let count = match arguments {
+        [] => Some(REPLICAS),
+        [flag, count] if flag == "--replicas" => {
+            count.parse().ok().filter(|count| (10..=15_000).contains(count))
+        }
         _ => None,
     };
-    let result =
-        count.ok_or("the only argument is --replicas COUNT, from 10 to 15000".to_owned()).and_then(run);
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("bench_replicas: {error}");
-            ExitCode::FAILURE
-        }
+    let count = count.expect("the only argument is --replicas COUNT, from 10 to 15000");
+    if let Err(error) = run_with(count) {
+        panic!("{error}");
     }
 }
 
-fn run(count: usize) -> Result<(), String> {
+fn run_with(count: usize) -> Result<(), String> {
     // Each replica needs a file descriptor here, and one on its member.
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })

@@ -1,12 +1,11 @@
-//! `make bench-fleet`: measures a cluster of hundreds of hosts, and prints each value with its target.
+//! Measures a cluster of hundreds of hosts, and prints each value with its target.
 //!
 //! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250),
 //! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts. With `--one-by-one`, they
-//! join one after the other, and nothing else is measured.
+//! join one after the other, and nothing else is measured. `--protect` measures only `protect --all` and `drops`.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
-use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,7 +14,6 @@ use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
 use appliance_bench::targets::{self, median, print_heading, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};
 use serde_json::{Value, json};
 
@@ -64,22 +62,19 @@ struct Options {
     restricted: bool,
     /// The nodes that join at the same time.
     at_once: usize,
+    only_protect: bool,
 }
 
-fn main() -> ExitCode {
-    prerequisites::check();
-    match options().and_then(|options| run(&options)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("bench_fleet: {error}");
-            ExitCode::FAILURE
-        }
+pub(crate) fn run(arguments: &[String]) {
+    if let Err(error) = options(arguments).and_then(|options| run_with(&options)) {
+        panic!("{error}");
     }
 }
 
-fn options() -> Result<Options, String> {
-    let mut options = Options { nodes: NODES, enforces: true, restricted: false, at_once: JOINS_MAX };
-    let mut words = std::env::args().skip(1);
+fn options(arguments: &[String]) -> Result<Options, String> {
+    let mut options =
+        Options { nodes: NODES, enforces: true, restricted: false, at_once: JOINS_MAX, only_protect: false };
+    let mut words = arguments.iter();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--nodes" => {
@@ -89,10 +84,11 @@ fn options() -> Result<Options, String> {
             }
             "--restricted" => options.restricted = true,
             "--one-by-one" => options.at_once = 1,
+            "--protect" => options.only_protect = true,
             "--no-enforce" => options.enforces = false,
             _ => {
                 return Err(format!(
-                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one and --restricted"
+                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one, --protect and --restricted"
                 ));
             }
         }
@@ -100,7 +96,7 @@ fn options() -> Result<Options, String> {
     Ok(options)
 }
 
-fn run(options: &Options) -> Result<(), String> {
+fn run_with(options: &Options) -> Result<(), String> {
     let start = Instant::now();
     let mut fleet = Fleet::prepare(options.nodes, if options.enforces { &[] } else { &["--no-enforce"] });
     println!("created {} hosts in {:.0?}\n", options.nodes, start.elapsed());
@@ -112,7 +108,7 @@ fn run(options: &Options) -> Result<(), String> {
 
 fn measure(
     fleet: &mut Fleet,
-    &Options { enforces, restricted, at_once, .. }: &Options,
+    &Options { enforces, restricted, at_once, only_protect, .. }: &Options,
 ) -> Result<(), String> {
     let start = Instant::now();
     fleet.start(restricted, at_once)?;
@@ -122,6 +118,10 @@ fn measure(
     }
     wait_quiet(fleet);
     thread::sleep(SETTLE);
+    if only_protect {
+        drops(fleet);
+        return Ok(());
+    }
     let roles = fleet.roles(0)?;
     println!("{} hosts are in the Raft group, {} are replicas", roles.group.len(), roles.replicas.len());
     let idle = idle(fleet, &roles);
@@ -138,18 +138,20 @@ fn measure(
 
 /// Each host has denied packets to ten ports.
 fn drops(fleet: &Fleet) {
-    let (node, client, start) = (&fleet.nodes[0], fleet.lan.host(2_000), Instant::now());
-    let _ = node.ctl(&["protect", "--all", "--yes", "--ssh-port", "22", "--wait"]).success();
+    let (node, client) = (&fleet.nodes[0], fleet.lan.host(2_000));
     let socket = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
-    for (host, port) in fleet.hosts.iter().flat_map(|host| (9_000..9_010).map(move |port| (host, port))) {
-        socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
-    }
-    wait_quiet(fleet);
     let ask = || node.ctl(&["drops", "-o", "json"]);
     let silent = |answer: &str| {
         let answer: Value = serde_json::from_str(answer).expect("JSON");
         fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0)
     };
+    let term = || node.api().metric("appliance_raft_term").expect("a response").expect("the term");
+    let (term_before, start) = (term(), Instant::now());
+    let _ = node.ctl(&["protect", "--all", "--yes", "--ssh-port", "22", "--wait"]).success();
+    print_row("protect --all --wait, s", start.elapsed().as_secs_f64(), None);
+    for (host, port) in fleet.hosts.iter().flat_map(|host| (9_000..9_010).map(move |port| (host, port))) {
+        socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
+    }
     // For its first answer, each host reads the policy. All do that at once, on the cores of one machine.
     loop {
         let answer = ask();
@@ -159,6 +161,8 @@ fn drops(fleet: &Fleet) {
         assert!(start.elapsed() < QUIET_TIMEOUT, "not all hosts answer: {}", answer.err);
     }
     print_row("from protect --all until all hosts answer, s", start.elapsed().as_secs_f64(), None);
+    wait_quiet(fleet);
+    print_row("elections in that time", term() - term_before, Some(0.0));
     let mut most = 0.0;
     let time = median(|_| targets::milliseconds(|| most = silent(&ask().success()).max(most)));
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));

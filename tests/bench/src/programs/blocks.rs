@@ -1,28 +1,22 @@
-//! `make bench`: what a ban writes to the disk, and what a packet from a blocked address costs.
+//! What a ban writes to the disk, and what a packet from a blocked address costs.
 
 use std::fs;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use appliance_bench::targets::{milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::datagrams::{self, CLIENT};
+use appliance_bench::targets::{print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 
 const LIST_ENTRIES: u32 = 100_000;
 const BANS: u32 = 10;
 /// Longer than the delay after which the node saves its ruleset.
 const BAN_INTERVAL: Duration = Duration::from_secs(3);
 
-const ROUNDS: usize = 41;
-const PACKETS: u32 = 20_000;
-const SERVER: &str = "192.0.2.1";
-const CLIENT: &str = "192.0.2.2";
-
-fn main() {
-    prerequisites::check();
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     print_heading();
     written_bytes(&protected(&lan.host(2)));
@@ -72,15 +66,10 @@ fn blocked_packet(host: &Host) {
         minimal_table("priority raw; ip saddr @blocked drop"),
         minimal_table("priority mangle; ip saddr @blocked ct direction original drop"),
     ];
-    let clients = servers.each_ref().map(|server| client_of(server));
-    // The variants take turns, and the best round counts, because other processes can only add time.
-    let mut best = [f64::MAX; 3];
-    for _ in 0..ROUNDS {
-        for (client, best) in clients.iter().zip(&mut best) {
-            *best = best.min(client.inside(nanoseconds_for_packet));
-        }
-    }
-    let [ours, before_tracking, with_replies] = best;
+    let clients = servers.each_ref().map(|server| datagrams::client_of(server));
+    let times =
+        datagrams::nanoseconds(&clients.each_ref().map(|client| datagrams::socket(client, CLIENT, 443)));
+    let (ours, before_tracking, with_replies) = (times[0], times[1], times[2]);
     print_row("a packet from a blocked address, ns", ours, Some((1.2 * before_tracking).round()));
     print_ratio("one nft rule before connection tracking", before_tracking, ours);
     print_ratio("one nft rule that lets replies pass", with_replies, ours);
@@ -95,27 +84,4 @@ fn minimal_table(priority_and_rule: &str) -> Arc<Namespace> {
     ));
     assert_eq!(errors, "");
     Arc::new(server)
-}
-
-/// A direct link, because a bridge would add its own time to all variants.
-fn client_of(server: &Namespace) -> Namespace {
-    let client = Namespace::new("client");
-    server.ip(&["link", "add", "eth1", "type", "veth", "peer", "name", "eth1", "netns", client.name()]);
-    for (namespace, address) in [(server, SERVER), (&client, CLIENT)] {
-        namespace.ip(&["address", "add", &format!("{address}/24"), "dev", "eth1"]);
-        namespace.ip(&["link", "set", "eth1", "up"]);
-    }
-    client
-}
-
-/// Over a veth pair, the time to send includes the firewall of the receiver.
-fn nanoseconds_for_packet() -> f64 {
-    let socket = UdpSocket::bind((CLIENT, 0)).expect("a socket");
-    socket.connect((SERVER, 443)).expect("a route");
-    let time = milliseconds(|| {
-        for _ in 0..PACKETS {
-            socket.send(&[0; 16]).expect("a dropped packet causes no error");
-        }
-    });
-    time * 1e6 / f64::from(PACKETS)
 }

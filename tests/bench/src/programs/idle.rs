@@ -1,4 +1,4 @@
-//! `make bench`: what a node costs a small device while nothing happens: memory, CPU, writes to the disk, and disk space.
+//! What a node costs a small device while nothing happens: memory, CPU, writes to the disk, and disk space.
 
 use std::fs;
 use std::thread::sleep;
@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use appliance_bench::targets::{print_heading, print_row};
 use appliance_tests::cluster::{Cluster, Options};
-use appliance_tests::netns::Lan;
+use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
-use appliance_tests::process::{cpu, disk, rss};
+use appliance_tests::packets;
+use appliance_tests::process::{cpu, disk, own_data, rss};
 use appliance_tests::testbed::object;
 
 const POLICIES: usize = 100;
@@ -19,10 +20,11 @@ const SETTLE: Duration = Duration::from_secs(60);
 /// The figures for a day are calculated from this time.
 const IDLE: Duration = Duration::from_secs(600);
 
-fn main() {
+pub(crate) fn run(_arguments: &[String]) {
     let lan = Lan::new();
     let host = lan.host(2);
     let alone = Node::start(&host, "h1");
+    use_node(&alone, &lan.host(9), &host);
     let mut cluster = Cluster::form_with(3, Options { enforce: true, ..Options::default() });
     let replica = cluster.add_host();
     cluster.nodes[replica].set_environment("APPLIANCE_REPLICA_ONLY", "true");
@@ -33,24 +35,20 @@ fn main() {
     sleep(SETTLE);
 
     let nodes = [
-        ("a new node", &alone, Some(20.0), None),
-        ("leader of 3, 100 policies", &cluster.nodes[leader], None, None),
-        ("replica, 100 policies", &cluster.nodes[replica], None, Some(10.0)),
+        ("one host after ordinary use", &alone, None),
+        ("leader of 3, 100 policies", &cluster.nodes[leader], None),
+        ("replica, 100 policies", &cluster.nodes[replica], Some(10.0)),
     ];
     let used = |node: &Node| node.pid().map(|pid| (cpu(pid), written(pid))).expect("a running node");
     let before = nodes.map(|(_, node, ..)| used(node));
     sleep(IDLE);
     print_heading();
-    for ((name, node, memory_target, written_target), (cpu_before, written_before)) in
-        nodes.into_iter().zip(before)
-    {
+    for ((name, node, written_target), (cpu_before, written_before)) in nodes.into_iter().zip(before) {
         let (cpu, written) = used(node);
         let per_day = (written - written_before) as f64 * 86_400.0 / IDLE.as_secs_f64();
-        print_row(
-            &format!("{name}: resident memory, MB"),
-            node.pid().map_or(0, rss) as f64 / 1e6,
-            memory_target,
-        );
+        let pid = node.pid().expect("a running node");
+        print_row(&format!("{name}: resident memory, MB"), rss(pid) as f64 / 1e6, None);
+        print_row(&format!("{name}: of that its own data, MB"), own_data(pid) as f64 / 1e6, None);
         print_row(
             &format!("{name}: CPU, % of a core"),
             100.0 * (cpu - cpu_before).div_duration_f64(IDLE),
@@ -65,6 +63,20 @@ fn main() {
     let started = Instant::now();
     node.run();
     print_row("replica: start until a read with the quorum, ms", started.elapsed().as_secs_f64() * 1e3, None);
+}
+
+/// Most of the code of a node becomes resident only when a command needs it.
+fn use_node(node: &Node, client: &Host, host: &Host) {
+    let ctl = |line: &str| drop(node.ctl(&line.split(' ').collect::<Vec<_>>()).success());
+    ctl("protect --yes --ssh-port 22 --allow https --wait");
+    for port in 8_000..8_020 {
+        ctl(&format!("allow {port}/tcp --from 192.0.2.0/24 --wait"));
+        ctl(&format!("block 203.0.113.{} --for 1h --by bench", port % 256));
+    }
+    assert!(!packets::udp(&client.namespace, host.ipv4.into(), 9), "the port is closed");
+    for line in ["status", "drops", "flows", "trace --from 192.0.2.1 --to h1:443", "history", "report"] {
+        ctl(line);
+    }
 }
 
 fn manifest() -> String {

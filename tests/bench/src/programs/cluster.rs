@@ -1,10 +1,9 @@
-//! `make bench`, second part: compares a cluster of three members with an etcd cluster of the same size.
+//! Compares a cluster of three members with an etcd cluster of the same size.
 //!
 //! Both run on the same hosts, with TLS, authentication, fsync and default timers. Arguments select sections: writes
 //! reads watch failover objects slow-disk. Without arguments, all run.
 
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -65,10 +64,8 @@ struct Bench {
     numbers: Arc<AtomicU64>,
 }
 
-fn main() {
-    prerequisites::check();
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let runs = |section: &str| wanted.is_empty() || wanted.iter().any(|word| word == section);
+pub(crate) fn run(arguments: &[String]) {
+    let runs = |section: &str| arguments.is_empty() || arguments.iter().any(|word| word == section);
     let lan = Lan::new();
     let bench = Bench {
         hosts: (2..5).map(|number| lan.host(number)).collect(),
@@ -127,7 +124,7 @@ impl Bench {
         // Each pair has its own directory, so that an etcd does not find the files of the last one.
         let directory = tempfile::Builder::new().prefix("etcd-").tempdir_in(self.directory.path());
         let directory = directory.expect("a directory").keep();
-        let etcd = Etcd::start(&tool("etcd"), &places, &directory, wrapper);
+        let etcd = Etcd::start(&prerequisites::tool("usr/bin/etcd"), &places, &directory, wrapper);
         (ApplianceCluster::form(&hosts, wrapper), etcd)
     }
 
@@ -150,18 +147,14 @@ impl Bench {
         }
     }
 
+    /// The clients use all members. `peers` measures writes at the leader.
     async fn writes(&self, ours: &ApplianceCluster, etcd: &Etcd, clients: &[usize]) {
         println!(
             "\nwrites of {} bytes      ours/s   etcd/s  ratio   ours p50/p99 ms   etcd p50/p99 ms  p99 ratio",
             disk::RECORD_BYTES
         );
         for clients in clients {
-            self.compare(Work::Write, *clients, Some((ours.leader(), etcd.leader())), ours, etcd).await;
-        }
-        if ours.size() > 1 {
-            for clients in clients {
-                self.compare(Work::Write, *clients, None, ours, etcd).await;
-            }
+            self.compare(Work::Write, *clients, None, ours, etcd).await;
         }
     }
 
@@ -359,10 +352,4 @@ fn ratio(ours: Duration, etcd: Duration) -> f64 {
 fn list(times: &[Duration]) -> String {
     let times: Vec<String> = times.iter().map(|time| time.as_millis().to_string()).collect();
     times.join("/")
-}
-
-fn tool(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/usr/bin").join(name);
-    assert!(path.is_file(), "{} is not there: run `make setup-bench`", path.display());
-    path
 }

@@ -1,4 +1,4 @@
-//! `make bench`: what 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
+//! What 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
 //!
 //! Arguments select sections: port shapes mix harder cluster lists elsewhere. Without arguments, all run.
 
@@ -7,14 +7,14 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use appliance_bench::connections::{Server, burst};
-use appliance_bench::targets::{median, milliseconds, print_heading, print_ratio, print_row};
-use appliance_tests::ctl::run;
+use appliance_bench::connections::{Server, Times, burst};
+use appliance_bench::targets::{median, middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_tests::ctl;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
 use appliance_tests::process::rss;
 use appliance_tests::testbed::object;
+use serde_json::json;
 
 const POLICIES: u32 = 10_000;
 const ENDPOINTS: u32 = 100_000;
@@ -91,10 +91,8 @@ struct Bench {
     without: Node,
 }
 
-fn main() {
-    prerequisites::check();
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let runs = |section: &str| wanted.is_empty() || wanted.iter().any(|word| word == section);
+pub(crate) fn run(arguments: &[String]) {
+    let runs = |section: &str| arguments.is_empty() || arguments.iter().any(|word| word == section);
     let lan = Lan::new();
     let [client, open, empty, full] = [9, 2, 3, 4].map(|number| lan.host(number));
     let bench = Bench { without: start(&empty, &[]), client, open, empty, full };
@@ -142,9 +140,11 @@ impl Bench {
 
     fn connections(&self, name: &str, target: f64) -> f64 {
         let [ours, none] = new_connections(&self.client, [&self.full, &self.empty]);
-        print_row(&format!("new connection, {name}: µs"), ours, Some((none * target).round()));
-        print_ratio("without policies, µs", none, ours);
-        ours
+        print_row(&format!("connect(), {name}: µs"), ours.connect, None);
+        print_ratio("without policies, µs", none.connect, ours.connect);
+        print_row("with accept() and close(), µs", ours.whole, Some((none.whole * target).round()));
+        print_ratio("without policies, µs", none.whole, ours.whole);
+        ours.whole
     }
 
     fn remove(&self, node: Node) {
@@ -182,15 +182,22 @@ impl Bench {
 
     /// The nodes take turns, because the speed of a machine varies.
     fn changes_against(&self, node: &Node, name: &str, (other, host): (&Node, &Host), other_name: &str) {
-        let mut others = Vec::new();
-        let ours = median(|round| {
-            others.push(change(&self.client, other, host, round));
-            change(&self.client, node, &self.full, round)
-        });
-        let theirs = median(|round| others[round]);
+        for (writer, method) in [(Writer::Api, "from the API write"), (Writer::Ctl, "from the start of ctl")]
+        {
+            let mut others = Vec::new();
+            let ours = median(|round| {
+                others.push(change(&self.client, other, host, round, writer));
+                change(&self.client, node, &self.full, round, writer)
+            });
+            let theirs = middle(others);
+            print_row(
+                &format!("{name}, {method}"),
+                ours,
+                (writer == Writer::Ctl).then(|| (theirs * 2.0).round()),
+            );
+            print_ratio(other_name, theirs, ours);
+        }
         [node, other].iter().for_each(|node| node.apply(&last(PORT)));
-        print_row(name, ours, Some((theirs * 2.0).round()));
-        print_ratio(other_name, theirs, ours);
     }
 
     /// All policies select all endpoints.
@@ -288,7 +295,7 @@ fn last(port: u16) -> String {
     policy("last", POLICIES, &allow(&port.to_string(), "{nets: [172.17.0.9/32]}"))
 }
 
-fn new_connections<const N: usize>(client: &Host, hosts: [&Host; N]) -> [f64; N] {
+fn new_connections<const N: usize>(client: &Host, hosts: [&Host; N]) -> [Times; N] {
     let mut servers = hosts.map(|host| Server::new(host, PORT));
     client.namespace.inside(|| (0..BURSTS).for_each(|round| burst(&mut servers, round)));
     servers.map(Server::median)
@@ -302,8 +309,8 @@ fn plain_list(client: &Host, host: &Host, ours: f64) {
     for port in (2_000..2_000 + POLICIES).chain([PORT.into()]) {
         let _ = writeln!(script, "tcp dport {port} counter accept");
     }
-    let _ = run(host.namespace.command("nft").args(["-f", "-"]), &(script + "}\n}\n")).success();
-    print_ratio("the same rules as a plain nft list, µs", new_connections(client, [host])[0], ours);
+    let _ = ctl::run(host.namespace.command("nft").args(["-f", "-"]), &(script + "}\n}\n")).success();
+    print_ratio("the same rules as a plain nft list, µs", new_connections(client, [host])[0].whole, ours);
     let _ = host.namespace.shell("nft flush ruleset");
 }
 
@@ -338,9 +345,16 @@ fn throughput_against(client: &Host, filtered: &Host, open: &Host, other: &str) 
     print_ratio(other, none, ours);
 }
 
-/// The time from the start of `ctl` until a packet passes that only the new policy allows.
-fn change(client: &Host, node: &Node, host: &Host, round: usize) -> f64 {
-    let port = 1_000 + round as u16;
+/// Who writes a change. The start of `ctl` takes the same time with and without policies, so it makes their ratio smaller.
+#[derive(Clone, Copy, PartialEq)]
+enum Writer {
+    Api,
+    Ctl,
+}
+
+/// The time until a packet passes that only the new policy allows.
+fn change(client: &Host, node: &Node, host: &Host, round: usize, writer: Writer) -> f64 {
+    let port = 1_000 + 100 * writer as u16 + round as u16;
     let server = host.namespace.inside(|| UdpSocket::bind((host.ipv4, port))).expect("a port");
     let sender = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
     // The time limit of a socket has steps of up to 10 ms.
@@ -348,11 +362,24 @@ fn change(client: &Host, node: &Node, host: &Host, round: usize) -> f64 {
     // Some rounds meet the saving of the ruleset.
     std::thread::sleep(Duration::from_millis(300));
     milliseconds(|| {
-        let _ = node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success();
+        match writer {
+            Writer::Api => patch_last(node, port),
+            Writer::Ctl => {
+                drop(node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success())
+            }
+        }
         while sender.send_to(b"x", (host.ipv4, port)).and_then(|_| server.recv(&mut [0])).is_err() {
             std::thread::sleep(Duration::from_micros(250));
         }
     })
+}
+
+fn patch_last(node: &Node, port: u16) {
+    let rule = json!({"action": "Allow", "protocol": "UDP", "source": {"nets": ["172.17.0.9/32"]}, "destination": {"ports": [port]}});
+    let path = "/apis/projectcalico.org/v3/globalnetworkpolicies/last";
+    let response =
+        node.api().ask("PATCH", path, Some(&json!({"spec": {"ingress": [rule]}}))).expect("a response");
+    assert_eq!(response.status, 200, "{}", response.body);
 }
 
 /// A start with an empty kernel and without a saved ruleset.

@@ -1,0 +1,31 @@
+//! The benchmarks. `bench` runs all but those of many hosts, and `bench NAME [ARGUMENTS]` runs one.
+//!
+//! They are one program, because each program of a release build takes minutes to link.
+
+mod programs;
+
+use std::process::ExitCode;
+
+use appliance_tests::prerequisites;
+
+use crate::programs::{MANY_HOSTS, USUAL};
+
+fn main() -> ExitCode {
+    prerequisites::check();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let Some((wanted, arguments)) = arguments.split_first() else {
+        for (name, run) in USUAL {
+            println!("\n== {name}");
+            run(&[]);
+        }
+        return ExitCode::SUCCESS;
+    };
+    let all = [USUAL, MANY_HOSTS].concat();
+    let Some((_, run)) = all.iter().find(|(name, _)| name == wanted) else {
+        let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+        eprintln!("bench: there is no benchmark {wanted}; choose one of {}", names.join(", "));
+        return ExitCode::FAILURE;
+    };
+    run(arguments);
+    ExitCode::SUCCESS
+}

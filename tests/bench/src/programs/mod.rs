@@ -1,0 +1,45 @@
+//! One file for each benchmark. `docs/performance.md` has their results.
+
+mod api;
+mod bans;
+mod blocks;
+mod cluster;
+mod commands;
+mod edge;
+mod fleet;
+mod idle;
+mod large_sets;
+mod names;
+mod peers;
+mod policies;
+mod policy_tests;
+mod replicas;
+mod scaling;
+mod scaling_inputs;
+mod start;
+mod traffic;
+
+/// The name of a benchmark, and its function, which gets the other arguments.
+type Program = (&'static str, fn(&[String]));
+
+/// What `make bench` runs.
+pub(crate) const USUAL: &[Program] = &[
+    ("peers", peers::run),
+    ("scaling", scaling::run),
+    ("start", start::run),
+    ("idle", idle::run),
+    ("edge", edge::run),
+    ("cluster", cluster::run),
+    ("api", api::run),
+    ("policy-tests", policy_tests::run),
+    ("large-sets", large_sets::run),
+    ("commands", commands::run),
+    ("bans", bans::run),
+    ("blocks", blocks::run),
+    ("names", names::run),
+    ("traffic", traffic::run),
+    ("policies", policies::run),
+];
+
+/// What `make bench-fleet` runs.
+pub(crate) const MANY_HOSTS: &[Program] = &[("fleet", fleet::run), ("replicas", replicas::run)];
