@@ -114,7 +114,7 @@ impl WatchCache {
         count <= recent.changes.len() && changes.map(|change| change.bytes()).sum::<usize>() <= bytes_max
     }
 
-    /// The newest published revision.
+    /// The revision of the last change that was added.
     pub(crate) fn newest(&self) -> Revision {
         self.recent.read().unwrap_or_else(PoisonError::into_inner).newest
     }

@@ -21,7 +21,6 @@ use crate::policy_cache::host_policy::{HostPolicy, HostScope};
 use crate::policy_cache::prepared::Prepared;
 use crate::policy_cache::set_budget::SetBudget;
 use crate::policy_cache::test_runs::TestRuns;
-use crate::warnings;
 
 /// Time limit for a read that waits for a revision that this node has not applied yet. Kubernetes has the same limit.
 const NEWER_REVISION_WAIT: Duration = Duration::from_secs(3);
@@ -39,7 +38,6 @@ pub struct Registry {
     local_rules: LocalRules,
     pub(crate) test_runs: TestRuns,
     pub(crate) set_budget: SetBudget,
-    pub(crate) for_warnings: warnings::Kept,
     /// Held during each tested write, because only one of two concurrent ones could succeed.
     pub(crate) tested_writes: Arc<tokio::sync::Mutex<()>>,
 }
@@ -72,7 +70,6 @@ impl Registry {
             trial_clock: TrialClock::default(),
             set_budget: SetBudget::new(policy.bans.clone()),
             policy,
-            for_warnings: warnings::Kept::default(),
             local_rules: LocalRules::default(),
             test_runs: TestRuns::default(),
             tested_writes: Arc::default(),

@@ -63,6 +63,7 @@ pub struct ApiOptions {
 pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,
+    pub(crate) for_warnings: warnings::Kept,
     pub(crate) join_service: JoinService<Registry>,
     /// Locked while this node joins another cluster.
     pub(crate) has_switched: Mutex<bool>,
@@ -71,6 +72,7 @@ pub struct Api {
 impl Api {
     pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
         Arc::new(Api {
+            for_warnings: warnings::Kept::default(),
             join_service: JoinService::new(&options.cluster, registry.clone()),
             registry,
             has_switched: Mutex::default(),
@@ -134,10 +136,16 @@ impl Api {
         if is_unchanged {
             warnings.extend(warnings::overridden_by_trial(reader, &object));
         } else if matches!(object.kind, Kind::HostEndpoint | Kind::Node) {
-            warnings.extend(warnings::unprotected::after_write(&self.registry, revision, &unstored));
+            warnings.extend(warnings::unprotected::after_write(
+                reader,
+                &self.for_warnings,
+                revision,
+                &unstored,
+            ));
         }
         let written = [object];
-        let mut of_state = warnings::after_write(&self.registry, &unstored, &written, &self.ssh_ports(call));
+        let mut of_state =
+            warnings::after_write(reader, &self.for_warnings, &unstored, &written, &self.ssh_ports(call));
         if code == StatusCode::CREATED {
             of_state.extend(warnings::notes(written.iter()));
         }

@@ -327,6 +327,7 @@ fn warn_of_objects(
     revision: Revision,
     unstored: &[Op],
 ) {
+    let (reader, kept) = (api.registry.reader(), &api.for_warnings);
     let mut written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
     let reason = match request {
         Request::Protect(_) => {
@@ -334,14 +335,14 @@ fn warn_of_objects(
             WarningReason::ClosesMore
         }
         Request::Rollback(_) => {
-            for message in warnings::unprotected::after_write(&api.registry, revision, unstored) {
+            for message in warnings::unprotected::after_write(reader, kept, revision, unstored) {
                 plan.warn(WarningReason::OpensMore, message);
             }
             WarningReason::Other
         }
         _ => return,
     };
-    for message in warnings::after_write(&api.registry, unstored, &written, &api.ssh_ports(call)) {
+    for message in warnings::after_write(reader, kept, unstored, &written, &api.ssh_ports(call)) {
         plan.warn(reason, message);
     }
 }

@@ -128,6 +128,9 @@ fn owners_among(
             if name != SYSTEMD {
                 missing.remove(&inode);
             }
+            if missing.is_empty() {
+                break;
+            }
         }
     }
     owners

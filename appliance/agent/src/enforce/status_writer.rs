@@ -23,7 +23,7 @@ use crate::host_state::LocalHost;
 /// The time between two reports during a stream of changes, and before a retry.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a quiet time, so many reports need not wait for that. So a script with `--wait` does not take a second for each command.
+/// After a quiet time, so many reports need not wait for that. So `--wait` returns at once for a command, and for a short script.
 const BURST: u32 = 20;
 
 /// The shortest time between two reports.

@@ -49,7 +49,7 @@ struct Known {
     /// Those that cost anything.
     objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
-    /// The sum of the shares of all changes so far. It only grows.
+    /// The sum of the shares of all changes so far. Only its differences matter, so it may wrap.
     added: usize,
     last_calculation: Calculation,
 }
@@ -110,33 +110,37 @@ impl SetBudget {
             return Ok(());
         }
         let (budget, reader) = (self.clone(), reader.clone());
-        parallel::calculate(move |may_continue| {
-            let changes = costs(&changes);
-            let mut known = budget.known.lock().unwrap_or_else(PoisonError::into_inner);
-            known.update(&reader, &budget.bans)?;
-            if known.surely_fits(&changes) {
-                return Ok(());
-            }
-            let (mut objects, added) = (known.objects.clone(), known.added);
-            // The change may never be stored, so the bound includes the objects that it replaces.
-            let with_both = changes.iter().fold(known.totals, |totals, (_, new)| totals.replace(None, new));
-            let replaced = shares(with_both, changes.iter().filter_map(|(key, _)| known.cost(key)));
-            drop(known);
-            let before: Vec<_> = objects.values().cloned().collect();
-            objects.extend(changes);
-            let after: Vec<_> = objects.into_values().collect();
-            check_networks(&before, &after).map_err(Status::bad_request)?;
-            let cost = check_selectors(&before, &after, may_continue).map_err(Status::bad_request)?;
-            if let Some(cost) = cost.filter(|_| may_continue()) {
-                let calculation = Calculation { if_copied: cost.if_copied.saturating_add(replaced), added };
-                budget.known.lock().unwrap_or_else(PoisonError::into_inner).last_calculation = calculation;
-            }
-            Ok(())
-        })
-        .await?
+        parallel::calculate(move |may_continue| budget.check_blocking(&reader, costs(&changes), may_continue))
+            .await?
     }
 
-    /// Checks on this thread, if that needs neither a wait nor much decoding. The switch to another thread would cost more.
+    fn check_blocking(
+        &self,
+        reader: &Reader,
+        changes: Vec<(Key, Arc<SetUse>)>,
+        may_continue: MayContinue<'_>,
+    ) -> Result<(), ApiError> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.update(reader, &self.bans)?;
+        if known.surely_fits(&changes) {
+            return Ok(());
+        }
+        let (mut objects, added, hidden) = (known.objects.clone(), known.added, known.hidden_by(&changes));
+        drop(known);
+        let before: Vec<_> = objects.values().cloned().collect();
+        objects.extend(changes);
+        let after: Vec<_> = objects.into_values().collect();
+        check_networks(&before, &after).map_err(Status::bad_request)?;
+        let cost = check_selectors(&before, &after, may_continue).map_err(Status::bad_request)?;
+        if let Some(cost) = cost.filter(|_| may_continue()) {
+            // The change may never be stored, so the bound must also hold without it.
+            let calculation = Calculation { if_copied: cost.if_copied.saturating_add(hidden), added };
+            self.known.lock().unwrap_or_else(PoisonError::into_inner).last_calculation = calculation;
+        }
+        Ok(())
+    }
+
+    /// Checks on this thread, if no other check runs and there is little to decode. The switch to another thread would cost more.
     fn fits_at_once(&self, reader: &Reader, changes: &BTreeMap<ResourceKey, Changed>) -> Result<bool, Fatal> {
         let Ok(mut known) = self.known.try_lock() else { return Ok(false) };
         if !reader.has_few_changes(known.revision, SMALL_BYTES) {
@@ -180,6 +184,14 @@ impl Known {
         is_same
             || (totals.networks <= NETWORKS_MAX
                 && totals.overhead_at_most().min(if_copied) <= SELECTOR_COST_MAX)
+    }
+
+    /// What a change can take from the cost: with the objects that it replaces, and with labels of profiles that end matches.
+    fn hidden_by(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
+        let with_both = changes.iter().fold(self.totals, |totals, (_, new)| totals.replace(None, new));
+        let replaced = changes.iter().filter_map(|(key, _)| self.cost(key));
+        let profiles = changes.iter().map(|(_, new)| new.as_ref()).filter(|new| new.is_profile());
+        shares(with_both, replaced.chain(profiles))
     }
 
     /// What a change can add to the cost. A profile that loses a label can make a set match more selectors, too.
@@ -371,6 +383,27 @@ mod tests {
             let cost = set_cost::cost(&Vec::from_iter(known.objects.values().cloned()), &|| true);
             assert!(cost.overhead <= cost.if_copied && cost.if_copied <= known.added, "{number}: {cost:?}");
         }
+    }
+
+    #[test]
+    fn profile_that_is_never_stored_does_not_lower_the_bound() {
+        let in_namespace = json!({"apiVersion": "projectcalico.org/v3", "kind": "NetworkSet",
+            "metadata": {"name": "s", "namespace": "x"}, "spec": {"nets": ["10.0.0.0/8"]}});
+        let without_label =
+            json!({"ingress": [{"action": "Deny", "source": {"namespaceSelector": "!has(env)"}}]});
+        let profile = with_role("Profile", "kns.x", &json!({"labelsToApply": {"pcns.env": "test"}}));
+        let [set, policy, profile] =
+            [in_namespace, with_role("GlobalNetworkPolicy", "p", &without_label), profile]
+                .map(|object| SetUse::of(&AnyResource::from_value(object, Unknown::Refuse).unwrap()));
+        let mut known = Known::default();
+        known.set("/set".into(), set);
+        known.set("/policy".into(), policy);
+        let profile = Arc::new(profile);
+        let stored = Vec::from_iter(known.objects.values().cloned());
+        let tried = [&stored[..], &[Arc::clone(&profile)]].concat();
+        let [stored, tried] = [stored, tried].map(|objects| set_cost::cost(&objects, &|| true).if_copied);
+        assert_eq!((stored, tried), (2, 0));
+        assert!(known.hidden_by(&[("/profile".into(), profile)]) >= stored);
     }
 
     #[test]

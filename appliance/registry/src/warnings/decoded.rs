@@ -66,10 +66,16 @@ impl<T> OfKind<T> {
     }
 }
 
+#[cfg(test)]
+thread_local! {
+    /// The objects that this thread has decoded for warnings.
+    pub(super) static DECODED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// Decodes an object for a warning.
 pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     #[cfg(test)]
-    super::tests::DECODED.set(super::tests::DECODED.get() + 1);
+    DECODED.set(DECODED.get() + 1);
     serde_json::from_slice(value).ok()
 }
 

@@ -7,6 +7,7 @@
 mod decoded;
 pub(crate) mod endpoints;
 pub(crate) mod felix_configuration;
+mod kept;
 pub(crate) mod objects;
 pub(crate) mod policy_order;
 mod relays;
@@ -24,32 +25,24 @@ use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Op, Reader};
 
-use self::decoded::Decoded;
 pub use self::felix_configuration::SshPorts;
-use self::objects::{Labelled, Objects};
+pub use self::kept::Kept;
+use self::objects::Objects;
 use self::selectors::Matcher;
 use crate::open_trial;
-use crate::registry::Registry;
 
 /// More warnings hide the important ones.
 pub const WARNINGS_MAX: usize = 32;
 
-/// What the checks keep from one write to the next. Clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct Kept {
-    labelled: Decoded<Labelled>,
-    policies: Decoded<policy_order::Stored>,
-}
-
 /// The warnings about the `written` objects, the most important ones first. `unstored` has the changes of a dry run, which are
 /// not in the store.
 pub fn after_write(
-    registry: &Registry,
+    reader: &Reader,
+    kept: &Kept,
     unstored: &[Op],
     written: &[ResourceKey],
     ssh_ports: &SshPorts<'_>,
 ) -> Vec<String> {
-    let (reader, kept) = (registry.reader(), &registry.for_warnings);
     let objects = Objects::new(reader, unstored).with_decoded(&kept.labelled);
     let written = Written(written.iter().collect());
     let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);

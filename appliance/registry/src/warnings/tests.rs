@@ -1,29 +1,24 @@
 //! The work for the warnings of a write must not grow with the objects that earlier writes have stored.
 
-use std::cell::Cell;
-
 use appliance_cluster::records::author;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::{Value, json};
 
-use super::{SshPorts, after_write};
+use super::decoded::DECODED;
+use super::{Kept, SshPorts, after_write};
 use crate::options::DeleteOptions;
 use crate::testing::TestRegistry;
 use crate::write::Write;
 
-thread_local! {
-    /// The objects that this thread has decoded for warnings.
-    pub(super) static DECODED: Cell<usize> = const { Cell::new(0) };
-}
-
-async fn write(node: &TestRegistry, kind: Kind, name: &str, spec: Value) -> Vec<String> {
+async fn write(node: &TestRegistry, kept: &Kept, kind: Kind, name: &str, spec: Value) -> Vec<String> {
     node.put(kind.name(), name, spec).await;
-    warnings(node, kind, name)
+    warnings(node, kept, kind, name)
 }
 
-fn warnings(node: &TestRegistry, kind: Kind, name: &str) -> Vec<String> {
+fn warnings(node: &TestRegistry, kept: &Kept, kind: Kind, name: &str) -> Vec<String> {
     after_write(
-        &node.registry,
+        node.registry.reader(),
+        kept,
         &[],
         &[ResourceKey::global(kind, name)],
         &SshPorts { node: "n1", ports: Vec::new() },
@@ -37,14 +32,15 @@ fn from_all(port: usize) -> Value {
 
 #[tokio::test]
 async fn write_decodes_as_many_objects_after_many_writes_as_after_few() {
-    let node = TestRegistry::start().await;
+    let (node, kept) = (TestRegistry::start().await, Kept::default());
     let mut decoded = Vec::new();
     for number in 0..30 {
         let name = format!("o{number}");
         DECODED.set(0);
-        write(&node, Kind::HostEndpoint, &name, json!({"node": "n1", "interfaceName": name})).await;
-        write(&node, Kind::GlobalNetworkSet, &name, json!({"nets": [format!("10.0.{number}.0/24")]})).await;
-        write(&node, Kind::GlobalNetworkPolicy, &name, from_all(1_000 + number)).await;
+        write(&node, &kept, Kind::HostEndpoint, &name, json!({"node": "n1", "interfaceName": name})).await;
+        write(&node, &kept, Kind::GlobalNetworkSet, &name, json!({"nets": [format!("10.0.{number}.0/24")]}))
+            .await;
+        write(&node, &kept, Kind::GlobalNetworkPolicy, &name, from_all(1_000 + number)).await;
         decoded.push(DECODED.get());
     }
     assert!(decoded[2] > 0 && decoded[2..].iter().all(|count| *count == decoded[2]), "{decoded:?}");
@@ -52,9 +48,11 @@ async fn write_decodes_as_many_objects_after_many_writes_as_after_few() {
 
 #[tokio::test]
 async fn kept_objects_follow_changes_and_deletions() {
-    let node = TestRegistry::start().await;
+    let (node, kept) = (TestRegistry::start().await, Kept::default());
     let lacks_source = || {
-        warnings(&node, Kind::GlobalNetworkPolicy, "p").iter().any(|text| text.contains("matches no packet"))
+        warnings(&node, &kept, Kind::GlobalNetworkPolicy, "p")
+            .iter()
+            .any(|text| text.contains("matches no packet"))
     };
     node.put("HostEndpoint", "e", json!({"node": "n1", "interfaceName": "eth0"})).await;
     node.put("GlobalNetworkPolicy", "p", from_all(80)).await;

@@ -3,14 +3,13 @@
 use appliance_cluster::records;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Key, Op, Record, Revision};
+use appliance_storage::{Key, Op, Reader, Record, Revision};
 
+use super::kept::Kept;
 use super::objects::{Labelled, OBJECTS_MAX, Objects};
-use crate::registry::Registry;
 
 /// The warnings about a write, which has this revision or is a dry run with the changes in `unstored`.
-pub fn after_write(registry: &Registry, revision: Revision, unstored: &[Op]) -> Vec<String> {
-    let reader = registry.reader();
+pub fn after_write(reader: &Reader, kept: &Kept, revision: Revision, unstored: &[Op]) -> Vec<String> {
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let stored = |op: &Op| match op {
         Op::Put { key, .. } | Op::Delete { key } if key.starts_with(&prefix) => reader.get(key).ok()?,
@@ -26,17 +25,16 @@ pub fn after_write(registry: &Registry, revision: Revision, unstored: &[Op]) -> 
             reader.past_change(revision).ok().flatten().map(|change| change.events).unwrap_or_default();
         before.extend(events.iter().filter_map(|event| event.before.clone()));
     }
-    without(registry, unstored, &before)
+    without(reader, kept, unstored, &before)
 }
 
 /// The warnings about those of the earlier objects whose place has no endpoint any more.
-pub fn without(registry: &Registry, unstored: &[Op], before: &[Record]) -> Vec<String> {
-    let reader = registry.reader();
+pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record]) -> Vec<String> {
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let before = before.iter().filter(|record| record.key.starts_with(&prefix));
     let mut before: Vec<Labelled> =
         before.filter_map(|record| serde_json::from_slice(&record.value).ok()).collect();
-    let objects = Objects::new(reader, unstored).with_decoded(&registry.for_warnings.labelled);
+    let objects = Objects::new(reader, unstored).with_decoded(&kept.labelled);
     before.retain(|old| {
         let is_member = reader.get(&records::name_key(&old.spec.node)).is_ok_and(|member| member.is_some());
         let new = objects.get::<Labelled>(&ResourceKey::global(Kind::HostEndpoint, &old.metadata.name));

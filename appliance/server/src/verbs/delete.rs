@@ -44,7 +44,7 @@ pub(crate) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<String> {
     };
     let deletions: Vec<Op> =
         cascade.dependents.iter().map(|record| Op::Delete { key: record.key.clone() }).collect();
-    unprotected::without(&api.registry, &deletions, &cascade.dependents)
+    unprotected::without(reader, &api.for_warnings, &deletions, &cascade.dependents)
 }
 
 /// The warning for an operator who expects that the object is gone.

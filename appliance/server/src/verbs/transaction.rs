@@ -73,8 +73,9 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         Ok(Committed { revision, effects, unstored }) => {
             let written = changes.iter().filter(|change| matches!(change.action, Action::Write { .. }));
             let written: Vec<ResourceKey> = written.map(|change| change.key.clone()).collect();
-            let mut warnings = warnings::unprotected::after_write(&api.registry, revision, &unstored);
-            warnings.extend(warnings::after_write(&api.registry, &unstored, &written, &api.ssh_ports(call)));
+            let (reader, kept) = (api.registry.reader(), &api.for_warnings);
+            let mut warnings = warnings::unprotected::after_write(reader, kept, revision, &unstored);
+            warnings.extend(warnings::after_write(reader, kept, &unstored, &written, &api.ssh_ports(call)));
             warnings.extend(warnings::notes(written.iter()));
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
             let answer = json!({
