@@ -23,7 +23,7 @@ use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stag
 const APPEND: i32 = 10;
 
 /// The chain for packets with a destination changed by NAT.
-pub(super) const TRANSLATED: &str = "translated";
+const TRANSLATED: &str = "translated";
 
 /// Adds the base chains, the maps from interface to endpoint chain, and the endpoint chains.
 pub(crate) fn render(table: &mut Table<'_>) {
@@ -58,6 +58,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
 fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
     if stage == Stage::OutputTranslated {
         table.add_chain(TRANSLATED, Chain::new(rules).with_interim(Interim::Whole));
+        table.selecting.insert(stage.info().name, TRANSLATED);
         // Packets without a connection, such as neighbour discovery, match neither this test nor its opposite.
         rules = vec![Rule::new("destination changed by NAT", vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
     }

@@ -17,7 +17,7 @@ pub(crate) const CHAIN: &str = "blocks";
 /// For the addresses that were blocked for some time.
 const TIMED: &str = "blocks/timed";
 /// For the addresses that are blocked now.
-pub(super) const BLOCKED: &str = "blocks/blocked";
+const BLOCKED: &str = "blocks/blocked";
 
 /// Adds the chains if there are blocks.
 pub(super) fn render(table: &mut Table<'_>) {
@@ -61,4 +61,5 @@ pub(super) fn render(table: &mut Table<'_>) {
     let mut hook = hook(table, Stage::PreDnat);
     hook.priority -= 1;
     table.add_chain(CHAIN, Chain::base(hook, base));
+    table.selecting.insert(CHAIN, BLOCKED);
 }

@@ -5,10 +5,9 @@
 //!
 //! The lookup costs each packet about 1 %, so it comes as late as possible: before the first rule that can deny or change a packet.
 
-use appliance_resources::stage::Stage;
+use std::collections::BTreeMap;
 
 use crate::nft::{Chain, Expr, Rule, Ruleset, Set, SetKind};
-use crate::rule_renderer::{base_chains, blocks};
 
 /// The set of the address families whose packets are not filtered.
 pub(crate) const DISARMED: &str = "disarmed";
@@ -18,19 +17,11 @@ pub(super) fn add_set(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
 }
 
-/// The chains that get the rule. Two base chains only select the few packets for another chain, which gets it in their place.
-pub(super) fn chains(ruleset: &Ruleset) -> Vec<String> {
-    let mut names = Vec::new();
-    for (name, _) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
-        if name == blocks::CHAIN {
-            names.push(blocks::BLOCKED.to_owned());
-        } else if name == Stage::OutputTranslated.info().name {
-            names.push(base_chains::TRANSLATED.to_owned());
-        } else {
-            names.push(name.clone());
-        }
-    }
-    names
+/// The chains that get the rule: all base chains, except that those in `selecting` leave it to the chain which that names.
+pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec<String> {
+    let base_chains =
+        ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()).map(|(name, _)| name.as_str());
+    base_chains.map(|name| selecting.get(name).copied().unwrap_or(name).to_owned()).collect()
 }
 
 /// Adds the rule after the first rules of the chain that only accept known connections.
@@ -49,8 +40,13 @@ pub(super) fn rule() -> Rule {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use appliance_resources::expiry::Time;
+
     use super::*;
     use crate::nft::Verdict;
+    use crate::policy::desired::Blocked;
     use crate::rule_renderer::golden_case::{cases, desired, options};
     use crate::rule_renderer::{RenderOptions, render, trial_rules};
 
@@ -72,15 +68,24 @@ mod tests {
 
     #[test]
     fn nothing_denies_a_packet_of_a_disarmed_host() {
+        let mut with_blocks = 0;
         for case in cases() {
-            let stored = render(&desired(&case), &options(&case));
-            let prefix = trial_rules::PREFIX.to_owned();
-            let trial = render(&desired(&case), &RenderOptions { prefix, ..options(&case) });
+            let mut desired = desired(&case);
+            // No case has a block or a ClusterAccess, and an operator disarms a host after mistakes with those.
+            let structure = Arc::make_mut(&mut desired.structure);
+            structure.cluster_access = Some(["10.0.0.0/8".parse().unwrap()].into());
+            let blocked = [Blocked::Always, Blocked::Timed, Blocked::Until(Time(1))];
+            structure.blocks = structure.sets.keys().cloned().zip(blocked).collect();
+            with_blocks += usize::from(!structure.blocks.is_empty());
+            let stored = render(&desired, &options(&case));
+            let trial =
+                render(&desired, &RenderOptions { prefix: trial_rules::PREFIX.to_owned(), ..options(&case) });
             for ruleset in [stored, trial] {
                 for (name, chain) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
                     assert!(!acts_before_rule(&ruleset, chain), "{}: {name}", case.display());
                 }
             }
         }
+        assert!(with_blocks > 0);
     }
 }

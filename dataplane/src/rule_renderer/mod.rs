@@ -117,6 +117,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
         stages: endpoint_stages::used(&desired.structure),
         used: BTreeMap::new(),
         sections: sections::Sections::default(),
+        selecting: BTreeMap::new(),
         staged: Vec::new(),
         spent: index::Spent::default(),
         cache,
@@ -130,7 +131,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     samples::render(&mut table);
     table.cache.end(&table.ruleset.chains);
     let mut ruleset = table.ruleset;
-    let disarmed_chains = disarm_rules::chains(&ruleset);
+    let disarmed_chains = disarm_rules::chains(&ruleset, &table.selecting);
     if options.prefix.is_empty() {
         disarm_rules::add_set(&mut ruleset);
     } else {
@@ -171,6 +172,8 @@ pub(crate) struct Table<'a> {
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeMap<String, RuleChain>,
     sections: sections::Sections,
+    /// The base chains that only select a few packets for another chain, and its name. The rule for a disarmed host goes there.
+    selecting: BTreeMap<&'static str, &'static str>,
     /// The long lists with staged policies, whose chains endpoints share.
     staged: Vec<(Stage, Vec<&'a EndpointTier>, staged_chains::Staged)>,
     spent: index::Spent,
