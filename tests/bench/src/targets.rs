@@ -17,6 +17,12 @@ pub fn print_row(name: &str, value: f64, target: Option<f64>) {
     println!("{name:<58} {value:>10.2} {target:>10}{}", if is_missed { "  missed" } else { "" });
 }
 
+/// Prints a value, and whether it is below its target.
+pub fn print_at_least(name: &str, value: f64, target: f64) {
+    let verdict = if value < target { "  missed" } else { "" };
+    println!("{name:<58} {value:>10.2} {:>10}{verdict}", format!("≥ {target}"));
+}
+
 /// Prints the value of another program in the same run, and the ratio of ours to it.
 pub fn print_ratio(other: &str, value: f64, ours: f64) {
     println!("{:<58} {value:>10.2} {:>10}  ratio {:.2}", format!("  {other}"), "", ours / value.max(1e-9));

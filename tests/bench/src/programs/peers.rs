@@ -15,7 +15,7 @@ use appliance_bench::disk::{self, RECORD_BYTES};
 use appliance_bench::etcd_cluster::Etcd;
 use appliance_bench::load::{self, Round, Work};
 use appliance_bench::plot::{self, OURS, Panel};
-use appliance_bench::targets::{middle, milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, milliseconds, print_at_least, print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::node::Node;
 use appliance_tests::other_firewalls::OtherFirewalls;
@@ -68,6 +68,10 @@ fn packets(hosts: &[Host; 3]) -> Vec<Panel> {
     ));
 
     let servers = hosts.each_ref().map(|host| listen(&host.namespace));
+    for (client, server) in clients.iter().zip(&servers) {
+        datagrams::socket(client, OTHER_CLIENT, OPEN_PORT).send(b"blocked").expect("a sent packet");
+        assert!(server.recv(&mut [0; 16]).is_err(), "a firewall admits the blocked address");
+    }
     let established =
         clients.iter().zip(&servers).map(|(client, server)| establish(client, server)).collect();
     let sockets =
@@ -81,7 +85,7 @@ fn packets(hosts: &[Host; 3]) -> Vec<Panel> {
 
 fn listen(server: &Namespace) -> UdpSocket {
     let socket = server.inside(|| UdpSocket::bind((SERVER, OPEN_PORT))).expect("a port");
-    socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a time limit");
+    socket.set_read_timeout(Some(Duration::from_secs(1))).expect("a time limit");
     socket
 }
 
@@ -182,7 +186,7 @@ fn writes(client: &Host, hosts: &[&Host]) -> Panel {
         });
         assert_eq!((ours.failed, theirs.failed), (0, 0), "failed writes");
         let title = format!("writes of {clients} clients, {members}");
-        print_row(&format!("{title}, in a second (at least 1.3 times)"), ours.rate, None);
+        print_at_least(&format!("{title}, in a second"), ours.rate, (1.3 * theirs.rate).round());
         print_ratio("etcd", theirs.rate, ours.rate);
         let [ours_p99, their_p99] = [ours.p99, theirs.p99].map(|time| time.as_secs_f64() * 1e3);
         print_row("  their 99th percentile, ms", ours_p99, Some((100.0 * their_p99).round() / 100.0));

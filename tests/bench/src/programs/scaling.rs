@@ -5,9 +5,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use appliance_bench::targets::milliseconds;
 use appliance_tests::cluster::{Cluster, Options};
+use appliance_tests::node::Node;
 use appliance_tests::process::{own_data, peak_rss, rss};
 use appliance_tests::{ctl, prerequisites};
 
@@ -17,11 +20,16 @@ use super::scaling_inputs::{self, address};
 const USUAL: u32 = 200;
 const FACTOR: u32 = 10;
 const RATIO_MAX: f64 = 12.0;
+const ENFORCEMENT_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// In a step, this word stands for the revision after the first step.
 const FIRST_REVISION: &str = "FIRST-REVISION";
 /// A step with this word runs for as many addresses as the size says, one command after the other.
 const EACH_ADDRESS: &str = "EACH-ADDRESS";
+
+/// A step with this flag lasts until the kernel enforces. `ctl` runs without it, because it could wait up to a second longer for the
+/// report of the node, which would hide the ratio.
+const WAIT: &str = " --wait";
 
 const PROTECT: &str = "protect --yes --now --ssh-port 22 --label role=web --wait";
 
@@ -170,7 +178,10 @@ fn measure(steps: &[&str], size: u32) -> Vec<Cost> {
         let milliseconds = milliseconds(|| {
             for number in 0..repeats {
                 let line = step.replace(EACH_ADDRESS, &address(0x2000_0000, number).to_string());
-                ctl_bytes = ctl_bytes.max(run_ctl(&cluster, directory.path(), &line));
+                ctl_bytes = ctl_bytes.max(run_ctl(&cluster, directory.path(), &line.replace(WAIT, "")));
+            }
+            if step.contains(WAIT) {
+                wait_for_kernel(node);
             }
         });
         let code = rss(pid).saturating_sub(own_data(pid));
@@ -182,6 +193,15 @@ fn measure(steps: &[&str], size: u32) -> Vec<Cost> {
         }
     }
     costs
+}
+
+/// [`Node::wait_enforced`] asks too rarely for a measurement.
+fn wait_for_kernel(node: &Node) {
+    let (revision, start) = (node.revision(), Instant::now());
+    while node.api().metric("appliance_enforced_revision").expect("the metrics") < Some(revision) {
+        assert!(start.elapsed() < ENFORCEMENT_TIME_MAX, "the node does not enforce revision {revision}");
+        thread::sleep((start.elapsed() / 20).max(Duration::from_millis(2)));
+    }
 }
 
 /// Returns the highest resident memory of the process in bytes.
