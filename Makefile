@@ -8,6 +8,7 @@ RUN_DIR := target/run
 ARCH := $(shell dpkg --print-architecture 2>/dev/null)
 # One set of packages for all builds of tests. Other sets have other features, and would build the dependencies again.
 PACKAGES := --workspace --exclude appliance-bench
+BUILD_BENCH := cargo build --release --workspace --bin appliance --bin bench --example one_element --example evaluator_speed
 
 # With fixed seeds, a commit passes or fails in the same way in each run.
 export APPLIANCE_SEED ?= 1
@@ -37,7 +38,7 @@ help:
 	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
 	@echo 'make test-ansible    the Ansible collection, over SSH against three hosts (part of test-all)'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
-	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
+	@echo 'make bench     compare the speed with ufw, firewalld, etcd, kubectl and nft (release build, about an hour; ONLY=peers for one part)'
 	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes, BASELINE=COMMIT to compare)'
 	@echo 'make check     formatting, linters, types and documentation, warnings denied'
 	@echo 'make check-oldest-rust  compile everything with the oldest Rust that the README names (needs rustup)'
@@ -131,37 +132,25 @@ test-nmap:
 	$(ROOT) tests/boot/nmap
 
 demo: setup-test
-	cargo build --release -p appliance -p appliance-bench
+	cargo build --release -p appliance -p appliance-bench --bin appliance --bin demo
 	$(ROOT) target/release/demo
 
 bench: setup-bench
-	cargo build --release --workspace --bins --example one_element --example evaluator_speed
+	$(BUILD_BENCH)
+	$(ROOT) target/release/bench $(ONLY)
+ifndef ONLY
 	target/release/examples/evaluator_speed
-	$(ROOT) target/release/bench
-	$(ROOT) target/release/bench_idle
-	$(ROOT) target/release/bench_edge
-	$(ROOT) target/release/bench_cluster
-	$(ROOT) target/release/bench_api
-	$(ROOT) target/release/bench_policy_tests
-	$(ROOT) target/release/bench_large_sets
-	$(ROOT) target/release/bench_commands
-	$(ROOT) target/release/bench_import
-	$(ROOT) target/release/bench_sync
-	$(ROOT) target/release/bench_bans
-	$(ROOT) target/release/bench_blocks
-	$(ROOT) target/release/bench_names
-	$(ROOT) target/release/bench_traffic
-	$(ROOT) target/release/bench_policies
 	$(ROOT) tests/web/run speed target/release/appliance
+endif
 
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
 	$(if $(BASELINE),@tests/setup baseline $(BASELINE))
-	cargo build --release -p appliance -p appliance-bench
-	$(if $(BASELINE),BENCH_BINARY=$(CURDIR)/target/tools/baselines/$(BASELINE)/appliance $(ROOT) target/release/bench_fleet --nodes $(NODES) $(FLEET))
-	$(ROOT) target/release/bench_fleet --nodes $(NODES) $(FLEET)
-	$(ROOT) target/release/bench_replicas --replicas $(REPLICAS)
+	$(BUILD_BENCH)
+	$(if $(BASELINE),BENCH_BINARY=$(CURDIR)/target/tools/baselines/$(BASELINE)/appliance $(ROOT) target/release/bench fleet --nodes $(NODES) $(FLEET))
+	$(ROOT) target/release/bench fleet --nodes $(NODES) $(FLEET)
+	$(ROOT) target/release/bench replicas --replicas $(REPLICAS)
 
 check:
 	@tests/setup lint
@@ -197,9 +186,10 @@ setup-test:
 setup-test-all:
 	@tests/setup test-all
 
+# The unpacked firewalls fit only to the packages that the host has at that time, so they come last.
 setup-bench:
-	@tests/setup bench
 	@tests/setup web
+	@tests/setup bench
 
 clean:
 	cargo clean
