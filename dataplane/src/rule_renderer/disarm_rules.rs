@@ -74,7 +74,7 @@ mod tests {
             // No case has a block or a ClusterAccess, and an operator disarms a host after mistakes with those.
             let structure = Arc::make_mut(&mut desired.structure);
             structure.cluster_access = Some(["10.0.0.0/8".parse().unwrap()].into());
-            let blocked = [Blocked::Always, Blocked::Timed, Blocked::Until(Time(1))];
+            let blocked = [Blocked::Until(Time(1)), Blocked::Timed, Blocked::Always];
             structure.blocks = structure.sets.keys().cloned().zip(blocked).collect();
             with_blocks += usize::from(!structure.blocks.is_empty());
             let stored = render(&desired, &options(&case));
