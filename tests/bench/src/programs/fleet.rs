@@ -164,7 +164,7 @@ fn drops(fleet: &Fleet) {
     wait_quiet(fleet);
     print_row("elections in that time", term() - term_before, Some(0.0));
     let mut most = 0.0;
-    let time = median(|_| targets::milliseconds(|| most = silent(&ask().success()).max(most)));
+    let time = median(|_| targets::milliseconds(|| most = silent(&ask().out).max(most)));
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row("hosts without an answer, in the worst round", most, Some(0.0));
 }

@@ -149,8 +149,9 @@ fn new_rule(hosts: &[Host; 3]) -> Panel {
         times[2].push(theirs(&firewalld, &format!("firewall-cmd {add}; firewall-cmd --permanent {add}"), ""));
     }
     for host in hosts {
-        let listed =
-            host.namespace.shell("nft list ruleset | grep 'saddr 100[.]64[.]' | grep -c 'dport 1[01]'");
+        let listed = host
+            .namespace
+            .shell("nft list ruleset 2>/dev/null | grep 'saddr 100[.]64[.]' | grep -c 'dport 1[01]'");
         assert_eq!(
             listed.trim(),
             (RULES + NEW_RULES).to_string(),
