@@ -17,7 +17,7 @@ pub(super) fn add_set(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
 }
 
-/// The chains that get the rule: all base chains, except that those in `selecting` leave it to the chain which that names.
+/// The chains that get the rule: each base chain, or in its place the chain that `selecting` names for it.
 pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec<String> {
     let base_chains =
         ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()).map(|(name, _)| name.as_str());
