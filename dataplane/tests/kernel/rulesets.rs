@@ -214,7 +214,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 45;
+pub(crate) const VARIANTS: usize = 46;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {
