@@ -24,6 +24,7 @@ use crate::error::{ApiError, expired};
 use crate::history::ListError;
 use crate::registry::Registry;
 use crate::selection::Selection;
+use crate::stored::prefix;
 use crate::{spared, stored};
 
 /// The store, for one attempt of a write.
@@ -205,10 +206,6 @@ fn decode(record: &Record) -> Result<AnyResource, PlanError> {
         stored::decode(&key, &record.value).map_err(|error| unreadable(format!("{key}: {error}")))?;
     object.meta_mut().resource_version = Some(record.mod_revision.to_string());
     Ok(object)
-}
-
-fn prefix(kind: Kind) -> Key {
-    Key::from(ResourceKey::prefix(kind, None))
 }
 
 fn unreadable(why: impl ToString) -> PlanError {

@@ -63,6 +63,11 @@ fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
     AnyResource::from_value(object, Unknown::Keep).ok()
 }
 
+/// The common beginning of the keys of a kind, in all namespaces.
+pub(crate) fn prefix(kind: Kind) -> Key {
+    Key::from(ResourceKey::prefix(kind, None))
+}
+
 /// The prefixes of all objects that the hosts enforce.
 pub fn enforced_prefixes() -> [Key; 2] {
     [Key::from(POLICY_PREFIX), Key::from(ResourceKey::prefix(Kind::ClusterAccess, None))]

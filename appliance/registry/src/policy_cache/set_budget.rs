@@ -90,17 +90,15 @@ impl SetBudget {
 
     /// Checks a change that a client asks about.
     pub(crate) async fn check_preview(&self, reader: &Reader, changes: &Changes) -> Result<(), ApiError> {
-        let changed = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
-            (
-                key.clone(),
-                object.as_ref().map(SetUse::of).map(Arc::new).map_or(Changed::Deleted, Changed::Decoded),
-            )
+        let changed = |(key, object): (&ResourceKey, &Option<AnyResource>)| match object {
+            Some(object) => (key.clone(), Changed::Decoded(Arc::new(SetUse::of(object)))),
+            None => (key.clone(), Changed::Deleted),
         };
         self.check(reader, changes.iter().filter(|(key, _)| has_cost(key)).map(changed).collect()).await
     }
 
     async fn check(&self, reader: &Reader, changes: BTreeMap<ResourceKey, Changed>) -> Result<(), ApiError> {
-        let has_sets = SETS.iter().any(|kind| reader.has_any(&prefix(kind)))
+        let has_sets = SETS.iter().any(|kind| reader.has_any(&stored::prefix(*kind)))
             || changes.keys().any(|key| SETS.contains(&key.kind));
         if !has_sets || changes.values().all(|changed| matches!(changed, Changed::Deleted)) {
             return Ok(());
@@ -132,7 +130,11 @@ impl SetBudget {
         let after: Vec<_> = objects.into_values().collect();
         check_networks(&before, &after).map_err(Status::bad_request)?;
         let cost = check_selectors(&before, &after, may_continue).map_err(Status::bad_request)?;
-        if let Some(cost) = cost.filter(|_| may_continue()) {
+        if !may_continue() {
+            // The calculation has ended early, so its result is too low to keep.
+            return Ok(());
+        }
+        if let Some(cost) = cost {
             // The change may never be stored, so the bound must also hold without it.
             let calculation = Calculation { if_copied: cost.if_copied.saturating_add(hidden), added };
             self.known.lock().unwrap_or_else(PoisonError::into_inner).last_calculation = calculation;
@@ -170,7 +172,7 @@ fn costs(changes: &BTreeMap<ResourceKey, Changed>) -> Vec<(Key, Arc<SetUse>)> {
 }
 
 impl Known {
-    /// Decides from the totals alone. That is enough for nearly all writes, so their cost does not depend on the number of objects.
+    /// Decides from the totals and the last calculation. That is enough for nearly all writes, so their cost does not depend on the number of objects.
     fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
         let totals =
             changes.iter().fold(self.totals, |totals, (key, new)| totals.replace(self.cost(key), new));
@@ -277,10 +279,6 @@ fn object_key(key: &Key) -> Option<ResourceKey> {
 
 fn has_cost(key: &ResourceKey) -> bool {
     SETS.contains(&key.kind) || WITH_RULES.contains(&key.kind)
-}
-
-fn prefix(kind: &Kind) -> Key {
-    Key::from(ResourceKey::prefix(*kind, None))
 }
 
 #[cfg(test)]

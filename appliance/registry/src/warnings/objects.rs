@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::decoded::{Decoded, decode};
+use crate::stored::prefix;
 
 /// A write does not wait until more objects of a kind are read. Then nothing is said about them.
 pub(super) const OBJECTS_MAX: usize = 50_000;
@@ -118,10 +119,6 @@ impl Objects<'_> {
                 .labelled(Kind::HostEndpoint, OBJECTS_MAX)
                 .is_none_or(|endpoints| endpoints.iter().any(|endpoint| endpoint.spec.node == name))
     }
-}
-
-fn prefix(kind: Kind) -> Key {
-    Key::from(ResourceKey::prefix(kind, None))
 }
 
 /// An endpoint, a network set or a profile, with the fields that the checks need. Reading all fields takes much longer.
