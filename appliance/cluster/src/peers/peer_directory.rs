@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use crate::peers::name_lookup::{self, NameLookup, Resolver};
 use crate::peers::own_addresses::OwnAddresses;
-use crate::peers::peer_records::PeerRecords;
 pub(crate) use crate::peers::peer_records::Peers;
+use crate::peers::peer_records::{PeerRecords, concerns_peers};
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::records::{self, MemberId, MemberRecord, feature_level};
 use crate::tasks::Tasks;
@@ -279,6 +279,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                 tokio::select! {
                     events = watcher.next() => {
                         match events {
+                            Ok(events) if !events.iter().any(|event| concerns_peers(&event.key)) => continue,
                             Ok(events) => collect_changes(&mut watcher, &events, publisher.coalesce()).await,
                             Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
                         }
@@ -444,6 +445,30 @@ mod tests {
             .wait_for(|removed| removed.contains(&2))
             .await
             .expect("removed member");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_of_hosts_do_not_cause_a_list_of_all_members() {
+        let folder = tempfile::tempdir().expect("tempdir");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
+        let member = |id| {
+            let record = MemberRecord::new(MemberId(id), "n", OffsetDateTime::UNIX_EPOCH);
+            (records::member_key(record.id), records::encode(&record).expect("encoded"))
+        };
+        let (key, value) = member(2);
+        put(&mut store, key, value);
+        let mut tasks = Tasks::default();
+        let directory = PeerDirectory::start(local(folder.path()), store.reader(), &mut tasks);
+        // Each list of the records replaces this value.
+        directory.published.peers.send_replace(Peers::default());
+
+        let report = (records::network_key("n"), b"{}".to_vec());
+        for ((key, value), listed) in [(report, 0), (member(3), 2)] {
+            put(&mut store, key, value);
+            tokio::time::sleep(2 * COALESCE).await;
+            assert_eq!(directory.published.peers.borrow().members.len(), listed);
+        }
     }
 
     fn put(store: &mut Store, key: Key, value: Vec<u8>) {

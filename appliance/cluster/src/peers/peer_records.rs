@@ -8,6 +8,14 @@ use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use crate::peers::peers_file::MemberAddresses;
 use crate::records::{self, MemberId, MemberRecord, feature_level};
 
+/// The prefixes of the records that [`Peers`] is made of.
+const PREFIXES: [&str; 4] = [records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL];
+
+/// Whether a change of this record can change [`Peers`]. Most changes are the reports of hosts about their networks.
+pub(super) fn concerns_peers(key: &Key) -> bool {
+    PREFIXES.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
+}
+
 /// What the records say about the members, including this one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
@@ -45,11 +53,8 @@ struct Member {
 
 impl PeerRecords {
     pub(super) fn read(&mut self, reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-        let (revision, found) = reader.list_again(
-            &[records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL].map(Key::from),
-            |_| true,
-            |key| Some(&self.0.get(key)?.record),
-        )?;
+        let (revision, found) =
+            reader.list_again(&PREFIXES.map(Key::from), |_| true, |key| Some(&self.0.get(key)?.record))?;
         Ok((revision, self.decode(&found)))
     }
 
