@@ -8,59 +8,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
 use appliance_dataplane::policy::set_cost::{self, Cost, SetUse, Totals};
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::{Fatal, Key, Op, Reader, Revision};
+use appliance_resources::{AnyResource, ResourceKey, Status};
+use appliance_storage::{Fatal, Key, Op, Reader};
 
+use super::set_bound::{
+    Calculation, Known, NETWORKS_MAX, SELECTOR_COST_MAX, SETS, decode, has_cost, object_key,
+};
 use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
-use crate::{bans, stored};
-
-/// Upper limit for the networks in all GlobalNetworkSets and NetworkSets together.
-const NETWORKS_MAX: usize = 1_000_000;
-
-/// Upper limit for what selectors cost in addition to one copy of each network set, counted in networks.
-const SELECTOR_COST_MAX: usize = 2_000_000;
+use crate::stored;
 
 /// Decoding so many bytes takes about a millisecond.
 const SMALL_BYTES: usize = 64 * 1024;
-
-const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
-
-const WITH_RULES: [Kind; 5] = [
-    Kind::GlobalNetworkPolicy,
-    Kind::NetworkPolicy,
-    Kind::StagedGlobalNetworkPolicy,
-    Kind::StagedNetworkPolicy,
-    Kind::Profile,
-];
 
 /// What each stored object costs, so that a check decodes only those that have changed. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SetBudget {
     known: Arc<Mutex<Known>>,
     bans: Bans,
-}
-
-#[derive(Default)]
-struct Known {
-    /// All changes up to this revision are included.
-    revision: Revision,
-    /// Those that cost anything.
-    objects: BTreeMap<Key, Arc<SetUse>>,
-    totals: Totals,
-    /// The sum of the shares of all changes so far. Only its differences matter, so it may wrap.
-    added: usize,
-    last_calculation: Calculation,
-}
-
-/// With this, the next writes need no calculation, until their shares together could reach the limit.
-#[derive(Clone, Copy, Default)]
-struct Calculation {
-    /// An upper bound for [`Cost::if_copied`] at that time.
-    if_copied: usize,
-    /// [`Known::added`] at that time.
-    added: usize,
 }
 
 /// An object after a change.
@@ -171,71 +137,6 @@ fn costs(changes: &BTreeMap<ResourceKey, Changed>) -> Vec<(Key, Arc<SetUse>)> {
     changes.iter().map(cost).collect()
 }
 
-impl Known {
-    /// Decides from the totals and the last calculation. That is enough for nearly all writes, so their cost does not depend on the number of objects.
-    fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
-        let totals =
-            changes.iter().fold(self.totals, |totals, (key, new)| totals.replace(self.cost(key), new));
-        let is_same = changes.iter().all(|(key, new)| **new == *self.cost(key).unwrap_or(&SetUse::default()));
-        let Calculation { if_copied, added } = self.last_calculation;
-        let new = changes
-            .iter()
-            .map(|(key, new)| self.share_of_change(totals, key, new))
-            .fold(0, usize::saturating_add);
-        let if_copied = if_copied.saturating_add(self.added.wrapping_sub(added)).saturating_add(new);
-        is_same
-            || (totals.networks <= NETWORKS_MAX
-                && totals.overhead_at_most().min(if_copied) <= SELECTOR_COST_MAX)
-    }
-
-    /// What a change can take from the cost: with the objects that it replaces, and with labels of profiles that end matches.
-    fn hidden_by(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
-        let with_both = changes.iter().fold(self.totals, |totals, (_, new)| totals.replace(None, new));
-        let replaced = changes.iter().filter_map(|(key, _)| self.cost(key));
-        let profiles = changes.iter().map(|(_, new)| new.as_ref()).filter(|new| new.is_profile());
-        shares(with_both, replaced.chain(profiles))
-    }
-
-    /// What a change can add to the cost. A profile that loses a label can make a set match more selectors, too.
-    fn share_of_change(&self, after: Totals, key: &Key, new: &SetUse) -> usize {
-        let old_profile = self.cost(key).filter(|old| old.is_profile());
-        shares(after, old_profile.into_iter().chain([new]))
-    }
-
-    fn cost(&self, key: &Key) -> Option<&SetUse> {
-        self.objects.get(key).map(Arc::as_ref)
-    }
-
-    /// Reads the objects that have changed since the last call.
-    fn update(&mut self, reader: &Reader, bans: &Bans) -> Result<(), Fatal> {
-        let kinds = [&SETS[..], &WITH_RULES].concat();
-        let (revision, keys) = bans.changed_others(reader, &kinds, self.revision, &self.objects)?;
-        for key in keys {
-            // Bans have a limit of their own.
-            let record =
-                reader.get(&key)?.filter(|record| bans::records::decode(&key, &record.value).is_none());
-            let cost = record.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));
-            self.set(key, cost.unwrap_or_default());
-        }
-        self.revision = revision;
-        Ok(())
-    }
-
-    fn set(&mut self, key: Key, cost: SetUse) {
-        self.totals = self.totals.replace(self.cost(&key), &cost);
-        self.added = self.added.wrapping_add(self.share_of_change(self.totals, &key, &cost));
-        if cost == SetUse::default() {
-            self.objects.remove(&key);
-        } else {
-            self.objects.insert(key, Arc::new(cost));
-        }
-    }
-}
-
-fn shares<'a>(totals: Totals, objects: impl Iterator<Item = &'a SetUse>) -> usize {
-    objects.map(|object| totals.share_at_most(object)).fold(0, usize::saturating_add)
-}
-
 fn check_networks(before: &[Arc<SetUse>], after: &[Arc<SetUse>]) -> Result<(), String> {
     let networks = Totals::of(after).networks;
     if networks > NETWORKS_MAX && networks > Totals::of(before).networks {
@@ -268,79 +169,16 @@ fn check_selectors(
     Ok(Some(cost))
 }
 
-/// An object that cannot be read has no effect on the hosts either.
-fn decode(key: &ResourceKey, value: &[u8]) -> SetUse {
-    stored::decode(key, value).map(|object| SetUse::of(&object)).unwrap_or_default()
-}
-
-fn object_key(key: &Key) -> Option<ResourceKey> {
-    ResourceKey::parse(key.as_str()?).filter(has_cost)
-}
-
-fn has_cost(key: &ResourceKey) -> bool {
-    SETS.contains(&key.kind) || WITH_RULES.contains(&key.kind)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use appliance_resources::{GlobalNetworkSet, Unknown};
+    use appliance_resources::{Kind, Unknown};
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{TestRegistry, costly_policy, with_role};
-
-    fn set(name: usize, networks: usize) -> Arc<SetUse> {
-        let mut set = GlobalNetworkSet::default();
-        set.metadata.labels.insert("role".to_owned(), format!("s{name}"));
-        set.spec.nets = vec![String::new(); networks];
-        Arc::new(SetUse::of(&set.into()))
-    }
-
-    #[tokio::test]
-    async fn followed_totals_are_those_of_a_new_list() {
-        let node = TestRegistry::start().await;
-        let (reader, mut followed) = (node.registry.reader(), Known::default());
-        for (name, networks, all) in [("a", 3, 3), ("b", 2, 5), ("a", 1, 3)] {
-            let nets: Vec<String> = (0..networks).map(|number| format!("10.0.0.{number}/32")).collect();
-            node.put("GlobalNetworkSet", name, json!({"nets": nets})).await;
-            node.put(
-                "GlobalNetworkPolicy",
-                name,
-                costly_policy("GlobalNetworkPolicy", networks)["spec"].clone(),
-            )
-            .await;
-            let mut listed = Known::default();
-            followed
-                .update(reader, &Bans::default())
-                .and_then(|()| listed.update(reader, &Bans::default()))
-                .unwrap();
-            assert_eq!((followed.totals, followed.totals.networks), (listed.totals, all));
-        }
-        followed.set(Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path()), SetUse::default());
-        assert_eq!(followed.totals.networks, 1);
-    }
-
-    #[tokio::test]
-    async fn update_does_not_look_at_unchanged_objects() {
-        let node = TestRegistry::start().await;
-        let (reader, mut known) = (node.registry.reader(), Known::default());
-        node.put("GlobalNetworkSet", "a", json!({})).await;
-        known.update(reader, &Bans::default()).unwrap();
-        // A list would find it again.
-        known.objects.clear();
-        node.put("GlobalNetworkSet", "b", json!({})).await;
-        known.update(reader, &Bans::default()).unwrap();
-        let changed = Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path());
-        assert_eq!(Vec::from_iter(known.objects.keys()), [&changed]);
-    }
-
-    fn policy(selector: &str) -> SetUse {
-        let rule = json!({"action": "Deny", "source": {"selector": selector}});
-        let policy = with_role("GlobalNetworkPolicy", "p", &json!({"ingress": [rule]}));
-        SetUse::of(&AnyResource::from_value(policy, Unknown::Refuse).unwrap())
-    }
+    use crate::policy_cache::set_bound::tests::{policy, set};
+    use crate::testing::{TestRegistry, costly_policy};
 
     /// From about 1,400 pairs on, the totals alone do not show that the policy is within the limit.
     #[tokio::test]
@@ -366,42 +204,6 @@ mod tests {
             }
         }
         assert!((2..10).contains(&calculations.len()), "{calculations:?}");
-    }
-
-    #[test]
-    fn bound_between_calculations_is_never_too_low() {
-        let mut known = Known::default();
-        for number in 0..60 {
-            let cost = match number % 3 {
-                0 => Arc::into_inner(set(number % 4, 50 * number)).unwrap(),
-                1 => policy(&format!("role != 's{}'", number % 7)),
-                _ => SetUse::default(),
-            };
-            known.set(Key::from(format!("/{}", number % 11)), cost);
-            let cost = set_cost::cost(&Vec::from_iter(known.objects.values().cloned()), &|| true);
-            assert!(cost.overhead <= cost.if_copied && cost.if_copied <= known.added, "{number}: {cost:?}");
-        }
-    }
-
-    #[test]
-    fn profile_that_is_never_stored_does_not_lower_the_bound() {
-        let in_namespace = json!({"apiVersion": "projectcalico.org/v3", "kind": "NetworkSet",
-            "metadata": {"name": "s", "namespace": "x"}, "spec": {"nets": ["10.0.0.0/8"]}});
-        let without_label =
-            json!({"ingress": [{"action": "Deny", "source": {"namespaceSelector": "!has(env)"}}]});
-        let profile = with_role("Profile", "kns.x", &json!({"labelsToApply": {"pcns.env": "test"}}));
-        let [set, policy, profile] =
-            [in_namespace, with_role("GlobalNetworkPolicy", "p", &without_label), profile]
-                .map(|object| SetUse::of(&AnyResource::from_value(object, Unknown::Refuse).unwrap()));
-        let mut known = Known::default();
-        known.set("/set".into(), set);
-        known.set("/policy".into(), policy);
-        let profile = Arc::new(profile);
-        let stored = Vec::from_iter(known.objects.values().cloned());
-        let tried = [&stored[..], &[Arc::clone(&profile)]].concat();
-        let [stored, tried] = [stored, tried].map(|objects| set_cost::cost(&objects, &|| true).if_copied);
-        assert_eq!((stored, tried), (2, 0));
-        assert!(known.hidden_by(&[("/profile".into(), profile)]) >= stored);
     }
 
     #[test]

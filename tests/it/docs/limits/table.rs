@@ -78,8 +78,8 @@ const OBJECTS: &[Limit] = &[
 
 #[rustfmt::skip]
 const SETS: &[Limit] = &[
-    limit("networks in all sets together", "appliance/registry/src/policy_cache/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
-    limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+    limit("networks in all sets together", "appliance/registry/src/policy_cache/set_bound.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
+    limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_bound.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
 ];
 
 #[rustfmt::skip]
