@@ -87,6 +87,21 @@ fn host_opens_and_closes_without_a_node() {
     assert!(refused.contains("cannot delete resource"), "{refused}");
 }
 
+/// Blocks have a base chain of their own, which needs its own rule for that.
+#[test]
+fn blocked_address_reaches_a_disarmed_host() {
+    let testbed = Testbed::enforcing(BARE);
+    let (ipv4, ipv6) = (testbed.x.ipv4.to_string(), testbed.x.ipv6.to_string());
+    let _ = testbed.node.ctl(&["block", &ipv4, &ipv6, "--wait"]).success();
+    let reaches_ssh = || [testbed.reaches(22), testbed.reaches6(22)];
+    assert_eq!(reaches_ssh(), [false, false], "a block also closes the failsafe ports");
+    let _ = disarm(&testbed, "blocked by mistake").success();
+    assert_eq!(reaches_ssh(), [true, true]);
+    assert!(is_open(&testbed));
+    let _ = emergency(&testbed, &["arm"]).success();
+    assert_eq!(reaches_ssh(), [false, false]);
+}
+
 #[test]
 fn long_reason_is_recorded() {
     let testbed = Testbed::enforcing(BARE);
