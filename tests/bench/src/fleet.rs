@@ -151,6 +151,19 @@ impl Fleet {
         Usage { cpu: process::cpu(pid), received, sent }
     }
 
+    /// Gives all threads of a node the highest priority. New threads inherit it.
+    ///
+    /// # Panics
+    /// If the node does not run.
+    pub fn prefer(&self, number: usize) {
+        let pid = self.nodes[number].pid().expect("a running node");
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the threads of a node");
+        let mut renice = std::process::Command::new("renice");
+        renice.args(["--priority", "-20", "--pid"]).args(threads.flatten().map(|thread| thread.file_name()));
+        // The status does not matter: it is an error if a thread has just ended.
+        renice.output().expect("run renice");
+    }
+
     /// The resident memory of a node in bytes.
     #[must_use]
     pub fn memory(&self, number: usize) -> u64 {

@@ -42,7 +42,7 @@ pub fn median(round: impl FnMut(usize) -> f64) -> f64 {
 
 /// The median of at least one value.
 #[must_use]
-pub fn middle(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
+pub fn middle<T: Copy + PartialOrd>(mut values: Vec<T>) -> T {
+    values.sort_by(|one, other| one.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal));
     values[values.len() / 2]
 }

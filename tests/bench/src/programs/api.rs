@@ -11,7 +11,7 @@ use appliance_bench::appliance_cluster::ApplianceCluster;
 use appliance_bench::etcd_clients::EtcdClients;
 use appliance_bench::etcd_cluster::Etcd;
 use appliance_bench::load::Target;
-use appliance_bench::targets::{print_heading, print_ratio, print_row};
+use appliance_bench::targets::{middle, print_heading, print_ratio, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::h2::{Connection, credentials};
 use appliance_tests::netns::{Host, Lan};
@@ -214,7 +214,6 @@ fn time(work: impl FnOnce()) -> Duration {
 }
 
 /// In milliseconds.
-fn median(mut times: Vec<Duration>) -> f64 {
-    times.sort_unstable();
-    times[times.len() / 2].as_secs_f64() * 1e3
+fn median(times: Vec<Duration>) -> f64 {
+    middle(times).as_secs_f64() * 1e3
 }

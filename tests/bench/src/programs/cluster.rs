@@ -12,6 +12,7 @@ use appliance_bench::appliance_cluster::ApplianceCluster;
 use appliance_bench::cluster::BenchCluster;
 use appliance_bench::etcd_cluster::Etcd;
 use appliance_bench::load::{self, READ, Round, Target, Work};
+use appliance_bench::targets::middle;
 use appliance_bench::watching::{self, WatchLatency};
 use appliance_bench::{disk, failover};
 use appliance_tests::netns::{Host, Lan, Namespace};
@@ -271,7 +272,7 @@ impl Bench {
             took.as_millis(),
             cluster.rss(follower) as f64 / 1e6
         );
-        Footprint { rss: median(rss), disk: median(disk), start: took }
+        Footprint { rss: middle(rss), disk: middle(disk), start: took }
     }
 
     async fn load<S: BenchCluster>(&self, cluster: &S, objects: u64) {
@@ -314,11 +315,6 @@ impl Footprint {
             ratio(self.start, etcd.start)
         );
     }
-}
-
-fn median(mut values: Vec<u64>) -> u64 {
-    values.sort_unstable();
-    values[values.len() / 2]
 }
 
 fn megabytes(values: &[u64]) -> String {

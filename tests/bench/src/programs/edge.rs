@@ -3,7 +3,7 @@
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{print_heading, print_row};
+use appliance_bench::targets::{middle, print_heading, print_row};
 use appliance_tests::cluster::{API_PORT, Cluster, PEER_PORT, port};
 use appliance_tests::eventually::within;
 use appliance_tests::netem::Link;
@@ -49,10 +49,7 @@ fn compare_ports() {
             times.push(start.elapsed().as_secs_f64());
         }
     }
-    let [api, peer] = times.map(|mut times| {
-        times.sort_by(f64::total_cmp);
-        times[CHANGES / 2]
-    });
+    let [api, peer] = times.map(middle);
     print_row("time for a change, API port against peer port", api / peer, Some(1.2));
 }
 

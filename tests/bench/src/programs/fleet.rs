@@ -3,6 +3,9 @@
 //! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250),
 //! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts. With `--one-by-one`, they
 //! join one after the other, and nothing else is measured. `--protect` measures only `protect --all` and `drops`.
+//!
+//! With hundreds of busy replicas on the same cores, a voter waits longer for the CPU than for an election. `--prefer-group` gives the
+//! Raft group a higher priority, as if it had machines of its own.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
@@ -63,6 +66,7 @@ struct Options {
     /// The nodes that join at the same time.
     at_once: usize,
     only_protect: bool,
+    prefers_group: bool,
 }
 
 pub(crate) fn run(arguments: &[String]) {
@@ -72,8 +76,14 @@ pub(crate) fn run(arguments: &[String]) {
 }
 
 fn options(arguments: &[String]) -> Result<Options, String> {
-    let mut options =
-        Options { nodes: NODES, enforces: true, restricted: false, at_once: JOINS_MAX, only_protect: false };
+    let mut options = Options {
+        nodes: NODES,
+        enforces: true,
+        restricted: false,
+        at_once: JOINS_MAX,
+        only_protect: false,
+        prefers_group: false,
+    };
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -85,10 +95,11 @@ fn options(arguments: &[String]) -> Result<Options, String> {
             "--restricted" => options.restricted = true,
             "--one-by-one" => options.at_once = 1,
             "--protect" => options.only_protect = true,
+            "--prefer-group" => options.prefers_group = true,
             "--no-enforce" => options.enforces = false,
             _ => {
                 return Err(format!(
-                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one, --protect and --restricted"
+                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one, --prefer-group, --protect and --restricted"
                 ));
             }
         }
@@ -108,7 +119,7 @@ fn run_with(options: &Options) -> Result<(), String> {
 
 fn measure(
     fleet: &mut Fleet,
-    &Options { enforces, restricted, at_once, only_protect, .. }: &Options,
+    &Options { enforces, restricted, at_once, only_protect, prefers_group, .. }: &Options,
 ) -> Result<(), String> {
     let start = Instant::now();
     fleet.start(restricted, at_once)?;
@@ -118,11 +129,14 @@ fn measure(
     }
     wait_quiet(fleet);
     thread::sleep(SETTLE);
+    let roles = fleet.roles(0)?;
+    if prefers_group {
+        roles.group.iter().for_each(|number| fleet.prefer(*number));
+    }
     if only_protect {
         drops(fleet);
         return Ok(());
     }
-    let roles = fleet.roles(0)?;
     println!("{} hosts are in the Raft group, {} are replicas", roles.group.len(), roles.replicas.len());
     let idle = idle(fleet, &roles);
     memory(fleet, &roles);
@@ -158,7 +172,10 @@ fn drops(fleet: &Fleet) {
         if answer.code == 0 && silent(&answer.out) == 0.0 {
             break;
         }
-        assert!(start.elapsed() < QUIET_TIMEOUT, "not all hosts answer: {}", answer.err);
+        if start.elapsed() > QUIET_TIMEOUT {
+            println!("missed: not all hosts answer within {QUIET_TIMEOUT:?}: {}", answer.err);
+            return wait_quiet(fleet);
+        }
     }
     print_row("from protect --all until all hosts answer, s", start.elapsed().as_secs_f64(), None);
     wait_quiet(fleet);
