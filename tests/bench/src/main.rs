@@ -13,13 +13,7 @@ use crate::programs::{MANY_HOSTS, USUAL};
 fn main() -> ExitCode {
     prerequisites::check();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let Some((wanted, arguments)) = arguments.split_first() else {
-        for (name, run) in USUAL {
-            println!("\n== {name}");
-            run(&[]);
-        }
-        return ExitCode::SUCCESS;
-    };
+    let Some((wanted, arguments)) = arguments.split_first() else { return run_usual() };
     let all = [USUAL, MANY_HOSTS].concat();
     let Some((_, run)) = all.iter().find(|(name, _)| name == wanted) else {
         let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
@@ -28,4 +22,20 @@ fn main() -> ExitCode {
     };
     run(arguments);
     ExitCode::SUCCESS
+}
+
+/// A benchmark that fails does not end the run, which takes an hour.
+fn run_usual() -> ExitCode {
+    let mut failed = Vec::new();
+    for (name, run) in USUAL {
+        println!("\n== {name}");
+        if std::panic::catch_unwind(|| run(&[])).is_err() {
+            failed.push(*name);
+        }
+    }
+    if failed.is_empty() {
+        return ExitCode::SUCCESS;
+    }
+    eprintln!("bench: these benchmarks have failed: {}", failed.join(", "));
+    ExitCode::FAILURE
 }

@@ -2,7 +2,7 @@
 //!
 //! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. After each day, the clock of
 //! the node is set forward, because the store keeps all changes of the last hour.
-//! `bench_bans memory` runs only the first part, and `bench_bans month 60` only the second, for 60 days.
+//! `bench bans memory` runs only the first part, and `bench bans month 60` only the second, for 60 days.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
