@@ -42,7 +42,7 @@ pub(super) struct Known {
 /// With this, the next writes need no calculation, until their shares together could reach the limit.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Calculation {
-    /// An upper bound for [`Cost::if_copied`] at that time.
+    /// An upper bound for `Cost::if_copied` at that time.
     pub(super) if_copied: usize,
     /// [`Known::added`] at that time.
     pub(super) added: usize,
