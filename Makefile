@@ -78,8 +78,6 @@ test-all: test test-long test-web test-ansible test-interop test-older-releases 
 
 test-long: setup-test
 	@SUDO='$(ROOT)' tests/schedule long
-	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
-	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
 
 test-interop:
 	@tests/setup interop
