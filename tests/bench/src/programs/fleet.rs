@@ -172,10 +172,7 @@ fn drops(fleet: &Fleet) {
         if answer.code == 0 && silent(&answer.out) == 0.0 {
             break;
         }
-        if start.elapsed() > QUIET_TIMEOUT {
-            println!("missed: not all hosts answer within {QUIET_TIMEOUT:?}: {}", answer.err);
-            return wait_quiet(fleet);
-        }
+        assert!(start.elapsed() < QUIET_TIMEOUT, "not all hosts answer: {}", answer.err);
     }
     print_row("from protect --all until all hosts answer, s", start.elapsed().as_secs_f64(), None);
     wait_quiet(fleet);
