@@ -24,7 +24,7 @@ const HELP: &str = "{about}
 Everyday commands:
   status   Show what is open, closed and blocked
   import   Take over the rules of ufw, firewalld, iptables or nftables
-  protect  Close all ports except SSH
+  protect  Close all ports except those of SSH and the cluster
   allow    Open a port: appliance allow 443/tcp
   deny     Close a port
   block    Drop everything from an address

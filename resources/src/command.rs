@@ -29,7 +29,7 @@ object! {
 
     /// Exactly one command, and its options.
     pub struct CommandSpec {
-        /// Closes all ports of hosts except SSH.
+        /// Closes all ports of hosts except those of SSH and the cluster.
         "protect" => protect: Option<ProtectSpec>,
         /// Opens all ports of hosts again.
         "unprotect" => unprotect: Option<UnprotectSpec>,

@@ -114,7 +114,7 @@ pub(crate) struct GeneralFlags {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Close all ports of a host except SSH, also those that containers publish
+    /// Close the ports of a host and those that its containers publish, except for SSH and the cluster
     Protect(firewall::Protect),
     /// Protect a host with the rules of ufw, firewalld, iptables or nftables
     Import(firewall::Import),
