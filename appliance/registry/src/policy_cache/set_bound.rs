@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use appliance_dataplane::policy::set_cost::{SetUse, Totals};
+use appliance_dataplane::policy::set_cost::{Cost, SetUse, Totals};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision};
 
@@ -30,25 +30,66 @@ const WITH_RULES: [Kind; 5] = [
 #[derive(Default)]
 pub(super) struct Known {
     /// All changes up to this revision are included.
-    pub(super) revision: Revision,
+    revision: Revision,
     /// Those that cost anything.
-    pub(super) objects: BTreeMap<Key, Arc<SetUse>>,
+    objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
     /// The sum of the shares of all changes so far. Only its differences matter, so it may wrap.
-    pub(super) added: usize,
-    pub(super) last_calculation: Calculation,
+    added: usize,
+    last_calculation: Calculation,
 }
 
 /// With this, the next writes need no calculation, until their shares together could reach the limit.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Calculation {
+struct Calculation {
     /// An upper bound for `Cost::if_copied` at that time.
-    pub(super) if_copied: usize,
+    if_copied: usize,
     /// [`Known::added`] at that time.
-    pub(super) added: usize,
+    added: usize,
+}
+
+/// The input of a calculation, which runs without the lock of [`Known`].
+pub(super) struct Proposal {
+    /// The costs of the stored objects.
+    pub(super) before: Vec<Arc<SetUse>>,
+    /// The same with the change.
+    pub(super) after: Vec<Arc<SetUse>>,
+    /// [`Known::added`] at the start.
+    added: usize,
+    /// What the change can take from the cost.
+    hidden: usize,
 }
 
 impl Known {
+    pub(super) fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    pub(super) fn propose(&self, changes: Vec<(Key, Arc<SetUse>)>) -> Proposal {
+        let hidden = self.hidden_by(&changes);
+        let mut after = self.objects.clone();
+        after.extend(changes);
+        Proposal {
+            before: self.objects.values().cloned().collect(),
+            after: after.into_values().collect(),
+            added: self.added,
+            hidden,
+        }
+    }
+
+    /// Keeps the cost of a proposal as the bound for the next writes.
+    pub(super) fn remember(&mut self, proposal: &Proposal, cost: &Cost) {
+        // The change may never be stored, so the bound must also hold without it.
+        let if_copied = cost.if_copied.saturating_add(proposal.hidden);
+        self.last_calculation = Calculation { if_copied, added: proposal.added };
+    }
+
+    /// A value that differs for each calculation.
+    #[cfg(test)]
+    pub(super) fn added_at_last_calculation(&self) -> usize {
+        self.last_calculation.added
+    }
+
     /// Decides from the totals and the last calculation. That is enough for nearly all writes, so their cost does not depend on the number of objects.
     pub(super) fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
         let totals =
@@ -66,7 +107,7 @@ impl Known {
     }
 
     /// What a change can take from the cost: with the objects that it replaces, and with labels of profiles that end matches.
-    pub(super) fn hidden_by(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
+    fn hidden_by(&self, changes: &[(Key, Arc<SetUse>)]) -> usize {
         let with_both = changes.iter().fold(self.totals, |totals, (_, new)| totals.replace(None, new));
         let replaced = changes.iter().filter_map(|(key, _)| self.cost(key));
         let profiles = changes.iter().map(|(_, new)| new.as_ref()).filter(|new| new.is_profile());

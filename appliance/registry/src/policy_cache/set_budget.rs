@@ -11,9 +11,7 @@ use appliance_dataplane::policy::set_cost::{self, Cost, SetUse, Totals};
 use appliance_resources::{AnyResource, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader};
 
-use super::set_bound::{
-    Calculation, Known, NETWORKS_MAX, SELECTOR_COST_MAX, SETS, decode, has_cost, object_key,
-};
+use super::set_bound::{Known, NETWORKS_MAX, SELECTOR_COST_MAX, SETS, decode, has_cost, object_key};
 use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
@@ -89,21 +87,17 @@ impl SetBudget {
         if known.surely_fits(&changes) {
             return Ok(());
         }
-        let (mut objects, added, hidden) = (known.objects.clone(), known.added, known.hidden_by(&changes));
+        let proposal = known.propose(changes);
         drop(known);
-        let before: Vec<_> = objects.values().cloned().collect();
-        objects.extend(changes);
-        let after: Vec<_> = objects.into_values().collect();
-        check_networks(&before, &after).map_err(Status::bad_request)?;
-        let cost = check_selectors(&before, &after, may_continue).map_err(Status::bad_request)?;
+        check_networks(&proposal.before, &proposal.after).map_err(Status::bad_request)?;
+        let cost =
+            check_selectors(&proposal.before, &proposal.after, may_continue).map_err(Status::bad_request)?;
         if !may_continue() {
             // The calculation has ended early, so its result is too low to keep.
             return Ok(());
         }
         if let Some(cost) = cost {
-            // The change may never be stored, so the bound must also hold without it.
-            let calculation = Calculation { if_copied: cost.if_copied.saturating_add(hidden), added };
-            self.known.lock().unwrap_or_else(PoisonError::into_inner).last_calculation = calculation;
+            self.known.lock().unwrap_or_else(PoisonError::into_inner).remember(&proposal, &cost);
         }
         Ok(())
     }
@@ -111,7 +105,7 @@ impl SetBudget {
     /// Checks on this thread, if no other check runs and there is little to decode. The switch to another thread would cost more.
     fn fits_at_once(&self, reader: &Reader, changes: &BTreeMap<ResourceKey, Changed>) -> Result<bool, Fatal> {
         let Ok(mut known) = self.known.try_lock() else { return Ok(false) };
-        if !reader.has_few_changes(known.revision, SMALL_BYTES) {
+        if !reader.has_few_changes(known.revision(), SMALL_BYTES) {
             return Ok(false);
         }
         known.update(reader, &self.bans)?;
@@ -200,7 +194,7 @@ mod tests {
                     .unwrap();
                 let mut known = budget.known.lock().unwrap();
                 known.set(Key::from(key.path()), Arc::into_inner(cost).unwrap());
-                calculations.insert(known.last_calculation.added);
+                calculations.insert(known.added_at_last_calculation());
             }
         }
         assert!((2..10).contains(&calculations.len()), "{calculations:?}");
