@@ -154,14 +154,18 @@ impl Fleet {
     /// Gives all threads of a node the highest priority. New threads inherit it.
     ///
     /// # Panics
-    /// If the node does not run.
+    /// If the node does not run, or keeps its priority.
     pub fn prefer(&self, number: usize) {
         let pid = self.nodes[number].pid().expect("a running node");
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the threads of a node");
         let mut renice = std::process::Command::new("renice");
         renice.args(["--priority", "-20", "--pid"]).args(threads.flatten().map(|thread| thread.file_name()));
-        // The status does not matter: it is an error if a thread has just ended.
-        renice.output().expect("run renice");
+        // renice also fails if a thread has just ended, so its line for the main thread decides.
+        let output = renice.env("LC_ALL", "C").output().expect("run renice");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let main_thread = printed.lines().find(|line| line.starts_with(&format!("{pid} ")));
+        let is_changed = main_thread.is_some_and(|line| line.ends_with("new priority -20"));
+        assert!(is_changed, "renice: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// The resident memory of a node in bytes.

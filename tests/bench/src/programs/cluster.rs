@@ -231,9 +231,7 @@ impl Bench {
             // Continue only after the killed member has returned.
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
-        of_ours.sort_unstable();
-        of_etcd.sort_unstable();
-        let (our_median, etcd_median) = (of_ours[FAILOVERS / 2], of_etcd[FAILOVERS / 2]);
+        let (our_median, etcd_median) = (middle(of_ours.clone()), middle(of_etcd.clone()));
         println!(
             "ours {}, etcd {}, ratio of medians {:.2} (aim: under 2000 ms)",
             list(&of_ours),

@@ -4,8 +4,8 @@
 //! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts. With `--one-by-one`, they
 //! join one after the other, and nothing else is measured. `--protect` measures only `protect --all` and `drops`.
 //!
-//! With hundreds of busy replicas on the same cores, a voter waits longer for the CPU than for an election. `--prefer-group` gives the
-//! Raft group a higher priority, as if it had machines of its own.
+//! `--prefer-group` gives the Raft group a higher priority, as if it had machines of its own. That shows which elections come only from
+//! the shared cores.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
