@@ -30,7 +30,7 @@ help:
 	@echo 'make test-older-releases  rolling upgrades from the older releases (part of test-all, but not of CI)'
 	@echo 'make test-fuzz       each fuzz target with a fixed seed (part of test-all)'
 	@echo 'make test-fuzz-long  each fuzz target for ten minutes, with a new seed'
-	@echo 'make test-random     make test with new seeds'
+	@echo 'make test-random     make test and make test-long with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make test-boot       install, reboot, upgrade and remove both packages, and run the image, in virtual machines'
 	@echo 'make test-nmap       nmap checks status beside Docker and WireGuard, in a virtual machine (part of test-boot)'
@@ -106,7 +106,7 @@ test-ansible:
 
 test-random:
 	@seed=$$(od -A n -N 4 -t u4 /dev/urandom | tr -d ' ') && set -x && \
-		APPLIANCE_SEED=$$seed PROPTEST_RNG_SEED=$$seed SIM_FIRST=$$seed $(MAKE) test
+		APPLIANCE_SEED=$$seed PROPTEST_RNG_SEED=$$seed SIM_FIRST=$$seed $(MAKE) test test-long
 
 test-platforms: setup-test
 	@tests/setup platforms

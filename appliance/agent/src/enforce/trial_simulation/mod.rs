@@ -21,7 +21,11 @@ const SCHEDULES: u64 = 500;
 #[test]
 fn no_host_enforces_an_unconfirmed_trial_for_too_long() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let seeds = number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(SCHEDULES), |seed| seed..seed + 1);
+    let (first, count) = match number("SIM_SEED") {
+        Some(seed) => (seed, 1),
+        None => (number("SIM_FIRST").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SCHEDULES)),
+    };
+    let seeds = first..first + count;
     let mut enforced = 0;
     for seed in seeds.clone() {
         let steps = schedule::random(seed);
