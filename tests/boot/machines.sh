@@ -21,7 +21,8 @@ make_disk() (
 	install -D -m 600 "$disks/key.pub" "$root/root/.ssh/authorized_keys"
 	# The kernel's command line names the host. apt has no network.
 	rm -f "$root/etc/hostname" "$root/etc/apt/sources.list" "$root/etc/systemd/system/timers.target.wants/"*
-	printf '/dev/vda / ext4 defaults 0 0\n/dev/vdb /srv ext4 errors=remount-ro 0 2\n' >"$root/etc/fstab"
+	# On a busy host, udev needs longer than the usual 90 seconds, after which the boot would stop.
+	printf '/dev/vda / ext4 defaults 0 0\n/dev/vdb /srv ext4 errors=remount-ro,x-systemd.device-timeout=10min 0 2\n' >"$root/etc/fstab"
 	for n in 1 2 3; do
 		printf '[Match]\nMACAddress=52:54:00:00:00:0%s\n[Network]\nAddress=10.9.0.%s/24\nGateway=10.9.0.254\nLinkLocalAddressing=no\n' $n $n \
 			>"$root/etc/systemd/network/$n.network"
