@@ -9,7 +9,7 @@ use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::packets;
-use appliance_tests::process::{cpu, disk, own_data, rss};
+use appliance_tests::process::{cpu, disk, own_data, peak_rss, rss};
 use appliance_tests::testbed::object;
 
 const POLICIES: usize = 100;
@@ -47,6 +47,8 @@ pub(crate) fn run(_arguments: &[String]) {
         let (cpu, written) = used(node);
         let per_day = (written - written_before) as f64 * 86_400.0 / IDLE.as_secs_f64();
         let pid = node.pid().expect("a running node");
+        // A kernel can reclaim unused code without a lack of memory, so the present value alone would be too low.
+        print_row(&format!("{name}: highest resident memory, MB"), peak_rss(pid) as f64 / 1e6, None);
         print_row(&format!("{name}: resident memory, MB"), rss(pid) as f64 / 1e6, None);
         print_row(&format!("{name}: of that its own data, MB"), own_data(pid) as f64 / 1e6, None);
         print_row(
