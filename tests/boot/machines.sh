@@ -85,9 +85,9 @@ on() {
 # copy N FILE NAME
 copy() { on "$1" "cat >$3" <"$2"; }
 
-# eventually COMMAND...: repeats a command for up to five minutes.
+# eventually COMMAND...: repeats a command for up to ten minutes, because an emulated reboot alone can take four.
 eventually() {
-	deadline=$(($(date +%s) + 300))
+	deadline=$(($(date +%s) + 600))
 	until "$@" >"$work/last" 2>&1; do
 		[ "$(date +%s)" -lt $deadline ] || fail "still fails: $*: $(cat "$work/last")"
 		sleep 2
