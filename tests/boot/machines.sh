@@ -85,7 +85,7 @@ on() {
 # copy N FILE NAME
 copy() { on "$1" "cat >$3" <"$2"; }
 
-# eventually COMMAND...: repeats a command for up to ten minutes, because an emulated reboot alone can take four.
+# eventually COMMAND...: repeats a command for up to ten minutes, because an emulated reboot takes minutes.
 eventually() {
 	deadline=$(($(date +%s) + 600))
 	until "$@" >"$work/last" 2>&1; do
