@@ -107,7 +107,7 @@ const empty = () =>
   h(
     '.empty',
     h('h1', { tabindex: -1 }, 'No host is protected yet'),
-    h('p', `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. This closes all of a host except SSH and HTTPS:`),
+    h('p', `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. This closes the ports of a host, except for SSH, HTTPS and the cluster:`),
     h('pre', `appliance ctl protect ${state.cluster.members[0].name} --allow https --confirm 10m`),
     h('p.dim', 'With ', h('code.nw', '--confirm'), ' the change reverts by itself unless you keep it. To watch first what would be denied, use ', h('code.nw', '--observe'), '.'),
   );
