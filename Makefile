@@ -118,11 +118,11 @@ test-boot:
 	@tests/setup ansible
 	$(MAKE) image ARCH=amd64
 	$(MAKE) package ARCH=arm64
-	$(ROOT) tests/boot/run
-	$(ROOT) tests/boot/upgrade
-	$(ROOT) tests/boot/rpm
 	$(ROOT) tests/boot/nmap
 	$(ROOT) tests/boot/import
+	$(ROOT) tests/boot/rpm
+	$(ROOT) tests/boot/upgrade
+	$(ROOT) tests/boot/run
 
 test-nmap:
 	@tests/setup machines

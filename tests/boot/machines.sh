@@ -10,7 +10,7 @@ step() { say "$(date +%T) $*"; }
 # make_disk NAME SUITE PACKAGES: an installation of this release, with its kernel beside it.
 make_disk() (
 	disk=$disks/$1 root=$disks/$1/root
-	recipe="$* $(cksum <tests/boot/machines.sh)"
+	recipe="$* $(sed -n '/^make_disk/,/^)/p' tests/boot/machines.sh | cksum)"
 	[ "$(cat "$disk/recipe" 2>/dev/null)" != "$recipe" ] || exit 0
 	say "installing Debian $2 into $disk"
 	rm -rf "$disk"
@@ -58,9 +58,11 @@ start() {
 	ip link set "tap$1" up master lan
 	# So packets reach the machine from the first moment of its network.
 	ip neighbour replace "10.9.0.$1" lladdr "$mac" dev lan
+	# The console lists the units, so that it shows where a boot has stopped. An emulated processor needs no mitigations.
+	options="root=/dev/vda rw console=ttyS0 quiet systemd.show_status=yes mitigations=off systemd.hostname=vm$1"
 	# Emulation works everywhere. KVM can hang if this host is a virtual machine itself.
 	qemu-system-x86_64 -accel tcg -cpu max -m 1G -display none -serial "file:$work/vm$1.log" -snapshot -device virtio-rng-pci \
-		-kernel "$disk/vmlinuz" -initrd "$disk/initrd" -append "root=/dev/vda rw console=ttyS0 quiet systemd.hostname=vm$1" \
+		-kernel "$disk/vmlinuz" -initrd "$disk/initrd" -append "$options" \
 		-drive "file=$disk/root.img,format=raw,if=virtio" -drive "file=$disk/data.img,format=raw,if=virtio" \
 		-nic "tap,ifname=tap$1,script=no,downscript=no,model=virtio-net-pci,mac=$mac" -pidfile "$work/vm$1.pid" -daemonize
 }
