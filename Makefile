@@ -25,7 +25,7 @@ help:
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
-	@echo 'make test-long       the long tests of failures and sizes, and the long simulations (part of test-all)'
+	@echo 'make test-long       the long tests of failures and sizes, and the long simulations (part of test-all, but not of CI)'
 	@echo 'make test-interop    the other clients, and the newest release (part of test-all)'
 	@echo 'make test-older-releases  rolling upgrades from the older releases (part of test-all, but not of CI)'
 	@echo 'make test-fuzz       each fuzz target with a fixed seed (part of test-all)'
