@@ -38,6 +38,15 @@ report_failed_start() {
 	[ -z "${1:-}" ] || echo "appliance: to go back: $1" >&2
 }
 
+# The action is deleted with the package, and fail2ban skips a whole jail if one of its actions is missing.
+report_jails() {
+	for file in "${DPKG_ROOT:-}"/etc/fail2ban/jail.* "${DPKG_ROOT:-}"/etc/fail2ban/jail.d/*; do
+		case $file in *.conf | *.local) ;; *) continue ;; esac
+		grep -qsE '^[^#;]*\<appliance\>' "$file" || continue
+		echo "appliance: remove the action \"appliance\" from $file, or fail2ban skips that jail at its next start." >&2
+	done
+}
+
 # report_removal COMMAND: the command deletes what the removal has kept.
 report_removal() {
 	has_table || return 0
