@@ -42,7 +42,8 @@ report_failed_start() {
 report_jails() {
 	for file in "${DPKG_ROOT:-}"/etc/fail2ban/jail.* "${DPKG_ROOT:-}"/etc/fail2ban/jail.d/*; do
 		case $file in *.conf | *.local) ;; *) continue ;; esac
-		grep -qsE '^[^#;]*\<appliance\>' "$file" || continue
+		# The name of an action stands alone or before its [options], unlike the same word in a path.
+		grep -qsE '^[^#;]*[=:[:space:]]appliance([[:space:][]|$)' "$file" || continue
 		echo "appliance: remove the action \"appliance\" from $file, or fail2ban skips that jail at its next start." >&2
 	done
 }
