@@ -255,7 +255,8 @@ fn policy_is_restored_after_constant_flushes() {
                 tokio::task::spawn_blocking(move || sh(&["ip", "netns", "exec", &name, "sh", "-c", flood]));
             flood.await.expect("it ends");
             eventually(async || {
-                if blocks_or_none(namespace) == wanted { Ok(()) } else { Err(blocks_or_none(namespace)) }
+                let listed = blocks_or_none(namespace);
+                if listed == wanted { Ok(()) } else { Err(listed) }
             })
             .await;
             let report = running.wait_report(|report: &Report| report.drift.repairs > 0).await;

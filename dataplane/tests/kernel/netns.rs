@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tokio::time::Instant;
 
 /// The nft program.
 pub(crate) const NFT: &str = "nft";
@@ -105,9 +106,14 @@ pub(crate) fn sh(words: &[&str]) -> String {
 pub(crate) async fn eventually<T: std::fmt::Debug>(mut check: impl AsyncFnMut() -> Result<(), T>) {
     let mut last_error = None;
     let succeeded = async {
-        while let Err(error) = check().await {
-            last_error = Some(error);
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        loop {
+            let began = Instant::now();
+            match check().await {
+                Ok(()) => return,
+                Err(error) => last_error = Some(error),
+            }
+            // A check that runs nft blocks the thread of the reconciler, for seconds on an emulated processor.
+            tokio::time::sleep(began.elapsed().max(Duration::from_millis(20))).await;
         }
     };
     if tokio::time::timeout(Duration::from_secs(20), succeeded).await.is_err() {
