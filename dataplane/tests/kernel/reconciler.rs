@@ -290,7 +290,11 @@ fn changes_of_every_kind_of_object_are_undone() {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), format!("flush ruleset\n{dump}")).unwrap();
             namespace.run(&format!("nft -f {}", file.path().display()));
-            eventually(async || if listed() == wanted { Ok(()) } else { Err(listed()) }).await;
+            eventually(async || {
+                let current = listed();
+                if current == wanted { Ok(()) } else { Err(current) }
+            })
+            .await;
             // Other tables are not changed.
             namespace.nft("add table ip other");
             assert!(namespace.nft("list tables").contains("other"));
