@@ -48,6 +48,11 @@ impl TestRegistry {
     /// Creates or replaces an object of Calico, as root.
     pub async fn put(&self, kind: &str, name: &str, spec: Value) {
         let object = json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        self.put_object(object).await;
+    }
+
+    /// Creates or replaces an object of any kind, as root.
+    pub async fn put_object(&self, object: Value) {
         let resource = AnyResource::from_value(object, Unknown::Refuse).expect("decodes");
         let (name, source) = ("root".to_owned(), "unix:0".to_owned());
         let author = Author { name, source, ..author::node("n1", "default objects") };

@@ -3,7 +3,7 @@
 //! A network that is never blocked is taken out of them. A member at a blocked address stays blocked, because it may be stolen, and
 //! causes an alarm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::manifest;
 use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
-use appliance_resources::{AnyResource, Kind, ResourceKey};
+use appliance_resources::{AnyResource, Kind, Reason, ResourceKey};
 use appliance_storage::{Key, Revision};
 use ipnet::IpNet;
 use tokio::time::{Instant, sleep};
@@ -43,6 +43,9 @@ const FINDINGS_MAX: usize = 10;
 
 /// Objects in one transaction.
 const BATCH_MAX: usize = 1_000;
+
+/// Upper limit for the attempts of one update. The node of a `never-block` and the leader may correct the same blocks at the same time.
+const ATTEMPTS: usize = 5;
 
 /// Runs on every member until it is aborted; only the leader does anything.
 pub async fn run(registry: Registry, node_name: String, alarms: Alarms) {
@@ -83,19 +86,27 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Reads what has changed, and corrects the blocks. Returns those that it has changed.
+    /// Reads what has changed, and corrects the blocks. Returns those that needed it, even if another writer was faster.
     pub async fn update(
         &mut self,
         registry: &Registry,
         node_name: &str,
-    ) -> Result<Vec<ResourceKey>, ApiError> {
-        let (revision, changes) = off_runtime(|| self.read(registry))?;
+    ) -> Result<BTreeSet<ResourceKey>, ApiError> {
         let write = Write::by_node(registry, author::node(node_name, "never blocked"));
-        for batch in changes.chunks(BATCH_MAX) {
-            write.transact(batch, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+        let mut corrected = BTreeSet::new();
+        let mut attempt = 1;
+        loop {
+            let (revision, changes) = off_runtime(|| self.read(registry))?;
+            corrected.extend(changes.iter().map(|change| change.key.clone()));
+            match write_in_batches(&write, &changes).await {
+                Ok(()) => {
+                    self.revision = revision;
+                    return Ok(corrected);
+                }
+                Err(error) if attempt < ATTEMPTS && is_outdated(&error) => attempt += 1,
+                Err(error) => return Err(error),
+            }
         }
-        self.revision = revision;
-        Ok(changes.into_iter().map(|change| change.key).collect())
     }
 
     /// The first problems that remain.
@@ -146,7 +157,7 @@ impl Audit {
                 Remainder::Part(rest) => {
                     let mut rest = manifest(*rest);
                     rest.meta_mut().resource_version = Some(record.mod_revision.to_string());
-                    changes.push(Change::apply(rest));
+                    changes.push(Change::replace(rest));
                 }
             }
             if !findings.is_empty() {
@@ -184,4 +195,16 @@ impl Audit {
         }
         findings
     }
+}
+
+async fn write_in_batches(write: &Write<'_>, changes: &[Change]) -> Result<(), ApiError> {
+    for batch in changes.chunks(BATCH_MAX) {
+        write.transact(batch, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+    }
+    Ok(())
+}
+
+/// Whether another writer has changed or deleted a block after it was read.
+fn is_outdated(error: &ApiError) -> bool {
+    error.is_not_found() || error.status().reason == Some(Reason::Conflict)
 }

@@ -89,7 +89,7 @@ impl Known {
             };
             if let Some(mut rest) = policy.and_then(|policy| periods::remainder(manifest(policy), now)) {
                 rest.meta_mut().resource_version = Some(revision.to_string());
-                changes.push(Change::apply(rest));
+                changes.push(Change::replace(rest));
             } else {
                 let options =
                     DeleteOptions { resource_version: Some(revision.0), ..DeleteOptions::default() };

@@ -31,6 +31,8 @@ pub(crate) mod object;
 mod own_blocks;
 pub mod plan;
 pub(crate) mod proposal;
+#[cfg(test)]
+mod race_tests;
 pub mod site_sets;
 pub mod test_check;
 pub mod transaction;

@@ -57,7 +57,7 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
             let version = set.meta().resource_version.clone();
             let mut set = manifest(set);
             set.meta_mut().resource_version = version;
-            changes.push(Change::apply(set));
+            changes.push(Change::replace(set));
         }
     }
     Ok(changes)
