@@ -44,10 +44,11 @@ help:
 	@echo 'make check-oldest-rust  compile everything with the oldest Rust that the README names (needs rustup)'
 	@echo 'make deny      check advisories, licences and banned dependencies'
 
+# The node would warn that the seed of the tests is not a setting.
 run: setup
 	cargo build --profile local
 	@mkdir -p $(RUN_DIR)
-	@sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
+	@env -u APPLIANCE_SEED sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
 
 build: setup
 	cargo build --workspace
