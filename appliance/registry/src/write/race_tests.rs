@@ -31,10 +31,10 @@ async fn put(node: &TestRegistry, kind: Kind, metadata: Value, spec: Value) -> R
     key
 }
 
-/// Stores a blocked list, and then says that 192.0.2.0/25 is never blocked.
-async fn put_list_to_correct(node: &TestRegistry, net: &str) -> ResourceKey {
+/// Stores a blocked list with 192.0.2.0/24, and then says that 192.0.2.0/25 is never blocked.
+async fn put_list_to_correct(node: &TestRegistry) -> ResourceKey {
     let metadata = json!({"name": "list-bad.1", "labels": {BLOCK: "true", LIST: "bad"}});
-    let list = put(node, Kind::GlobalNetworkSet, metadata, json!({"nets": [net]})).await;
+    let list = put(node, Kind::GlobalNetworkSet, metadata, json!({"nets": ["192.0.2.0/24"]})).await;
     put(node, Kind::SafetySettings, json!({"name": "default"}), json!({"neverBlock": ["192.0.2.0/25"]}))
         .await;
     list
@@ -70,7 +70,7 @@ async fn delete_during<T>(
 async fn two_nodes_shorten_a_list_at_the_same_time() {
     for _ in 0..ROUNDS {
         let node = TestRegistry::start_upgraded().await;
-        let list = put_list_to_correct(&node, "192.0.2.0/24").await;
+        let list = put_list_to_correct(&node).await;
         correct_on_two_nodes(&node, &list).await;
         let stored = node.registry.current(&list).unwrap().resource;
         assert_eq!(entries(&stored).map(|net| net.to_string()).collect::<Vec<_>>(), ["192.0.2.128/25"]);
@@ -81,7 +81,7 @@ async fn two_nodes_shorten_a_list_at_the_same_time() {
 async fn deleted_list_does_not_return_without_the_networks_that_are_never_blocked() {
     for _ in 0..ROUNDS {
         let node = TestRegistry::start_upgraded().await;
-        let list = put_list_to_correct(&node, "192.0.2.0/24").await;
+        let list = put_list_to_correct(&node).await;
         delete_during(&node, &list, Audit::default().update(&node.registry, "n1")).await;
         assert!(!exists(&node, &list));
     }
