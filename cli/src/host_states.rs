@@ -2,7 +2,7 @@
 
 use appliance_analysis::coverage::Coverage;
 use appliance_protocol::status::{ClusterStatus, MemberStatus};
-use appliance_resources::host_state::HostState;
+use appliance_resources::host::state::HostState;
 use appliance_resources::{HostEndpoint, Kind, NodeReportStatus};
 use serde::Deserialize;
 use serde_json::Value;

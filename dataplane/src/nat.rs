@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use appliance_resources::nat::{NatCondition, NatRule};
+use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::connections::routes::Routes;
 use crate::nft::netlink::Netlink;

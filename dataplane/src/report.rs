@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use appliance_resources::host_state::Gap;
+use appliance_resources::host::state::Gap;
 use appliance_resources::{
     EndpointReport, EndpointState, EnforcementState, NodeReportStatus, Refusal, ResourceKey, StagedReport,
     TrialReport,

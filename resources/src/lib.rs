@@ -14,8 +14,9 @@
 //! * [`AnyResource::set_defaults`] sets omitted fields, and [`AnyResource::validate`] reports each wrong value as a
 //!   [`FieldError`].
 //! * [`ReportedAddresses`] adds the addresses that hosts report to their HostEndpoints.
-//! * [`packet`], [`stage`] and [`always_open`] are the terms that the dataplane shares with the crate `appliance-analysis`.
-//! * [`protection`], [`block`] and [`rule::options`] are the labels and annotations that have an effect here, but not in Calico.
+//! * [`host`] and [`network`] describe what a node knows about its host.
+//! * [`packet`] has the terms that the dataplane shares with the crate `appliance-analysis`.
+//! * [`protection`], [`blocks`] and [`rule::options`] are the labels and annotations that have an effect here, but not in Calico.
 //! * [`Status`] is the answer of the API to a refused request, with the texts of Kubernetes.
 //!
 //! A resource keeps ranges and selectors as the operator wrote them. Code that needs their meaning parses them again, with
@@ -28,35 +29,25 @@
 //! To add a field, change the type in `kinds`, and add cases to `testdata/validate`. Do not add a default for existing
 //! objects: every `kubectl apply` would then show a change.
 
-pub mod always_open;
 mod as_number;
-pub mod ban;
-pub mod ban_key;
-pub mod block;
-pub mod check;
+pub mod blocks;
 pub mod command;
 pub mod decode;
 mod duration;
 pub mod expiry;
 pub mod field_error;
-pub mod host_state;
+pub mod host;
 pub mod kinds;
 pub mod labels;
-pub mod list_age;
-pub mod listener;
-pub mod live_trace;
 pub mod managed_fields;
 pub mod manifest;
 pub mod meta;
-pub mod nat;
 pub mod network;
 pub mod no_effect;
 pub mod node_configuration;
 mod number;
 pub mod object_meta;
 mod openapi;
-pub mod origin;
-pub mod other_firewalls;
 pub mod packet;
 pub mod patch;
 pub mod protection;
@@ -67,8 +58,6 @@ mod schema;
 pub mod selector;
 pub mod server_side_apply;
 pub mod services;
-pub mod sites;
-pub mod stage;
 pub mod text;
 pub mod validate;
 pub mod yaml;

@@ -4,7 +4,8 @@
 
 use std::fmt;
 
-use crate::block::LIST;
+use crate::blocks::LIST;
+use crate::host::sites::SITES;
 use crate::protection::{HOST, PROTECTED};
 use crate::rule::cidr::{net_text, parse_net};
 use crate::rule::interface;
@@ -12,7 +13,6 @@ use crate::rule::options::RuleOptions;
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
 use crate::rule::{Action, EntityRule, Icmp, Rule};
-use crate::sites::SITES;
 
 /// The text names this many networks of a list, and counts the others.
 const NETS_MAX: usize = 3;

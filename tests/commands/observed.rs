@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_resources::expiry::Time;
+use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::{Packet, Path, TCP};
 use appliance_resources::protection::{COMMAND, endpoint_key};
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::rule::verdict::Verdict::Allow;
-use appliance_resources::sites::SET_PREFIX;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
 use crate::cluster::{Cluster, Objects};

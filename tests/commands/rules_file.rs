@@ -1,7 +1,7 @@
 //! Checks `export` and `sync` in the state that a sequence has left.
 
 use appliance_resources::AnyResource;
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::protection::{COMMAND, is_own_endpoint};
 

@@ -7,7 +7,7 @@ use appliance_consensus::Raft;
 use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::stored;
-use appliance_resources::host_state::HostState;
+use appliance_resources::host::state::HostState;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{self, Scope};

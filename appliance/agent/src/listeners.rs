@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 use appliance_dataplane::interfaces::Interfaces;
 use appliance_dataplane::listeners::tunnels::Tunnels;
 use appliance_dataplane::listeners::{ipsec, socket_options};
-use appliance_resources::listener::{Listener, any_address};
+use appliance_resources::host::listener::{Listener, any_address};
 use appliance_resources::packet::{TCP, UDP};
 use appliance_sockets::listeners;
 pub use appliance_sockets::listeners::ports;

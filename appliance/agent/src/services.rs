@@ -10,7 +10,7 @@ use appliance_cluster::host;
 use appliance_cluster::records::host_network;
 use appliance_dataplane::network;
 use appliance_resources::EnforcementState;
-use appliance_resources::host_state::{GapKind, HostState};
+use appliance_resources::host::state::{GapKind, HostState};
 use appliance_resources::network::HostNetwork;
 use appliance_sockets::listeners::groups;
 use appliance_storage::Reader;

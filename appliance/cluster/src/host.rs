@@ -6,7 +6,7 @@ use std::path::Path;
 
 use appliance_dataplane::interfaces::{Interfaces, Monitor};
 use appliance_dataplane::nat::NatReader;
-use appliance_resources::nat::NatRule;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::packet::TCP;
 use appliance_sockets::ssh;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

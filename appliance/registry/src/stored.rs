@@ -1,6 +1,6 @@
 //! Decodes stored objects for enforcement and for the evaluator, also those that another version wrote.
 
-use appliance_resources::block::BLOCK;
+use appliance_resources::blocks::BLOCK;
 use appliance_resources::{AnyResource, DecodeError, FieldErrors, Kind, Labels, ResourceKey, Unknown};
 use appliance_storage::Key;
 use serde::Deserialize;

@@ -11,7 +11,7 @@ use appliance_cluster::status::node_reports::HostStatus;
 use appliance_protocol::path;
 use appliance_registry::error::ApiError;
 use appliance_registry::stored;
-use appliance_resources::host_state::GapKind;
+use appliance_resources::host::state::GapKind;
 use appliance_storage::{Outline, Reader, Revision};
 use tokio::time::timeout;
 

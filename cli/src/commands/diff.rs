@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 use similar::TextDiff;

@@ -1,7 +1,7 @@
 //! Warns before a write that closes SSH. A warning in the response to the write could come too late.
 
 use appliance_analysis::tracer::KINDS;
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

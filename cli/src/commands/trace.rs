@@ -1,7 +1,7 @@
 //! `trace`: whether a client can connect to a server, and which rule decides. The node answers from its copy of the policy, or
 //! with `--live` from real packets.
 
-use appliance_resources::live_trace::DURATION_MAX;
+use appliance_resources::packet::live_trace::DURATION_MAX;
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;

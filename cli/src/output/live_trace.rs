@@ -1,6 +1,6 @@
 //! The answer of `trace --live` as text: the verdict, and for each host the packets with the rules that they met.
 
-use appliance_resources::live_trace::{Packet, Recording};
+use appliance_resources::packet::live_trace::{Packet, Recording};
 use serde::Deserialize;
 use serde_json::Value;
 

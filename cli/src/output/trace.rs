@@ -1,8 +1,8 @@
 //! The answer of `trace` as text: the verdict, and for each endpoint what was considered and what decided.
 
 use appliance_analysis::tracer::{self, TraceStatus};
-use appliance_resources::live_trace;
-use appliance_resources::origin::{Change, Reference};
+use appliance_resources::packet::live_trace;
+use appliance_resources::packet::origin::{Change, Reference};
 use serde_json::Value;
 
 use super::printable;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::live_trace::Flow;
+use appliance_resources::packet::live_trace::Flow;
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, TCP, WITH_PORTS};
 use rustix::net::AddressFamily;
 

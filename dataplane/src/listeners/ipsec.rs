@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use appliance_resources::listener::{Listener, any_address};
+use appliance_resources::host::listener::{Listener, any_address};
 use rustix::net::netlink::XFRM;
 
 use crate::nft::netlink::Socket;

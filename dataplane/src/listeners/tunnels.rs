@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use appliance_resources::listener::{Listener, any_address};
+use appliance_resources::host::listener::{Listener, any_address};
 use appliance_resources::packet::IP_IN_IP;
 use rustix::net::netlink::GENERIC;
 

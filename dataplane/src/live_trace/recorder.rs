@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use appliance_resources::live_trace::{Flow, Packet, Recording};
+use appliance_resources::packet::live_trace::{Flow, Packet, Recording};
 use appliance_resources::rule::verdict::Verdict;
 use tokio::time::Instant;
 

@@ -7,8 +7,8 @@
 //! The members of the set expire, so the kernel stops tracing without any process. The other chains only cause events: that a
 //! packet belongs to an established connection, and that it has passed all tables.
 
-use appliance_resources::live_trace::Flow;
 use appliance_resources::packet::TCP;
+use appliance_resources::packet::live_trace::Flow;
 
 use crate::nft::{
     Actual, Chain, CtState, Expr, Family, Hook, HookPoint, Op, Per, PortRange, RateLimit, Rule, Ruleset, Set,

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::check::Check;
-use appliance_resources::live_trace::{Object, Step};
-use appliance_resources::stage::{OnDeny, Stage};
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::live_trace::{Object, Step};
+use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::netlink::trace::{Outcome, TraceEvent};

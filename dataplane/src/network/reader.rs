@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::{fs, io};
 
-use appliance_resources::nat::NatRule;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::{HostNetwork, Interface};
 use rustix::io::Errno;
 

@@ -3,7 +3,7 @@
 //! New members are written into the declaration of their set or map, also if it exists already: for an `add element`
 //! command, nft would first list every interval set on the host.
 
-use appliance_resources::stage::HookPoint;
+use appliance_resources::packet::stage::HookPoint;
 use nftables::schema::{Chain, FlushObject, NfCmd, NfListObject, Table};
 use nftables::types::{NfChainPolicy, NfChainType, NfFamily, NfHook};
 use serde_json::{Value, json};

@@ -19,7 +19,7 @@ pub(crate) const SEVERED_MASK: u32 = SEVERED | 0x1000;
 /// The bit in the status of a connection that has had a packet in each direction: `IPS_SEEN_REPLY`.
 pub(crate) const SEEN_REPLY: u32 = 0x2;
 
-pub use appliance_resources::stage::HookPoint;
+pub use appliance_resources::packet::stage::HookPoint;
 
 pub use crate::nft::elements::{Delta, Element, Elements};
 pub use crate::nft::expr::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::ban::{Ban, net_in_name, owner_in_name};
+use appliance_resources::blocks::ban::{Ban, net_in_name, owner_in_name};
 use appliance_resources::expiry::Time;
 use appliance_resources::{GlobalNetworkSet, parse_net};
 use ipnet::IpNet;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::expiry::Time;
+use appliance_resources::packet::stage::PolicyClass;
 use appliance_resources::protection::{Bridge, Scope};
-use appliance_resources::stage::PolicyClass;
 use appliance_resources::{PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 

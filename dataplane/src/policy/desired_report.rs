@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use appliance_resources::host_state::Gap;
+use appliance_resources::host::state::Gap;
 use appliance_resources::{EndpointReport, Refusal, SettingReport, SharedList, UncoveredInterface};
 
 use crate::policy::policy_list::PolicyList;

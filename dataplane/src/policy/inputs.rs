@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use appliance_resources::ban::Ban;
+use appliance_resources::blocks::ban::Ban;
 use appliance_resources::{
     AnyResource, InterfaceAddresses, Kind, NodeStatus, ObjectMeta, Refusal, ResourceKey,
 };

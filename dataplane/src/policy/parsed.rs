@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::stage::PolicyClass;
+use appliance_resources::packet::stage::PolicyClass;
 use appliance_resources::{Kind, Labels, PolicySpec, PolicyType, Profile, ResourceKey, Rule};
 
 use crate::policy::rule_scanner::{ScanError, SetSpec, scan};

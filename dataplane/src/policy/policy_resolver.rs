@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::stage::PolicyClass;
+use appliance_resources::packet::stage::PolicyClass;
 use appliance_resources::{AnyResource, Kind, PolicyType, Refusal, ResourceKey, Tier, parse_net};
 use ipnet::IpNet;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use appliance_resources::stage::PolicyClass;
+use appliance_resources::packet::stage::PolicyClass;
 use appliance_resources::{PolicyType, Tier, TierAction, kinds::tier::built_in_values};
 
 use crate::policy::desired::EndpointTier;

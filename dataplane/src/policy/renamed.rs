@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::host_state::{Gap, GapKind};
+use appliance_resources::host::state::{Gap, GapKind};
 use appliance_resources::protection::configuration_key;
 use appliance_resources::rule::interface::{ANY, admits, matches};
 use appliance_resources::{Action, is_visible_to_others};

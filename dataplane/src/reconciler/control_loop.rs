@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::ResourceKey;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use futures_util::FutureExt;
 use time::OffsetDateTime;
 use tokio::sync::{mpsc, watch};

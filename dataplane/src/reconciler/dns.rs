@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::PolicyType;
-use appliance_resources::host_state::{Gap, GapKind};
+use appliance_resources::host::state::{Gap, GapKind};
 use appliance_resources::rule::domain;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::host_state::{Gap, GapKind};
+use appliance_resources::host::state::{Gap, GapKind};
 use tracing::debug;
 
 use crate::nft::ruleset::SOURCES_MAX;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::ResourceKey;
-use appliance_resources::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply};
+use appliance_resources::packet::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};

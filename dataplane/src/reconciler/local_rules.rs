@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use appliance_resources::AnyResource;
 use appliance_resources::expiry::{EXPIRES, Time};
-use appliance_resources::host_state::{Gap, GapKind};
+use appliance_resources::host::state::{Gap, GapKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -28,8 +28,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use appliance_resources::always_open::AlwaysOpen;
-use appliance_resources::live_trace::{Command, Reply};
+use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 

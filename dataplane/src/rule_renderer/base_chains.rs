@@ -11,7 +11,9 @@
 //! overwritten the mark, and a local process may send from a foreign address.
 
 use appliance_resources::packet::TCP;
-use appliance_resources::stage::{AnyInterface, AtTheEnd, EndpointKind, InterfaceSide, PolicyClass, Stage};
+use appliance_resources::packet::stage::{
+    AnyInterface, AtTheEnd, EndpointKind, InterfaceSide, PolicyClass, Stage,
+};
 use appliance_resources::{Kind, ResourceKey};
 
 use crate::nft::{

@@ -5,7 +5,7 @@
 //! network and in its cluster.
 
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::stage::Stage;
+use appliance_resources::packet::stage::Stage;
 
 use crate::nft::{Chain, Expr, Family, Interim, Op, Rule, Side};
 use crate::policy::desired::Blocked;

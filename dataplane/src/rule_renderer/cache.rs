@@ -9,7 +9,7 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 
 use appliance_resources::ResourceKey;
-use appliance_resources::stage::OnAllow;
+use appliance_resources::packet::stage::OnAllow;
 
 use crate::nft::filters::UnionCache;
 use crate::nft::ruleset::Union;

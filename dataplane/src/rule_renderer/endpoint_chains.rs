@@ -10,8 +10,10 @@
 use std::borrow::Cow;
 
 use appliance_resources::packet::UDP;
+use appliance_resources::packet::stage::{
+    AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo,
+};
 use appliance_resources::protection::is_tier_of_commands;
-use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
 

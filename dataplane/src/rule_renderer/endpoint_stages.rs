@@ -1,6 +1,6 @@
 //! Which endpoints have a chain in which stage.
 
-use appliance_resources::stage::{AtTheEnd, EndpointKind, Stage};
+use appliance_resources::packet::stage::{AtTheEnd, EndpointKind, Stage};
 use appliance_resources::{Kind, ResourceKey};
 
 use crate::policy::desired::{Endpoint, EndpointTier, Structure};

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY, NODE_PRIORITY};
+use appliance_resources::packet::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY, NODE_PRIORITY};
+use appliance_resources::packet::stage::{Failsafes, PolicyClass, Stage, StageInfo};
 use appliance_resources::packet::{IGMP, TCP, UDP};
-use appliance_resources::stage::{Failsafes, PolicyClass, Stage, StageInfo};
 use appliance_resources::{PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};

@@ -14,7 +14,7 @@
 use std::ops::{Add, Sub};
 
 use appliance_resources::PolicyType;
-use appliance_resources::stage::{OnAllow, OnDeny};
+use appliance_resources::packet::stage::{OnAllow, OnDeny};
 
 use crate::nft::{Chain, Expr, Rule};
 use crate::policy::policy_list::CHUNK_POLICIES;

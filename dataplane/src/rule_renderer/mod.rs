@@ -13,7 +13,7 @@
 //!                                               └─ drop
 //! ```
 //!
-//! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
+//! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `severed`, `cluster_access`
 //! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists`, `sections`, `index` and `keys`
@@ -53,9 +53,9 @@ pub(crate) mod trial_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::expiry::Time;
-use appliance_resources::stage::{OnDeny, Stage};
+use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::packet::stage::{OnDeny, Stage};
 
 use crate::nft::ruleset::TABLE;
 use crate::nft::{Chain, Expr, Ruleset, Set};

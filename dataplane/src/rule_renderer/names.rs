@@ -4,8 +4,8 @@
 //! ends with a hash. Only cut names have the maximum length, so no other object can have the same chain name. Sets are
 //! named by a hash of their content, because they have no name in the API.
 
+use appliance_resources::packet::stage::{OnDeny, Stage};
 use appliance_resources::rule::options::Limit;
-use appliance_resources::stage::{OnDeny, Stage};
 use appliance_resources::{Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};

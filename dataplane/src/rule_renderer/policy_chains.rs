@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use appliance_resources::stage::{OnAllow, OnDeny};
+use appliance_resources::packet::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use appliance_resources::Action;
-use appliance_resources::stage::StageInfo;
+use appliance_resources::packet::stage::StageInfo;
 
 use crate::nft::{Chain, Rule};
 use crate::policy::desired::{PolicyList, Rules};

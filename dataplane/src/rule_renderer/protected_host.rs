@@ -5,9 +5,9 @@
 //! A bit of the packet mark would disturb mangle rules and policy routing, so only a kernel without labels gets one: that of
 //! `output-translated`, which no arriving packet needs.
 
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT};
-use appliance_resources::stage::{InterfaceSide, Stage};
 use ipnet::IpNet;
 
 use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};

@@ -1,4 +1,4 @@
-//! The labels of the built-in rules that stand for a [`Check`](appliance_resources::check::Check).
+//! The labels of the built-in rules that stand for a [`Check`](appliance_resources::packet::check::Check).
 //!
 //! The kernel reports only the label of a rule, so the renderer and the readers of traces and counters share these constants.
 

@@ -4,7 +4,7 @@
 //! entry keeps the connection from continuing after the block. So these chains exist without any block.
 
 use appliance_resources::packet::TCP;
-use appliance_resources::stage::Stage;
+use appliance_resources::packet::stage::Stage;
 
 use crate::nft::{Chain, Expr, Op, Rule};
 use crate::rule_renderer::Table;

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use appliance_resources::stage::{AtTheEnd, Stage};
+use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, PolicyType, ResourceKey, TierAction};
 
 use crate::nft::{Chain, Expr, Interim, Rule};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use appliance_resources::live_trace::Step;
+use appliance_resources::packet::live_trace::Step;
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::live_trace::steps::built_in;

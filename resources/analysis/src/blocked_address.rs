@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
+use appliance_resources::blocks::ban;
 use appliance_resources::expiry::Time;
-use appliance_resources::origin::Change;
+use appliance_resources::packet::origin::Change;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{Kind, ban, parse_net};
+use appliance_resources::{Kind, parse_net};
 use serde::{Deserialize, Serialize};
 
 use crate::tracer::Tracer;

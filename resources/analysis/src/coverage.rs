@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::host_state::{Gap, GapKind, HostState, Protection};
+use appliance_resources::host::state::{Gap, GapKind, HostState, Protection};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;

@@ -4,15 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
+use appliance_resources::blocks::ban;
 use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
+use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::protection::{self, COMMENT, FORWARD, OUTGOING, Ssh, comment_text};
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::sites::SITES;
 use appliance_resources::{
-    AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule, ban,
+    AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule,
 };
 
 use crate::block::{self, single_net};

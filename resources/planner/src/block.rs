@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::blocks::ban;
+use appliance_resources::blocks::{BLOCK, LIST};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey, ban};
+use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey};
 use ipnet::IpNet;
 
 use crate::fleet;

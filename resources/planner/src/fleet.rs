@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
+use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::protection::{self, Ssh};
-use appliance_resources::sites::SITES;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
 
 use crate::plan::{Operation, Plan};

@@ -3,7 +3,7 @@
 //! An object has a limited size, so a list is divided into parts by a hash of each entry. An entry keeps its part, and the node
 //! replicates only the difference of each.
 
-use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::blocks::{BLOCK, LIST};
 use appliance_resources::command::{DownloadSpec, WarningReason};
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::rule::cidr::net_text;

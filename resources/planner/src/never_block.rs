@@ -1,6 +1,6 @@
 //! The addresses that blocks leave out: `never-block`, and what a blocked list omits.
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::command::WarningReason;
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
 use appliance_resources::protection::Ssh;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::protection::{self, PROTECTED};
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::cidr::net_text;

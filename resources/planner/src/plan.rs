@@ -1,6 +1,6 @@
 //! The changes of one command, the state on which they depend, and what the command says about them.
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier::built_in_values;
 use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::protection::{self, Ssh};
-use appliance_resources::sites::SITES;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use crate::plan::{Plan, manifest};

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::host::sites::{SITES, SITES_OF, Visibility};
 use appliance_resources::protection::short_hash;
-use appliance_resources::sites::{SITES, SITES_OF, Visibility};
 use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey, Selector};
 
 use crate::plan::{Plan, metadata};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
 use ipnet::IpNet;
 

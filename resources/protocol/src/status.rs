@@ -1,7 +1,7 @@
 //! The status of a cluster as one member sees it. During a network partition, the members give different responses.
 
 use appliance_resources::EnforcementState;
-use appliance_resources::host_state::HostState;
+use appliance_resources::host::state::HostState;
 use serde::{Deserialize, Serialize};
 
 use crate::open_enum::OpenEnum;

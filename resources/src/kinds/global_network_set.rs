@@ -2,7 +2,7 @@
 
 use super::definition::{Cell, KindInfo, NAME, Writers, wide};
 use super::{Definition, kind};
-use crate::block;
+use crate::blocks;
 use crate::kinds::metadata::refuse_namespace_label;
 use crate::schema::object;
 use crate::validate::{Checker, is_net};
@@ -30,7 +30,7 @@ impl Definition for GlobalNetworkSet {
 
     fn check(&self, checker: &mut Checker) {
         refuse_namespace_label(checker, &Self::INFO, &self.metadata);
-        block::check(checker, &self.metadata);
+        blocks::check(checker, &self.metadata);
         // Host bits are allowed; the enforcer removes them.
         checker.unique_texts("spec.nets", &self.spec.nets, is_net);
     }

@@ -10,7 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
-use crate::host_state::{Gap, HostState};
+use crate::host::state::{Gap, HostState};
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 

@@ -24,9 +24,9 @@ pub struct ResourceKey {
 }
 
 impl ResourceKey {
-    /// Whether it has the kind and the name of a [ban](crate::ban).
+    /// Whether it has the kind and the name of a [ban](crate::blocks::ban).
     pub fn names_ban(&self) -> bool {
-        self.kind == Kind::GlobalNetworkSet && crate::ban::net_in_name(&self.name).is_some()
+        self.kind == Kind::GlobalNetworkSet && crate::blocks::ban::net_in_name(&self.name).is_some()
     }
 
     /// The object that a trial deletes. `None` if its kind is unknown.

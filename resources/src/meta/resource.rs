@@ -4,8 +4,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::PolicyType;
-use crate::ban::Ban;
-use crate::block::BLOCK;
+use crate::blocks::BLOCK;
+use crate::blocks::ban::Ban;
 use crate::expiry::Time;
 use crate::field_error::FieldErrors;
 use crate::kinds::policy_spec::PolicySpec;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::routing::{Route, RouteKind, Routing, interfaces_of};
 use super::translation::{Arrival, Translation};
+use crate::host::nat::{NatRule, NatTarget};
 use crate::is_visible_to_others;
-use crate::nat::{NatRule, NatTarget};
 use crate::packet::{LOOPBACK, Message, Packet, Path};
 
 /// What decides about the way of a packet through a host.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::host::HostNetwork;
-use crate::nat::{NatCondition, NatRule};
+use crate::host::nat::{NatCondition, NatRule};
 
 /// Upper limit for the ports of one rule, and for those of a host. A rule can have all ports at many addresses.
 const PORTS_OF_RULE_MAX: usize = 256;

@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::nat::{NatCondition, NatRule, NatTarget};
+use crate::host::nat::{NatCondition, NatRule, NatTarget};
 
 /// A packet that arrives at a host.
 pub struct Arrival<'a> {

@@ -12,6 +12,21 @@ use crate::{
     schema::{FieldType, Missing, Shape},
 };
 
+/// The protocol number of ICMP.
+pub const ICMP: u8 = 1;
+/// The protocol number of IGMP.
+pub const IGMP: u8 = 2;
+/// The protocol number of IP in IP.
+pub const IP_IN_IP: u8 = 4;
+/// The protocol number of TCP.
+pub const TCP: u8 = 6;
+/// The protocol number of UDP.
+pub const UDP: u8 = 17;
+/// The protocol number of ICMPv6.
+pub const ICMP_V6: u8 = 58;
+/// The protocol number of SCTP.
+pub const SCTP: u8 = 132;
+
 /// A protocol with a name. Only the schema of failsafe ports allows the names in lower case, as in Calico.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ProtocolName {

@@ -1,9 +1,9 @@
-//! The reference page of the stages, from the table in `appliance_resources::stage`. `docs/yaml/concepts.md`, `ARCHITECTURE.md` and this page have
+//! The reference page of the stages, from the table in `appliance_resources::packet::stage`. `docs/yaml/concepts.md`, `ARCHITECTURE.md` and this page have
 //! the same diagram.
 
 use std::path::Path;
 
-use appliance_resources::stage::{
+use appliance_resources::packet::stage::{
     AnyInterface, AtTheEnd, EndpointKind, Failsafes, InterfaceSide, OnAllow, OnDeny, PolicyClass, Stage,
     StageInfo,
 };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use appliance_resources::check::Check;
+use appliance_resources::packet::check::Check;
 use appliance_tests::tree::{self, root};
 
 use crate::source::imports::Crate;

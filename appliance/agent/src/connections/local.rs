@@ -11,7 +11,7 @@ use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::object_key;
 use appliance_registry::registry::Registry;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Revision};
 use tokio::sync::{Mutex, Semaphore, watch};

@@ -23,7 +23,7 @@ use appliance_dataplane::{
     reconciler,
 };
 use appliance_registry::registry::Registry;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus};
 use appliance_storage::Fatal;
 use tokio::sync::{mpsc, watch};

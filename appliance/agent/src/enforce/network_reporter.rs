@@ -13,8 +13,8 @@ use appliance_cluster::records::record_store::{self, RecordStoreError};
 use appliance_consensus::transport::RESTRICTED_COMMAND_BYTES_MAX;
 use appliance_dataplane::network::NetworkReader;
 use appliance_registry::stored;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::nat::NatRule;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{
     AnyResource, EndpointReport, EnforcementState, Kind, NodeReportStatus, ResourceKey,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use appliance_dataplane::Input;
-use appliance_resources::live_trace::{Command, Reply};
+use appliance_resources::packet::live_trace::{Command, Reply};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

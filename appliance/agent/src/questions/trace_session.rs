@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_resources::live_trace::{Command, Flow, Recording, Reply};
+use appliance_resources::packet::live_trace::{Command, Flow, Recording, Reply};
 use appliance_resources::rule::verdict::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};

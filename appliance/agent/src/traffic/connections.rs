@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use appliance_analysis::traffic::{Decision, Key, Outcome};
 use appliance_dataplane::connections::{Connection, Progress};
-use appliance_resources::check::Check;
+use appliance_resources::packet::check::Check;
 
 use super::decisions::{Decided, flow_key};
 use super::recent::Counts;

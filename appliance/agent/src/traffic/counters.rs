@@ -6,8 +6,8 @@ use std::sync::Arc;
 use appliance_analysis::traffic::{Decision, Outcome};
 use appliance_dataplane::traffic::{Count, RuleNames};
 use appliance_resources::Action;
-use appliance_resources::check::Check;
-use appliance_resources::live_trace::Step;
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::live_trace::Step;
 use tokio::sync::watch;
 
 use super::PolicyPackets;

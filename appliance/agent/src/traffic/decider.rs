@@ -13,12 +13,12 @@ use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
 use appliance_registry::policy_cache::prepared::{self, Prepared};
-use appliance_resources::check::Check;
-use appliance_resources::host_state::Gap;
+use appliance_resources::host::state::Gap;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::stage::HookPoint;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::HookPoint;
 use appliance_resources::{NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 

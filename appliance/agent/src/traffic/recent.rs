@@ -7,7 +7,7 @@ use std::sync::Arc;
 use appliance_analysis::traffic::{
     Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, SCAN_PORTS, Total,
 };
-use appliance_resources::check::Check;
+use appliance_resources::packet::check::Check;
 
 /// For how long the flows are kept.
 pub const SECONDS_KEPT: u32 = 3_600;

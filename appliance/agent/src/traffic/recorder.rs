@@ -12,7 +12,7 @@ use appliance_analysis::traffic::{Filter, Flow, HostTraffic, Observation, Outcom
 use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Connections};
 use appliance_dataplane::traffic::{Counters, RuleNames, Sample, Samples};
-use appliance_resources::check::Check;
+use appliance_resources::packet::check::Check;
 use time::OffsetDateTime;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use appliance_analysis::traffic::{Decision, Direction, Filter, HostTraffic, Key, Outcome, is_public};
 use appliance_dataplane::dns::Names;
-use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::packet::TCP;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use tokio::sync::watch;
 
 use super::archive::Archive;

@@ -4,7 +4,7 @@ use appliance_analysis::traffic::{Direction, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::Sample;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::stage::HookPoint;
+use appliance_resources::packet::stage::HookPoint;
 
 use super::counters::RuleCounters;
 use super::decisions::{Decided, flow_key};
@@ -52,8 +52,8 @@ fn direction(sample: &Sample, network: &HostNetwork) -> Direction {
 #[cfg(test)]
 mod tests {
     use appliance_dataplane::traffic::RuleNames;
-    use appliance_resources::live_trace::Flow;
     use appliance_resources::packet::TCP;
+    use appliance_resources::packet::live_trace::Flow;
 
     use super::*;
     use crate::traffic::testing::{NOW, decided, denying, empty_records, flows};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus, TrialReport, TrialState};
 use appliance_sockets::connections::{TcpConnection, established};
 use appliance_storage::Revision;

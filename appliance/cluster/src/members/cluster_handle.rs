@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_consensus::transport::TransportStatus;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Op};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;

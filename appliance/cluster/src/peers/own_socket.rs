@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use appliance_resources::always_open::NODE_PRIORITY;
+use appliance_resources::packet::always_open::NODE_PRIORITY;
 use futures_util::future::select_ok;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};

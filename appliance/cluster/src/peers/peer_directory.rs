@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_dataplane::network::resolvers;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
 

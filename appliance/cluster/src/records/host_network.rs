@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::nat::NatRule;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::HostNetwork;
 use appliance_storage::{Fatal, Reader};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::sites::Visibility;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 

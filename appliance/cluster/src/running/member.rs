@@ -21,7 +21,7 @@ use appliance_consensus::transport::{
 use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
-use appliance_resources::ban_key;
+use appliance_resources::meta::ban_key;
 use appliance_storage::{OpenError, Reader, Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Key, Op};
 use time::OffsetDateTime;
 use tokio::sync::watch;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
-use appliance_resources::host_state::HostState;
+use appliance_resources::host::state::HostState;
 use appliance_resources::{
     AnyResource, EnforcementState, Kind, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
 };

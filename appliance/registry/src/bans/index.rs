@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use appliance_resources::ban::Ban;
+use appliance_resources::blocks::ban::Ban;
 use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};

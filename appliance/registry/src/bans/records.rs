@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use appliance_resources::ban::{self, Ban};
-use appliance_resources::ban_key;
+use appliance_resources::blocks::ban::{self, Ban};
+use appliance_resources::meta::ban_key;
 use appliance_resources::{Kind, Labels, ObjectMeta, ResourceKey};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 use ipnet::IpNet;

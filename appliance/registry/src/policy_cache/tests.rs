@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use appliance_resources::block::BLOCK;
+use appliance_resources::blocks::BLOCK;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Key, Revision};
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::manifest;
 use appliance_planner::text::command_line;
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::{AnyResource, Kind, Reason, ResourceKey};
 use appliance_storage::{Key, Revision};
 use ipnet::IpNet;

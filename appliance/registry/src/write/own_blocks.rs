@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_planner::list_source::part_prefix;
 use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::text::command_line;
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Key, Op, Reader};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::records::author;
 use appliance_planner::nets::entries;
-use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::blocks::{BLOCK, LIST};
 use appliance_resources::expiry::EXPIRES;
+use appliance_resources::host::sites::{SET_PREFIX, SITES_OF};
 use appliance_resources::protection::COMMAND;
-use appliance_resources::sites::{SET_PREFIX, SITES_OF};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::Key;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use appliance_cluster::records::{MEMBERS, NETWORKS, OPEN_TRIAL, author};
 use appliance_planner::plan::manifest;
 use appliance_planner::sites;
 use appliance_planner::source::Source;
-use appliance_resources::sites::SET_PREFIX;
+use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Revision};
 

@@ -13,7 +13,7 @@ use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::expired_protection;
 use appliance_registry::history::Usage;
-use appliance_resources::host_state::expired_trial_message;
+use appliance_resources::host::state::expired_trial_message;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::Key;
 use http::StatusCode;

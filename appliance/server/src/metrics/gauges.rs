@@ -12,7 +12,7 @@ use appliance_cluster::status::disk_space::DiskSpace;
 use appliance_consensus::{PeerStatus, Status};
 use appliance_registry::failing_tests;
 use appliance_registry::history::History;
-use appliance_resources::host_state::{GapKind, HostState, Protection};
+use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::{EndpointState, EnforcementState, NodeReportStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

@@ -8,7 +8,7 @@ use appliance_cluster::records::MemberRecord;
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_registry::error::ApiError;
 use appliance_resources::EnforcementState;
-use appliance_resources::host_state::{GapKind, HostState};
+use appliance_resources::host::state::{GapKind, HostState};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

@@ -11,7 +11,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::now;
 use appliance_registry::registry::Registry;
 use appliance_registry::spared;
-use appliance_resources::origin::Origin;
+use appliance_resources::packet::origin::Origin;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key};

@@ -2,7 +2,7 @@
 //! `images/monitoring/alerts.yml`.
 
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::host_state::{GapKind, HostState, Protection};
+use appliance_resources::host::state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use appliance_protocol::members::{MemberName, Switch};
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::host_state::Protection;
+use appliance_resources::host::state::Protection;
 use appliance_resources::{EnforcementState, Kind, ResourceKey};
 
 use super::args::Join;

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use appliance_planner::as_command::{self, Line};
 use appliance_planner::plan::{Operation, Step};
 use appliance_planner::rollback::Rollback;
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, yaml};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;

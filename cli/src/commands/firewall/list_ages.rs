@@ -1,7 +1,7 @@
 //! The lines of `status` about the age of each list.
 
+use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::list_age::ListAge;
 
 use crate::duration::humanize;
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
 use appliance_resources::expiry::Time;
-use appliance_resources::host_state::{GapKind, Protection, expired_trial_message};
+use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
 use appliance_resources::yaml;
 use appliance_sockets::listeners;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use appliance_resources::{PolicyType, Rule, yaml};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use appliance_resources::Kind;
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use serde_json::{Value, json};
 
 pub(crate) use super::running::refusal;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::nat::{NatCondition, NatTarget};
+use appliance_resources::host::nat::{NatCondition, NatTarget};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 

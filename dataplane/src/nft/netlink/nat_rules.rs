@@ -4,7 +4,7 @@
 
 use std::io;
 
-use appliance_resources::nat::{NatCondition, NatRule};
+use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::nft::netlink::elements::INET;
 use crate::nft::netlink::members::GET_ELEMENTS;

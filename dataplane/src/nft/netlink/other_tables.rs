@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use appliance_resources::other_firewalls::owner_of_chain;
+use appliance_resources::host::other_firewalls::owner_of_chain;
 
 use crate::nft::netlink::elements::{INET, SUBSYSTEM};
 use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be32, text};

@@ -3,8 +3,8 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use appliance_resources::live_trace::Flow;
-use appliance_resources::stage::HookPoint;
+use appliance_resources::packet::live_trace::Flow;
+use appliance_resources::packet::stage::HookPoint;
 use rustix::net::netlink::NETFILTER;
 use tokio::io::unix::AsyncFd;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use appliance_resources::live_trace::Flow;
+use appliance_resources::packet::live_trace::Flow;
 use rustix::net::{netdevice, netlink};
 
 use crate::nft::netlink::elements::SUBSYSTEM;

@@ -1,6 +1,6 @@
 //! Long lists of policies: a change costs what it changes, and endpoints share them.
 
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 
 use super::*;
 use crate::nft::interim::interim_ruleset;

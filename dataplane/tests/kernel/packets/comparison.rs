@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use appliance_analysis::evaluator::Evaluator;
 use appliance_dataplane::nft::Expr;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Packet, Path};
-use appliance_resources::stage::InterfaceSide;
 use serde_json::{Value, json};
 
 use super::enforce::{ruleset, verdicts, verdicts_with};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::ban::name_without_owner;
-use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::blocks::ban::name_without_owner;
+use appliance_resources::blocks::{BLOCK, LIST};
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, PROTECTED};
 use appliance_resources::rule::options::{LIMIT, REJECT};

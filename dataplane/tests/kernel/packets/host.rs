@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use appliance_dataplane::nft::{Ruleset, script};
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{IcmpMessage, Packet, Path};
-use appliance_resources::stage::InterfaceSide;
 use rustix::thread::CpuSet;
 use socket2::{Domain, Protocol, Socket, Type};
 

@@ -4,10 +4,10 @@ use appliance_analysis::evaluator::{Evaluation, Evaluator};
 use appliance_dataplane::live_trace::{Enforced, Recorder, add_rules};
 use appliance_dataplane::nft::Expr;
 use appliance_resources::Action;
-use appliance_resources::live_trace::{self, Flow, Object};
 use appliance_resources::packet::Packet;
+use appliance_resources::packet::live_trace::{self, Flow, Object};
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::Stage;
 
 use super::comparison::{random_case, read};
 use super::enforce::{desired, ruleset};

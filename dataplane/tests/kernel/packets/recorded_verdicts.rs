@@ -9,7 +9,7 @@ use std::path::Path;
 
 use appliance_analysis::evaluator::{Evaluator, Reason};
 use appliance_dataplane::rule_renderer::PartSizes;
-use appliance_resources::stage::Stage;
+use appliance_resources::packet::stage::Stage;
 use flate2::read::GzDecoder;
 
 use super::enforce::{verdicts_with, with_parts};

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_analysis::tracer::{Member, Peer, Question, Tracer};
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::InterfaceSide;
 use appliance_resources::{AnyResource, InterfaceAddresses, ReportedAddresses};
 
 use super::extensions::NOW;

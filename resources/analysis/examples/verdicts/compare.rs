@@ -1,9 +1,9 @@
 //! Compares the evaluator with recorded verdicts.
 
 use appliance_analysis::evaluator::{ConnectionEvaluation, Evaluation, Evaluator, Reason};
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::Stage;
 
 use super::recorded::{Outcome, Probe, Scenario};
 

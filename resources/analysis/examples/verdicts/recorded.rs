@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_analysis::evaluator::Host;
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::{ConnectionState, IcmpMessage, Packet, Path};
 use appliance_resources::{
     AnyResource, FelixConfiguration, FelixConfigurationSpec, ObjectMeta, ProtoPort, Unknown,

@@ -333,7 +333,7 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
         regions
             .extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
     }
-    for dhcp in appliance_resources::always_open::DHCP
+    for dhcp in appliance_resources::packet::always_open::DHCP
         .iter()
         .filter(|dhcp| open.neighbour_discovery && dhcp.is_ipv4 == is_ipv4)
     {

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::labels::NAMESPACE;
-use appliance_resources::stage::Stage;
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
 use super::address_set::Addresses;

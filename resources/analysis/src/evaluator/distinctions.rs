@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use appliance_resources::PolicyType;
-use appliance_resources::always_open::DHCP;
+use appliance_resources::packet::always_open::DHCP;
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{TCP, UDP};
-use appliance_resources::stage::Stage;
 use ipnet::IpNet;
 
 use super::Evaluator;

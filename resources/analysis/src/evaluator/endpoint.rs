@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::iter;
 use std::sync::Arc;
 
+use appliance_resources::packet::stage::{AtTheEnd, EndpointKind, PolicyClass, Stage, StageInfo};
 use appliance_resources::protection::Scope;
-use appliance_resources::stage::{AtTheEnd, EndpointKind, PolicyClass, Stage, StageInfo};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
 use super::address_set::{AddressSet, Addresses};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::kinds::felix_configuration::{FelixConfigurationSpec, ProtoPort};
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::parse_net;
 use appliance_resources::rule::interface;
 use ipnet::IpNet;

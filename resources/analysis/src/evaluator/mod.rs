@@ -7,7 +7,7 @@
 //! ```
 //!
 //! [`Evaluator::new`] prepares the objects once: it parses selectors, sorts tiers and policies, and finds the members of
-//! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::stage`].
+//! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::packet::stage`].
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
 //! another verdict. `open_ports` finds the rules that admit any client to a port, and `distinctions` the packets
@@ -73,7 +73,7 @@ pub use self::{
         Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
     },
 };
-use appliance_resources::stage::Stage;
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use ipnet::IpNet;
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::Packet;
+use appliance_resources::packet::stage::{AtTheEnd, InterfaceSide, Stage};
 use appliance_resources::protection::Bridge;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{AtTheEnd, InterfaceSide, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{Path, UNPOLICED};
-use appliance_resources::stage::{InterfaceSide, Stage};
 use appliance_resources::{Kind, PolicyType};
 
 use super::Evaluator;

@@ -1,9 +1,9 @@
 //! What the endpoint of a protected host decides without a rule (`appliance_resources::protection`).
 
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, TCP, UDP};
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT, Scope};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::Stage;
 
 use super::Evaluator;
 use super::endpoint::Endpoint;

@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::packet::stage::{HookPoint, InterfaceSide, StageInfo};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
 use appliance_resources::rule::domain::{self, AddressNames};
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
-use appliance_resources::stage::{HookPoint, InterfaceSide, StageInfo};
 use appliance_resources::{
     Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };

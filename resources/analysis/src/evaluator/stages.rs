@@ -1,12 +1,12 @@
 //! Leads a packet through the stages on its path.
 
-use appliance_resources::always_open::NEIGHBOUR_DISCOVERY;
+use appliance_resources::packet::always_open::NEIGHBOUR_DISCOVERY;
+use appliance_resources::packet::stage::{
+    AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
+};
 use appliance_resources::packet::{ConnectionState, LOOPBACK, Packet, Path, TCP, UNPOLICED};
 use appliance_resources::protection::{Bridge, Scope};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{
-    AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
-};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;

@@ -1,7 +1,7 @@
 //! The tiers that the packets of an endpoint meet, for clients that draw them.
 
-use appliance_resources::origin::Reference;
-use appliance_resources::stage::{AtTheEnd, Stage};
+use appliance_resources::packet::origin::Reference;
+use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::{Kind, TierAction};
 use serde::{Deserialize, Serialize};
 

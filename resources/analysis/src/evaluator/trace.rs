@@ -3,9 +3,9 @@
 use std::fmt;
 
 use appliance_resources::packet::Packet;
+use appliance_resources::packet::stage::Stage;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::Stage;
 use appliance_resources::{Action, ResourceKey, TierAction};
 
 /// Whether an evaluation has its stages and their [`Step`]s. It is faster without them.

@@ -2,11 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
+use appliance_resources::packet::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
+use appliance_resources::packet::stage::{
+    AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo,
+};
 use appliance_resources::packet::{ConnectionState, IGMP, IP_IN_IP, Packet, Path, TCP, UDP};
 use appliance_resources::protection::is_tier_of_commands;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use appliance_resources::{Action, TierAction};
 
 use super::Evaluator;

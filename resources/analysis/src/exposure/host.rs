@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_planner::as_command;
+use appliance_resources::blocks;
+use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
-use appliance_resources::host_state::{GapKind, HostState, Protection};
-use appliance_resources::list_age::ListAge;
+use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::{COMMENT, comment_text};
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{
     Action, AnyResource, EnforcementState, EntityRule, HostEndpoint, Kind, Labels, PolicyType, Port,
-    ResourceKey, Rule, block,
+    ResourceKey, Rule,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -510,7 +511,7 @@ pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
             continue;
         }
         let (entries, expires) = (set.spec.nets.len(), end.map(|end| end.to_string()));
-        match (set.metadata.labels.get(block::LIST), &set.spec.nets[..]) {
+        match (set.metadata.labels.get(blocks::LIST), &set.spec.nets[..]) {
             (None, [only]) => single.push((
                 &set.metadata.creation_timestamp,
                 Block { name: only.clone(), list: false, entries, expires },

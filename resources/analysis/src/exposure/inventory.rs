@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use appliance_resources::listener::{Groups, Listener, any_address, protocol_of_group};
-use appliance_resources::nat::{NatCondition, NatRule, NatTarget};
+use appliance_resources::host::listener::{Groups, Listener, any_address, protocol_of_group};
+use appliance_resources::host::nat::{NatCondition, NatRule, NatTarget};
 use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::{LOOPBACK, UNPOLICED};
 use appliance_resources::rule::cidr::net_text;

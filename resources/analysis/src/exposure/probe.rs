@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use appliance_resources::nat::NatCondition;
+use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
 

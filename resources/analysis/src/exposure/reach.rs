@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::listener::Listener;
+use appliance_resources::host::listener::Listener;
 use appliance_resources::network::RouteKind;
 use appliance_resources::packet::{Packet, Path, UDP};
 use appliance_resources::parse_net;

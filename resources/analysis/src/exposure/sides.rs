@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_resources::listener::any_address;
+use appliance_resources::host::listener::any_address;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::parse_net;

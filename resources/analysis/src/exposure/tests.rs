@@ -1,7 +1,7 @@
 //! Who reaches the services of a host with a public card, a private one and containers.
 
 use appliance_resources::ReportedAddresses;
-use appliance_resources::listener::{Groups, Listener};
+use appliance_resources::host::listener::{Groups, Listener};
 use appliance_resources::packet::{TCP, UDP};
 use serde_json::json;
 

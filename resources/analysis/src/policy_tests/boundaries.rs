@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use appliance_resources::nat::NatRule;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::{AnyResource, EntityRule, Kind, Port, Rule};
 use ipnet::IpNet;
 

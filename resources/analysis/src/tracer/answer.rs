@@ -3,11 +3,11 @@
 //! `V` is the type of a verdict, `D` that of a direction, and `S` that of a step. A client reads the enums as text, because a newer
 //! node can have more values.
 
-use appliance_resources::check::Check;
 use appliance_resources::kinds::cluster_access::CLUSTER_ACCESS;
-use appliance_resources::origin::{Change, Origin, Reference};
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::origin::{Change, Origin, Reference};
+use appliance_resources::packet::stage::Failsafes;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::Failsafes;
 use appliance_resources::{Action, PolicyType, ResourceKey};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use appliance_resources::nat::NatCondition;
+use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, Rule};

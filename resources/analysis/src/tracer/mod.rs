@@ -29,7 +29,7 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use appliance_resources::expiry::Time;
-use appliance_resources::nat::NatRule;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::OBSERVE;
 use appliance_resources::rule_text::RuleText;
@@ -44,9 +44,9 @@ pub use self::{
     topology::Member,
 };
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::origin::Reference;
+use appliance_resources::packet::origin::Reference;
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::InterfaceSide;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses};
 
 use self::ends::unknown_host;

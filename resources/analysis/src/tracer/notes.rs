@@ -1,9 +1,9 @@
 //! What the network of a host means for an answer.
 
 use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{InterfaceSide, Stage};
 
 use super::route::Hop;
 

@@ -5,12 +5,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::host::nat::NatTarget;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::nat::NatTarget;
 use appliance_resources::network::{Arrival, HostNetwork, Translation};
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::InterfaceSide;
 
 use super::Tracer;
 use super::ends::{End, Pair};

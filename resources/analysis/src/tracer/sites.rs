@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_resources::sites::{SITES, SITES_OF, Visibility};
-use appliance_resources::stage::InterfaceSide;
+use appliance_resources::host::sites::{SITES, SITES_OF, Visibility};
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::{Kind, ObjectMeta, Rule, Selector};
 
 use super::Tracer;

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::host::nat::NatRule;
+use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::nat::NatRule;
 use appliance_resources::network::{HostNetwork, is_internal_bridge_address};
+use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::protection::Scope;
-use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
 use ipnet::IpNet;
 

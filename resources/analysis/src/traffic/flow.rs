@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-use appliance_resources::check::Check;
-use appliance_resources::origin::Reference;
+use appliance_resources::ProtocolName;
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::live_trace;
+use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::{ICMP, ICMP_V6};
-use appliance_resources::{ProtocolName, live_trace};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 

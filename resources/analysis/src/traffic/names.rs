@@ -7,8 +7,8 @@ use appliance_planner::as_command;
 use appliance_planner::block::single_net;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
-use appliance_resources::block::LIST;
-use appliance_resources::check::Check;
+use appliance_resources::blocks::LIST;
+use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{
     CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, Message, SCTP, TCP, UDP,
 };

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use appliance_resources::other_firewalls::owner_of_chain;
+use appliance_resources::host::other_firewalls::owner_of_chain;
 use appliance_resources::protection::Bridge;
 
 use super::ipset::Sets;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_planner::ports::Ports;
-use appliance_resources::other_firewalls::owner_of;
+use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::services::protocol_number;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use appliance_resources::other_firewalls::{owner_of, owner_of_chain};
+use appliance_resources::host::other_firewalls::{owner_of, owner_of_chain};
 use serde_json::Value;
 
 use super::nft_match::Matcher;

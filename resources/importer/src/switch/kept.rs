@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::other_firewalls::owner_of;
+use appliance_resources::host::other_firewalls::owner_of;
 
 use crate::model::firewall::{Rule, Table, Target};
 use crate::read::nft_script::by_names;

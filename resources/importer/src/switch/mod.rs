@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use appliance_planner::text::quoted;
+use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::other_firewalls::owner_of;
 
 use crate::model::firewall::{Backend, Firewall, Table, Target};
 use crate::read::system::{Input, System};

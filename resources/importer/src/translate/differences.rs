@@ -1,7 +1,7 @@
 //! Where the import differs from the other firewall on purpose. Each difference leaves a note.
 
-use appliance_resources::always_open::DHCP;
 use appliance_resources::packet::UDP;
+use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::protection::{Bridge, DNS_PORT};
 
 use super::decision::{Decision, Direction, Verdict, reached};

@@ -1,6 +1,6 @@
 //! Turns decisions into the rules of a policy, for those whose order matters or that no command can express.
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::protection::{COMMENT, comment_text};
 use appliance_resources::rule::interface::{ANY, PATTERNS_MAX};
 use appliance_resources::rule::options::RuleOptions;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use appliance_resources::other_firewalls::owner_of;
+use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::rule::options::Limit;
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};

@@ -1,6 +1,6 @@
 //! Whether another rule can match the connections of a command. If that is uncertain, it counts as a match.
 
-use appliance_resources::block::BLOCK;
+use appliance_resources::blocks::BLOCK;
 use appliance_resources::rule::domain;
 use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{EntityRule, Kind, Labels, Port, Rule, Selector, parse_net};

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
+use appliance_resources::blocks::ban;
 use appliance_resources::protection::{self, Ssh};
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{AnyResource, Kind, ListSourceSpec, ResourceKey, ban};
+use appliance_resources::{AnyResource, Kind, ListSourceSpec, ResourceKey};
 use ipnet::IpNet;
 
 use crate::as_command::{Settings, is_shared, rule_flags, ssh_flags, url_flags, words};

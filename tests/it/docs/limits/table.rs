@@ -178,8 +178,8 @@ const CALCULATIONS: &[Limit] = &[
     limit("size of the objects in a trial", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
         .past(|bytes| trial(vec![large_policy("a", bytes / 2), large_policy("b", bytes / 2)])),
     limit("duration of a trial", "resources/src/kinds/trial.rs DURATION_MAX", Seconds, "choose a shorter one"),
-    limit("duration of a live trace", "resources/src/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),
-    limit("pairs of addresses in a live trace", "resources/src/live_trace.rs FLOWS_MAX", Count, "write addresses instead of names"),
+    limit("duration of a live trace", "resources/src/packet/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("pairs of addresses in a live trace", "resources/src/packet/live_trace.rs FLOWS_MAX", Count, "write addresses instead of names"),
 ];
 
 #[rustfmt::skip]

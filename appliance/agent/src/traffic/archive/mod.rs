@@ -10,8 +10,8 @@ use std::path::Path;
 
 use appliance_analysis::traffic::{Direction, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS};
 use appliance_cluster::data_dir::files;
-use appliance_resources::check::Check;
 use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::packet::check::Check;
 use serde::{Deserialize, Serialize};
 
 use self::named::NamedFlows;

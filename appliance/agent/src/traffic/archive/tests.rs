@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use appliance_analysis::tracer::{Question, Tracer};
 use appliance_analysis::traffic::{Decision, Key, Names, Outcome, Suggestion, is_public};
-use appliance_resources::check::Check;
+use appliance_resources::packet::check::Check;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Unknown};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use appliance_registry::history::History;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache::prepared::Records;
 use appliance_resources::PolicyType;
-use appliance_resources::origin::{Change, Origin};
+use appliance_resources::packet::origin::{Change, Origin};
 use appliance_storage::{Fatal, Record, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;

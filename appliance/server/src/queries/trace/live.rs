@@ -11,8 +11,8 @@ use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::prepared::Prepared;
-use appliance_resources::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
-use appliance_resources::origin::Origin;
+use appliance_resources::packet::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
+use appliance_resources::packet::origin::Origin;
 use appliance_resources::{Reason, Status, parse_duration};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 
 mod findings;
 
-use appliance_resources::block::BLOCK;
+use appliance_resources::blocks::BLOCK;
 use appliance_resources::{Kind, yaml};
 
 use self::findings::{Objects, findings};

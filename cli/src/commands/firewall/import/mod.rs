@@ -9,7 +9,7 @@ use std::fs;
 use appliance_importer::{Firewall, Host, Switch, read_file, read_live, translate};
 use appliance_planner::peers::label;
 use appliance_resources::command::{CommandSpec, ProtectSpec};
-use appliance_resources::host_state::Protection;
+use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{IMPORTED, Ssh, endpoint_key};

@@ -1,6 +1,6 @@
 //! What no policy can close, and endpoints that are closed because an object cannot be used.
 
-use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::always_open::AlwaysOpen;
 
 use super::*;
 

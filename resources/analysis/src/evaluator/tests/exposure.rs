@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use appliance_resources::ReportedAddresses;
-use appliance_resources::listener::{Listener, any_address};
+use appliance_resources::host::listener::{Listener, any_address};
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{OBSERVE, PROTECTED};
 use serde_json::json;

@@ -1,8 +1,8 @@
-//! Recognizes a [ban](crate::ban) by its key in the store, without decoding it.
+//! Recognizes a [ban](crate::blocks::ban) by its key in the store, without decoding it.
 
 use std::sync::LazyLock;
 
-use crate::ban::owner_in_name;
+use crate::blocks::ban::owner_in_name;
 use crate::meta::key::ResourceKey;
 use crate::meta::kind::Kind;
 

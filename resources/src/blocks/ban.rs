@@ -1,6 +1,6 @@
 //! Bans: blocks of one address, or of one IPv6 /64, that a program owns.
 //!
-//! A ban is stored as any other [block](crate::block), and its name has the address and the owner:
+//! A ban is stored as any other [block](crate::blocks), and its name has the address and the owner:
 //! `block-203.0.113.7.abe067-fail2ban-web1-sshd`. A public server has very many, so nodes keep no decoded objects for them, and
 //! find them by name.
 
@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv6Net};
 
-use crate::block::{BLOCK, LIST};
+use crate::blocks::{BLOCK, LIST};
 use crate::expiry::Time;
 use crate::object_meta::ObjectMeta;
 use crate::rule::cidr::{net_text, parse_net};

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::Check;
-pub use crate::origin::Reference as Object;
-use crate::origin::{Change, Origin};
+use crate::packet::check::Check;
+pub use crate::packet::origin::Reference as Object;
+use crate::packet::origin::{Change, Origin};
+use crate::packet::stage::Stage;
 use crate::packet::{IcmpMessage, Message};
 use crate::rule::verdict::Verdict;
-use crate::stage::Stage;
 use crate::{Action, Kind, ResourceKey};
 
 /// The longest trace.

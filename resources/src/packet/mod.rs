@@ -1,25 +1,20 @@
 //! The packet to evaluate, its path through the host, and what connection tracking knows about it.
+//!
+//! [`stage`] has the places on that path where policy applies, and [`always_open`] the connections that no policy can close.
+//! [`check`] and [`origin`] name what has decided about a packet, and [`live_trace`] is the record of real packets.
+
+pub mod always_open;
+pub mod check;
+pub mod live_trace;
+pub mod origin;
+pub mod stage;
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::ProtocolName;
+use crate::packet::stage::{HookPoint, InterfaceSide};
 use crate::rule::domain::AddressNames;
-use crate::stage::{HookPoint, InterfaceSide};
-
-/// The protocol number of ICMP.
-pub const ICMP: u8 = 1;
-/// The protocol number of IGMP.
-pub const IGMP: u8 = 2;
-/// The protocol number of IP in IP.
-pub const IP_IN_IP: u8 = 4;
-/// The protocol number of TCP.
-pub const TCP: u8 = 6;
-/// The protocol number of UDP.
-pub const UDP: u8 = 17;
-/// The protocol number of ICMPv6.
-pub const ICMP_V6: u8 = 58;
-/// The protocol number of SCTP.
-pub const SCTP: u8 = 132;
+pub use crate::rule::protocol::{ICMP, ICMP_V6, IGMP, IP_IN_IP, SCTP, TCP, UDP};
 
 /// TCP, UDP, SCTP and UDP-Lite.
 pub const WITH_PORTS: [u8; 4] = [TCP, UDP, SCTP, 136];

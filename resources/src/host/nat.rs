@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::packet::{TCP, UDP};
+use crate::rule::protocol::{TCP, UDP};
 
 /// A rule with the conditions of all jumps that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

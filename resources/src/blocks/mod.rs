@@ -2,6 +2,11 @@
 //!
 //! Each `ctl block` writes a small object of its own, so that concurrent blocks do not conflict. No selector matches a block:
 //! otherwise a rule that allows `all()` would admit its addresses as soon as it has expired.
+//!
+//! A [`ban`] is a block that a program owns, and [`list_age`] says when a list of addresses was last written.
+
+pub mod ban;
+pub mod list_age;
 
 use crate::ObjectMeta;
 use crate::expiry::{EXPIRES, Time};
