@@ -13,8 +13,8 @@ use clap_complete::CompleteEnv;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
 
-use crate::api_path::{collection_path, with_query};
 use crate::args::{Calicoctl, ConnectionFlags};
+use crate::client::api_path::{collection_path, with_query};
 use crate::client::{Client, ClientOptions};
 use crate::config;
 use crate::console::Console;

@@ -7,9 +7,10 @@ use appliance_planner::list_file;
 use time::OffsetDateTime;
 
 use crate::args::ConnectionFlags;
+use crate::commands::past;
 pub use crate::commands::{convert_text, read_export};
 use crate::config::{self, EnvironmentVariables};
-use crate::{duration, past};
+use crate::duration;
 
 /// Reads a file as a kubeconfig and as a `calicoctl.cfg`. The files that it names have the same content.
 pub fn read_connection(bytes: &[u8]) {

@@ -41,7 +41,6 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 
-mod api_path;
 mod args;
 mod ban_queue;
 mod client;
@@ -51,33 +50,20 @@ mod completion;
 mod config;
 mod console;
 mod duration;
+mod enforcement;
 mod environment;
 mod error;
 mod exit;
 mod field_names;
 #[cfg(fuzzing)]
 pub mod fuzz;
-mod help;
-mod host_states;
-mod invalid_field;
-mod logging;
 mod manifest;
-mod node_reports;
 mod object;
-mod offline;
-mod origin;
-mod outcome;
 mod output;
-mod past;
-mod progress;
-mod refusal;
 mod response;
-mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod ufw;
 mod usage;
-mod wait;
 
 #[cfg(test)]
 mod tests;
@@ -85,14 +71,15 @@ mod tests;
 pub use args::Args;
 pub use ban_queue::sender::send_queued_bans;
 pub use completion::{complete, script as completion_script};
-pub use offline::{Offline, RestoreArgs, TriedModule};
-pub use session::ssh_connection;
+pub use environment::offline::{Offline, RestoreArgs, TriedModule};
+pub use environment::session::ssh_connection;
 
 use args::rules_file::SyncFile;
 use args::{Calicoctl, Command};
-use console::Console;
+use console::{Console, logging};
 use environment::Environment;
 use exit::{CommandError, ExitStatus};
+use usage::{help, ufw};
 
 /// Runs one command and returns the exit code of the process.
 ///

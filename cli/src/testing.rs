@@ -9,8 +9,8 @@ use time::OffsetDateTime;
 use crate::args::Calicoctl;
 use crate::commands;
 use crate::environment::Environment;
+use crate::environment::offline::Offline;
 use crate::exit::{CommandError, ExitStatus};
-use crate::offline::Offline;
 
 const NO_FILES: &str = "this test has no data directory";
 

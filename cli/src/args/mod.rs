@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use appliance_planner::peers::label;
 use clap::Subcommand;
 
-use crate::logging;
+use crate::console::logging;
 
 pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
 pub(crate) use history::{Blame, Diff, History, RestoreFlags, Rollback, Undo};

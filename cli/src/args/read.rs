@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::{Input, SHORT_L};
-use crate::logging;
+use crate::console::logging;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Get {

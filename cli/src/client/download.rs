@@ -11,8 +11,8 @@ use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
 
 use super::{Client, next_data};
+use crate::console::progress::Activity;
 use crate::error::ClientError;
-use crate::progress::Activity;
 
 /// A download that receives nothing for this long is cancelled.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

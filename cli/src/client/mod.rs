@@ -1,12 +1,13 @@
 //! The HTTP client for the API of a cluster: over the Unix socket of a node, or over TLS to one of several servers.
 //!
-//! `transport` opens connections, `retry` decides whether a request is sent again, `events` and `download` read the two
+//! `api_path` builds the paths, `transport` opens connections, `retry` decides whether a request is sent again, `events` and `download` read the two
 //! long responses: watches and snapshots.
 //!
 //! Every write has a request id, and the members answer a second request with the same id without a second effect. So
 //! a write with an unknown outcome can be sent to another server. Requests to `/cluster/…` are the exception: they
 //! are never repeated after an unknown outcome.
 
+pub(crate) mod api_path;
 mod download;
 mod events;
 mod retry;
@@ -34,11 +35,11 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::config::Connection;
+use crate::console::outcome::Outcome;
+use crate::console::progress::Progress;
 use crate::console::{Console, Warnings};
 use crate::error::{ApiError, ClientError, NO_QUORUM_FOR_CHANGES};
-use crate::outcome::Outcome;
 use crate::output::printable;
-use crate::progress::Progress;
 
 pub(crate) use events::EventStream;
 use retry::{Attempt, Decision, Retry};

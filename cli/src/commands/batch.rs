@@ -15,12 +15,12 @@ use crate::commands::trial::start;
 use crate::commands::writer::{
     WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
 };
+use crate::enforcement::wait;
 use crate::environment::Environment;
+use crate::error::origin::Origin;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
-use crate::origin::Origin;
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
-use crate::wait;
 
 /// Runs `create`, `apply`, `replace` or `validate` for each resource of the input.
 pub(crate) async fn run(

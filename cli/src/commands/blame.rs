@@ -4,16 +4,16 @@ use appliance_resources::{ChangeOperation, Kind, ObjectChange, ResourceKey, Revi
 use serde_json::Value;
 use similar::{DiffOp, TextDiff};
 
-use crate::api_path::object_path;
 use crate::args::Blame;
+use crate::client::api_path::object_path;
 use crate::commands::diff::DIFF_TIMEOUT;
 use crate::commands::history::parse_subject;
+use crate::commands::past::{Revisions, Subject};
 use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
 use crate::output::table::Table;
-use crate::past::{Revisions, Subject};
 use crate::response::decode;
 
 /// Earlier versions that are compared. Lines that are older have no author.

@@ -6,20 +6,21 @@
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
-use crate::api_path::{collection_of, collection_path, with_query};
 use crate::args::{Delete, DryRun};
 use crate::client::Client;
+use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::commands::batch::Batch;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer, Written};
 use crate::commands::{kind, kind_and_names, login_check};
+use crate::enforcement::wait;
 use crate::environment::Environment;
+use crate::error::origin::Origin;
 use crate::exit::{CommandError, ExitStatus};
+use crate::manifest;
 use crate::object::{self, NamespaceFlags};
-use crate::origin::Origin;
 use crate::output::summary::{Effect, Verb};
-use crate::{manifest, wait};
 
 /// One object to delete, and the version that it must have.
 struct Deletion {

@@ -9,20 +9,21 @@ use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
-use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::Diff;
 use crate::client::Client;
+use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::commands::login_check::IMPACTS;
+use crate::commands::past;
 use crate::commands::prune;
 use crate::commands::writer::check_name;
 use crate::environment::Environment;
+use crate::error::refusal::NOT_FOUND;
 use crate::error::{ClientError, cause, own_cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
+use crate::object;
 use crate::output::impact;
-use crate::refusal::NOT_FOUND;
 use crate::response::decode;
-use crate::{object, past};
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use appliance_resources::{ResourceKey, text, yaml};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use crate::api_path::object_path;
 use crate::args::Edit;
+use crate::client::api_path::object_path;
 use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
@@ -20,11 +20,11 @@ use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
 use crate::environment::Environment;
+use crate::error::origin::{Origin, UPDATE_CONFLICT};
 use crate::error::own_cause;
+use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, NamespaceFlags};
-use crate::origin::{Origin, UPDATE_CONFLICT};
-use crate::refusal::Refusal;
 
 /// The start of each file. Lines with `#` are not part of the object.
 const HEADER: &str = "\

@@ -8,13 +8,13 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use crate::args::History;
+use crate::commands::past::{Revisions, Subject, parse_time};
 use crate::commands::{get, kind};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::Format;
 use crate::output::table::Table;
-use crate::past::{Revisions, Subject, parse_time};
 use crate::response::decode;
 
 /// The number of revisions without `--limit` and `--since`.

@@ -4,20 +4,20 @@ use appliance_resources::protection::{check_label, endpoint_key, is_own_endpoint
 use appliance_resources::{HostEndpoint, Kind};
 use serde_json::{Value, json};
 
-use crate::api_path::object_path;
 use crate::args::{DryRun, Label};
 use crate::client::Client;
+use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::Writer;
 use crate::commands::{kind, login_check};
+use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::summary::Effect;
 use crate::response::decode;
-use crate::wait;
 
 /// The change of one label.
 #[derive(Clone, Copy, Debug)]

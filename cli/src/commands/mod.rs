@@ -3,7 +3,7 @@
 //!
 //! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. Changes of single
 //! objects use `writer`, and those of many objects in one revision `transaction`. `trial` tries them for a limited time. `cluster` and
-//! `endpoint` have sub-commands. `firewall` has the commands that need no manifest.
+//! `endpoint` have sub-commands. `firewall` has the commands that need no manifest. `past` reads the objects of an earlier revision.
 
 mod batch;
 mod blame;
@@ -25,6 +25,7 @@ mod history;
 mod label;
 mod local_node;
 mod login_check;
+pub(crate) mod past;
 mod patch;
 mod prune;
 mod rollback;

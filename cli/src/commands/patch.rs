@@ -8,20 +8,20 @@ use appliance_resources::yaml::{self, Node};
 use appliance_resources::{AnyResource, Unknown, manifest};
 use serde_json::Value;
 
-use crate::api_path::object_path;
 use crate::args::{DryRun, Patch, PatchType};
+use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::Writer;
+use crate::enforcement::wait;
 use crate::environment::Environment;
+use crate::error::refusal::Refusal;
 use crate::error::{UNKNOWN_FIELD, cause, unknown_field};
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
-use crate::refusal::Refusal;
-use crate::wait;
 
 pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let [kind_word, name] = args.words.as_slice() else {

@@ -6,9 +6,9 @@ use appliance_resources::protection::{DENY_TIER, FORWARD_TIER};
 use appliance_resources::{Kind, ResourceKey, protection};
 use serde_json::Value;
 
-use crate::api_path::{collection_path, with_query};
 use crate::args::{Apply, DryRun, Input, PruneFlags, Write};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, with_query};
 use crate::commands::batch::{self, Batch};
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;

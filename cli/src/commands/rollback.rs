@@ -10,13 +10,13 @@ use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
 use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
 use crate::commands::kind;
+use crate::commands::past::{self, Revisions, Subject};
+use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::printable;
-use crate::past::{self, Revisions, Subject};
 use crate::response::decode;
-use crate::wait;
 
 /// How the names of the nodes begin as authors.
 const SYSTEM: &str = "system:";

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::api_path::with_query;
 use crate::args::Sever;
+use crate::client::api_path::with_query;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::impact;

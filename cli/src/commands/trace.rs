@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use crate::args::{Trace, TraceFormat};
+use crate::commands::past;
 use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::output::{json as json_text, live_trace, trace};
-use crate::past;
 
 const PATH: &str = "/apis/appliance/v1/traces";
 

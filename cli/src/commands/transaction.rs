@@ -5,17 +5,17 @@ use appliance_protocol::queries::{OperationResult, Outcome};
 use appliance_resources::ResourceKey;
 use serde_json::{Value, json};
 
-use crate::api_path::with_query;
 use crate::client::Client;
+use crate::client::api_path::with_query;
 use crate::commands::writer::Written;
+use crate::error::invalid_field::InvalidField;
+use crate::error::origin::Origin;
+use crate::error::refusal::Refusal;
 use crate::error::{ApiError, ClientError};
 use crate::exit::CommandError;
-use crate::invalid_field::InvalidField;
 use crate::manifest::Manifest;
 use crate::object;
-use crate::origin::Origin;
 use crate::output::summary::Effect;
-use crate::refusal::Refusal;
 use crate::response::decode;
 
 const PATH: &str = "/apis/appliance/v1/transactions";

@@ -5,9 +5,9 @@ use std::time::Duration;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
-use crate::api_path::object_path;
 use crate::args::Version;
 use crate::client::Client;
+use crate::client::api_path::object_path;
 use crate::duration;
 use crate::environment::Environment;
 use crate::error::cause;

@@ -9,17 +9,17 @@ use appliance_resources::kinds::tier;
 use appliance_resources::{Kind, OBJECT_BYTES_MAX, ResourceKey};
 use serde_json::{Value, json};
 
-use crate::api_path::{collection_of, object_path, with_query};
 use crate::args::DryRun;
 use crate::client::Client;
+use crate::client::api_path::{collection_of, object_path, with_query};
+use crate::error::invalid_field::InvalidField;
+use crate::error::origin::UPDATE_CONFLICT;
+use crate::error::refusal::Refusal;
 use crate::error::{ClientError, refusal};
 use crate::exit::CommandError;
-use crate::invalid_field::InvalidField;
 use crate::manifest::Manifest;
 use crate::object;
-use crate::origin::UPDATE_CONFLICT;
 use crate::output::summary::Effect;
-use crate::refusal::Refusal;
 
 /// Attempts for an update without a `resourceVersion`.
 const UPDATE_ATTEMPTS_MAX: u32 = 5;

@@ -4,7 +4,8 @@ use appliance_resources::Kind;
 use appliance_resources::manifest::{self, ManifestError, Problem};
 
 use crate::error::UNKNOWN_FIELD;
-use crate::{field_names, invalid_field};
+use crate::error::invalid_field;
+use crate::field_names;
 use appliance_planner::suggestion::closest;
 
 const FAILED: &str = "failed to execute command: ";

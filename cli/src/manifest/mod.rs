@@ -18,9 +18,9 @@ pub(crate) use self::files::read_files;
 use crate::args::Input;
 use crate::console::Console;
 use crate::environment::Environment;
+use crate::error::origin::{Origin, Origins};
 use crate::exit::CommandError;
 use crate::object::{self, NamespaceFlags};
-use crate::origin::{Origin, Origins};
 pub(crate) use files::first_unread;
 
 /// One resource of the input, as JSON and decoded.

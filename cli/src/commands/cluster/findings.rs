@@ -6,7 +6,7 @@ use appliance_resources::host::state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::node_reports::Report;
+use crate::enforcement::node_reports::Report;
 use crate::output::printable;
 
 /// Fewer repairs can come from a restart of another firewall.

@@ -11,13 +11,13 @@ use appliance_resources::{EnforcementState, Kind, ResourceKey};
 
 use super::args::Join;
 use super::{cluster_error, local_client, post, wait_for_status};
-use crate::api_path::object_path;
 use crate::client::Client;
+use crate::client::api_path::object_path;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
+use crate::enforcement::host_states;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::host_states;
 use crate::response::decode;
 
 /// Time limit for the restart of the node and its first copy of the data.

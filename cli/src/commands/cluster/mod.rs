@@ -31,8 +31,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::args::OutputFormat;
-use crate::api_path::encode_segment;
 use crate::client::Client;
+use crate::client::api_path::encode_segment;
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;

@@ -8,12 +8,12 @@ use serde_json::Value;
 use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
 use super::{cluster_error, render};
-use crate::api_path::with_query;
+use crate::client::api_path::with_query;
 use crate::environment::Environment;
+use crate::environment::offline::RestoreArgs;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
-use crate::offline::RestoreArgs;
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {

@@ -12,12 +12,13 @@ use super::{cluster_error, findings, render};
 use crate::client::Client;
 use crate::cluster_status::advice::advice;
 use crate::cluster_status::read;
+use crate::enforcement::host_states;
+use crate::enforcement::node_reports::{self, Report, not_enforced, unreported_endpoints};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::{self, Report, not_enforced, unreported_endpoints};
+use crate::object;
 use crate::output::{cluster_status, printable};
-use crate::{host_states, object};
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use crate::api_path::object_path;
 use crate::client::Client;
+use crate::client::api_path::object_path;
 use crate::commands::diff::unified_diff;
 use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;

@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::changes;
 use crate::client::Client;
+use crate::enforcement::host_states;
 use crate::error::ClientError;
-use crate::host_states;
 
 /// The header in which the page sends the secret of its address.
 const SECRET: &str = "appliance-secret";

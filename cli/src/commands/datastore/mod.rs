@@ -13,9 +13,9 @@ use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::Value;
 
-use crate::api_path::{collection_path, object_path};
 use crate::args::{Datastore, Migrate};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, object_path};
 use crate::commands::writer::Writer;
 use crate::environment::Environment;
 use crate::error::own_cause;

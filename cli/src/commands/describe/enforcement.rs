@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::relations::{self, Objects, id};
 use super::{block, line};
-use crate::node_reports::{self, Entry, NotEnforced, Report};
+use crate::enforcement::node_reports::{self, Entry, NotEnforced, Report};
 use crate::object::{self, text};
 use crate::output::table::Table;
 

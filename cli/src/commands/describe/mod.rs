@@ -11,9 +11,9 @@ mod relations;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::Value;
 
-use crate::api_path::{collection_path, object_path, with_query};
 use crate::args::Describe;
 use crate::client::Client;
+use crate::client::api_path::{collection_path, object_path, with_query};
 use crate::commands::{kind, kind_and_names};
 use crate::environment::Environment;
 use crate::error::{ClientError, own_cause};

@@ -10,10 +10,10 @@ use appliance_protocol::OpenEnum::{self, Known};
 use appliance_resources::{EndpointState, Kind, ResourceKey};
 use serde_json::Value;
 
-use crate::api_path::collection_path;
 use crate::client::Client;
+use crate::client::api_path::collection_path;
+use crate::enforcement::node_reports::Report;
 use crate::error::ClientError;
-use crate::node_reports::Report;
 use crate::object::{self, text};
 
 /// Filters by exact values. `None` matches everything.

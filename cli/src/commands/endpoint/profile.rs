@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::list::{self, Endpoint, Filter};
 use super::parse::Change;
-use crate::api_path::object_path;
 use crate::client::Client;
+use crate::client::api_path::object_path;
 use crate::commands::writer::Writer;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};

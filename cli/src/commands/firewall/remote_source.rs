@@ -14,11 +14,11 @@ use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, Unknown};
 
 use super::stored;
-use crate::api_path::{collection_path, object_path, with_query};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, object_path, with_query};
+use crate::commands::past;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::past;
 use crate::response::decode;
 
 #[derive(Default)]

@@ -8,19 +8,20 @@ use appliance_resources::{Kind, yaml};
 use serde_json::json;
 
 use super::older_node;
-use crate::api_path::with_query;
 use crate::args::WriteFlags;
 use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
+use crate::client::api_path::with_query;
 use crate::commands::login_check::{self, IMPACTS};
 use crate::commands::transaction::Change;
 use crate::commands::trial::start::{self, Started};
+use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
-use crate::{object, output, wait};
+use crate::{object, output};
 
 /// With more addresses, an older node may close the connection before it says that it lacks the path.
 const SHORT_LIST_MAX: usize = 10_000;

@@ -3,8 +3,8 @@
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
 use serde_json::{Value, json};
 
-use crate::api_path::{collection_path, object_path};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, object_path};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 

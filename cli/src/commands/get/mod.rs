@@ -13,21 +13,21 @@ use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
 use appliance_resources::{Column, Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 
-use crate::api_path::{collection_path, object_path, with_query};
 use crate::args::Get;
 use crate::client::Client;
+use crate::client::api_path::{collection_path, object_path, with_query};
+use crate::commands::past;
 use crate::commands::{kind, kind_and_names};
+use crate::enforcement::node_reports::has_problem;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause};
 use crate::exit::{CommandError, ExitStatus};
 use crate::field_names;
 use crate::manifest;
-use crate::node_reports::has_problem;
 use crate::object::{self, NamespaceFlags};
 use crate::output::columns;
 use crate::output::table::Table;
 use crate::output::{Format, go_template, json as json_text};
-use crate::past;
 
 /// The first AS number for private use.
 const DEFAULT_AS_NUMBER: &str = "64512";

@@ -8,8 +8,8 @@ use appliance_resources::{Column, Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 
 use super::watch_state::{Change, Outcome, State, StreamEnd, Watch};
-use crate::api_path::{collection_of, collection_path, with_query};
 use crate::args::Get;
+use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::client::{Client, EventStream};
 use crate::commands::get::{self, Query};
 use crate::environment::Environment;

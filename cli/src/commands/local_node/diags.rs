@@ -8,7 +8,7 @@ use appliance_protocol::path;
 use appliance_resources::{Kind, yaml};
 use time::macros::format_description;
 
-use crate::api_path::{collection_path, with_query};
+use crate::client::api_path::{collection_path, with_query};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 

@@ -4,12 +4,12 @@ use appliance_protocol::path;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::{Kind, ResourceKey};
 
-use crate::api_path::object_path;
+use crate::client::api_path::object_path;
 use crate::cluster_status;
 use crate::duration::humanize;
+use crate::enforcement::node_reports::{Entry, Report};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::{Entry, Report};
 use crate::output::boxed_table;
 use crate::output::table::Table;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::environment::Environment;
+use crate::environment::offline::TriedModule;
 use crate::exit::{CommandError, ExitStatus};
-use crate::offline::TriedModule;
 
 /// The oldest kernel with all nftables features that the rules use.
 const KERNEL_MIN: (u32, u32) = (5, 13);

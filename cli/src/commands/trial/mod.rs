@@ -19,9 +19,9 @@ use serde_json::json;
 
 use self::running::{Ended, RunningTrial};
 use self::state::State;
-use crate::api_path::{collection_path, with_query};
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, with_query};
 use crate::commands::cluster::render;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};

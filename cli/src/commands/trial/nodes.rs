@@ -9,11 +9,11 @@ use appliance_protocol::status::MemberRole;
 use appliance_resources::{EnforcementState, Kind, TrialState};
 
 use super::state::State;
-use crate::api_path::collection_path;
 use crate::client::Client;
+use crate::client::api_path::collection_path;
 use crate::cluster_status;
+use crate::enforcement::node_reports::Report;
 use crate::exit::CommandError;
-use crate::node_reports::Report;
 use crate::output::first_names;
 
 /// How long the nodes have to begin. Most need less than a second.

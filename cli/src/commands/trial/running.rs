@@ -8,8 +8,8 @@ use appliance_resources::{Kind, ResourceKey, TrialDecision, TrialPhase, TrialSpe
 use serde_json::{Value, json};
 
 use super::state::State;
-use crate::api_path::{object_path, with_query};
 use crate::client::Client;
+use crate::client::api_path::{object_path, with_query};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 

@@ -7,9 +7,9 @@ use appliance_resources::blocks::BLOCK;
 use appliance_resources::{Kind, yaml};
 
 use self::findings::{Objects, findings};
-use crate::api_path::{collection_path, with_query};
 use crate::args::CheckFelix;
 use crate::client::Client;
+use crate::client::api_path::{collection_path, with_query};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;

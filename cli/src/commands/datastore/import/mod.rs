@@ -10,9 +10,9 @@ use appliance_resources::{Kind, ResourceKey, patch};
 use serde_json::Value;
 
 use super::belongs_to_cluster;
-use crate::api_path::collection_path;
 use crate::args::Import;
 use crate::client::Client;
+use crate::client::api_path::collection_path;
 use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
 use crate::commands::writer::Written;

@@ -15,7 +15,7 @@ use crate::commands::firewall::send::if_given;
 use crate::commands::firewall::{block, list, protect, rule};
 use crate::environment::Environment;
 use crate::exit::CommandError;
-use crate::ufw;
+use crate::usage::ufw;
 use crate::usage::{self, Usage};
 
 /// Upper limit for a file.

@@ -1,4 +1,11 @@
 //! Errors of requests. [`cause`] turns them into calicoctl's wording, which scripts match.
+//!
+//! [`refusal`] says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
+//! in the user's file.
+
+pub(crate) mod invalid_field;
+pub(crate) mod origin;
+pub(crate) mod refusal;
 
 use std::io;
 use std::path::PathBuf;
@@ -7,10 +14,10 @@ use appliance_resources::{Kind, Reason, ResourceKey, Status, StatusCause, Status
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::invalid_field::InvalidField;
+use crate::error::invalid_field::InvalidField;
+use crate::error::origin::UPDATE_CONFLICT;
+use crate::error::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
 use crate::object;
-use crate::origin::UPDATE_CONFLICT;
-use crate::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]

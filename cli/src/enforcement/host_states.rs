@@ -7,8 +7,8 @@ use appliance_resources::{HostEndpoint, Kind, NodeReportStatus};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, with_query};
 use crate::error::ClientError;
 use crate::object;
 

@@ -7,8 +7,8 @@ use appliance_resources::ResourceKey;
 use appliance_resources::manifest::Source;
 use appliance_resources::yaml::Node;
 
-use crate::invalid_field::InvalidField;
-use crate::refusal::Refusal;
+use crate::error::invalid_field::InvalidField;
+use crate::error::refusal::Refusal;
 
 /// The start of calicoctl's message for a `resourceVersion` that is not the stored one.
 pub(crate) const UPDATE_CONFLICT: &str = "update conflict: ";

@@ -2,6 +2,11 @@
 //!
 //! Environment variables are read only here and in `session`. No node is contacted before a command calls [`Environment::client`], so
 //! offline commands need neither a configuration nor a node.
+//!
+//! [`offline`] has the functions of the binary that need no running node.
+
+pub(crate) mod offline;
+pub(crate) mod session;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,9 +23,9 @@ use crate::args::{Args, Command, ConnectionFlags};
 use crate::client::{Client, ClientOptions};
 use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
+use crate::environment::offline::Offline;
+use crate::environment::session::{self, ssh_connection};
 use crate::exit::CommandError;
-use crate::offline::Offline;
-use crate::session::{self, ssh_connection};
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;

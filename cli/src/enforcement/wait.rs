@@ -9,12 +9,12 @@ use appliance_protocol::path;
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
 use appliance_resources::{Kind, ResourceKey};
 
-use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::WriteFlags;
 use crate::client::Client;
+use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
+use crate::enforcement::node_reports::{NotEnforced, Report, has_endpoint, not_enforced};
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::node_reports::{NotEnforced, Report, has_endpoint, not_enforced};
 use crate::{cluster_status, object};
 
 /// The pause between two requests for the reports grows with the time of waiting, because most changes need only milliseconds.

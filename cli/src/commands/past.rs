@@ -7,8 +7,8 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
+use crate::client::api_path::{collection_path, with_query};
 use crate::duration;
 use crate::environment::Environment;
 use crate::error::{ApiError, ClientError, cause};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use appliance_resources::FieldErrors;
 
-use crate::invalid_field::{self, InvalidField};
+use crate::error::invalid_field::{self, InvalidField};
 
 /// The start of calicoctl's message for a missing object. Nodes use it too.
 pub(crate) const NOT_FOUND: &str = "resource does not exist: ";

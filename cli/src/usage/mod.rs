@@ -1,4 +1,9 @@
 //! Turns clap's errors into calicoctl's: one line on standard error, without the usage text.
+//!
+//! [`help`] groups the commands in the help, and [`ufw`] answers a command of ufw with our form of it.
+
+pub(crate) mod help;
+pub(crate) mod ufw;
 
 use std::ffi::OsString;
 

@@ -4,6 +4,13 @@
 //! results if they go to a terminal. Warnings from nodes are collected in [`Warnings`] and printed before the next output,
 //! each text once. If the reader closes the output (`ctl get -w | head`), the console remembers it and the command ends
 //! without an error.
+//!
+//! [`progress`] is the line that a terminal shows during a wait, [`outcome`] collects the result for `--json`, and [`logging`] prints the
+//! lines of `--log-level`.
+
+pub(crate) mod logging;
+pub(crate) mod outcome;
+pub(crate) mod progress;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -12,11 +19,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::command::WarningReason;
 
+use crate::console::outcome::Outcome;
+use crate::console::progress::Progress;
+use crate::error::origin::Origins;
 use crate::exit::{CommandError, ExitStatus};
-use crate::origin::Origins;
-use crate::outcome::Outcome;
 use crate::output::{json, printable};
-use crate::progress::Progress;
 
 /// Upper limit for different warnings of one command.
 const WARNINGS_MAX: usize = 64;
