@@ -2,6 +2,8 @@
 //!
 //! `columns` selects the cells for each kind and `table` aligns them; `json` prints whole objects, and `go_template` what a
 //! template selects; `summary` has the messages at the end of a command. `boxed_table` and `wrapped_text` are the older layout of `ctl endpoint`.
+//!
+//! `status` and the `preview` of `protect` describe a host. They share `rule_table` and `service_lines`.
 
 pub(crate) mod boxed_table;
 pub(crate) mod cluster_status;
@@ -12,6 +14,11 @@ pub(crate) mod go_template;
 pub(crate) mod impact;
 pub(crate) mod json;
 pub(crate) mod live_trace;
+mod list_ages;
+pub(crate) mod preview;
+pub(crate) mod rule_table;
+mod service_lines;
+pub(crate) mod status;
 pub(crate) mod summary;
 pub(crate) mod table;
 pub(crate) mod test_report;

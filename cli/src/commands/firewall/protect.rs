@@ -8,7 +8,8 @@ use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, Unpr
 use serde_json::json;
 
 use super::send::{self, Command, if_given};
-use super::{preview, rule, status};
+use crate::output::preview;
+use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;

@@ -11,7 +11,8 @@ use serde_json::json;
 use time::OffsetDateTime;
 
 use super::flows::age;
-use super::{rule_table, status};
+use crate::output::rule_table;
+use super::status;
 use crate::args::rules_file::{Report, ReportFormat};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -56,7 +57,7 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
     let mut rows = Vec::new();
     for summary in &all.hosts {
         for host in status::ask(&client, json!({"hosts": [summary.name], "audit": true})).await?.hosts {
-            for problem in status::problems(&host) {
+            for problem in output::status::problems(&host) {
                 env.console.warn(&format!("{}: {problem}", host.name));
             }
             rows.extend(of_host(&host, env.now));
@@ -83,7 +84,7 @@ fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
         return vec![row(
             "any".to_owned(),
             "anywhere".to_owned(),
-            &format!("the host is {}", status::summary(host)),
+            &format!("the host is {}", output::status::summary(host)),
         )];
     }
     let mut rows = Vec::new();

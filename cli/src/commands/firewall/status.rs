@@ -1,33 +1,18 @@
-//! `status`.
+//! `status`: asks a node what the hosts expose. `output::status` has the text.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
-use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
-use appliance_resources::expiry::Time;
-use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
+use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
-use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
-use super::{address_status, list_ages, rule_table, stored};
+use super::{address_status, stored};
 use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
-use crate::duration::humanize;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::table::Table;
-use crate::output::{self, first_names, printable};
+use crate::output;
 use crate::response::decode;
-
-/// What fits on one screen: rules, services and hosts in one line, and blocks.
-const RULES_MAX: usize = 15;
-const SERVICES_MAX: usize = 12;
-const HOSTS_MAX: usize = 5;
-const BLOCKS_MAX: usize = 5;
 
 pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
@@ -52,16 +37,13 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         .await;
     }
     let status = status?;
+    let now = env.now.into();
     let limit = |limit| if args.format.output == OutputFormat::Wide { usize::MAX } else { limit };
     let text = match (args.format.output, &status.hosts[..]) {
         (OutputFormat::Json, _) => output::json::render(&json!(status)),
         (OutputFormat::Yaml, _) => yaml::write(&json!(status)),
-        (_, [host]) if !args.all => {
-            one_host(host, limit) + &cluster(&status, env.now.into(), limit(BLOCKS_MAX))
-        }
-        (_, hosts) => {
-            all_hosts(hosts, limit(SERVICES_MAX / 2)) + &cluster(&status, env.now.into(), limit(BLOCKS_MAX))
-        }
+        (_, [host]) if !args.all => output::status::of_one_host(&status, host, now, limit),
+        _ => output::status::of_all_hosts(&status, now, limit),
     };
     env.console.out(&text);
     Ok(ExitStatus::Success)
@@ -99,228 +81,4 @@ fn add_processes(own: &mut HostExposure) {
             service.process.clone_from(&socket.process);
         }
     }
-}
-
-fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
-    let (name, exposure) = (&host.name, &host.exposure);
-    let protection = host.state().protection;
-    let mut head = vec![match labels(host) {
-        _ if protection == Protection::Open => {
-            format!(
-                "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
-            )
-        }
-        labels if labels.is_empty() => format!("{name} is {}.", summary(host)),
-        labels => format!("{name} is {}. Labels: {labels}", summary(host)),
-    }];
-    head.extend(all_problems(host).iter().map(|problem| format!("Problem: {problem}")));
-    if protection == Protection::Observed {
-        head.push(format!("All ports are open. These rules apply after: appliance ctl protect {name}"));
-    }
-    let mut tables = String::new();
-    for endpoint in &exposure.endpoints {
-        if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
-            let interface = if endpoint.interface.is_empty() {
-                String::new()
-            } else {
-                format!(", interface {}", endpoint.interface)
-            };
-            tables += &text(&[format!("HostEndpoint {}{interface}:", endpoint.name)]);
-        }
-        tables += &rule_table::render(exposure, endpoint, limit(RULES_MAX));
-    }
-    let mut tail = Vec::new();
-    if host.answered {
-        let services = ServiceLines { exposure, limit: limit(SERVICES_MAX) };
-        tail.push(services.always("Listening, open", |service| service.port != 0 && service.is_open));
-        tail.push(services.always("Listening, closed", |service| service.port != 0 && !service.is_open));
-        tail.extend(services.if_any("Protocols, open", |service| service.port == 0 && service.is_open));
-        tail.extend(services.if_any("Protocols, closed", |service| service.port == 0 && !service.is_open));
-        tail.extend(services.restrictions());
-    }
-    if let Some(forwarding) = &exposure.forwarding {
-        tail.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
-    }
-    if !host.followed_names.is_empty() {
-        let describe = |(name, addresses): (&String, &BTreeSet<IpAddr>)| match addresses.len() {
-            0 => format!("{name} (no address)"),
-            _ => {
-                format!("{name} ({})", first_names(addresses.iter().map(IpAddr::to_string), limit(HOSTS_MAX)))
-            }
-        };
-        tail.push(line(
-            "Clients by name",
-            &first_names(host.followed_names.iter().map(describe), limit(HOSTS_MAX)),
-        ));
-    }
-    if !exposure.other_firewalls.is_empty() {
-        let names = first_names(&exposure.other_firewalls, usize::MAX);
-        tail.push(line(
-            "Other firewall",
-            &format!("{names} can drop what is open here; see `appliance ctl import --help`"),
-        ));
-    }
-    if !host.nat_addresses.is_empty() {
-        let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
-        tail.push(format!("Behind NAT:        other hosts see it as {addresses}; rules for its connections need that address, or site-of:{name}"));
-    }
-    if let Some(relay) = host.relay {
-        let text = format!(
-            "it connects through {relay}, which can be a proxy or a load balancer; the address of its site is unknown"
-        );
-        tail.push(line("Behind a relay", &text));
-    }
-    if !exposure.named_behind_nat.is_empty() {
-        let hosts = first_names(&exposure.named_behind_nat, limit(HOSTS_MAX));
-        let text = format!(
-            "rules name {hosts}, but match at most their private addresses, which strangers can have too; use site-of:, and behind a relay the address of the site"
-        );
-        tail.push(line("Peers behind NAT", &text));
-    }
-    format!("{}\n{tables}{}", text(&head), text(&tail))
-}
-
-/// The setting for connections without a rule for their port, and the paths that differ from it.
-fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    if forwarding.is_closed || !forwarding.paths.is_empty() {
-        let mut exceptions = BTreeSet::new();
-        for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
-        {
-            exceptions.insert(path.to_string());
-        }
-        let mut state = if forwarding.is_closed { "closed" } else { "open" }.to_owned();
-        if !exceptions.is_empty() {
-            state += &format!(", except {}", first_names(exceptions, limit));
-        }
-        lines.push(line("Forwarding", &state));
-    }
-    if !forwarding.guest_bridges.is_empty() {
-        lines.push(line("Guest bridges", &first_names(&forwarding.guest_bridges, limit)));
-    }
-    lines
-}
-
-fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
-    let (mut troubled, mut others) = (Vec::new(), Vec::new());
-    for host in hosts {
-        let (problems, labels) = (all_problems(host).join("; "), labels(host));
-        let open = host
-            .exposure
-            .services
-            .iter()
-            .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
-        let mut open: Vec<String> =
-            open.map(|service| rule_table::port(service.protocol, service.port)).collect();
-        // A port can be published at several addresses.
-        open.dedup();
-        let open = first_names(open, services_max);
-        let rows = if problems.is_empty() && host.state().protection == Protection::Protected {
-            &mut others
-        } else {
-            &mut troubled
-        };
-        let cells = [host.name.clone(), summary(host).to_owned(), labels, open, problems];
-        rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).into());
-    }
-    troubled.append(&mut others);
-    Table::new(&["HOST", "STATE", "LABELS", "LISTENING, OPEN", "PROBLEM"], troubled).render()
-}
-
-/// The blocks and the trial.
-fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
-    let describe = |block: &Block| {
-        let what = if block.list {
-            format!("list {} ({} entries)", block.name, block.entries)
-        } else {
-            block.name.clone()
-        };
-        let end = block.expires.as_ref().and_then(|end| end.parse::<Time>().ok());
-        let left = |end: Time| {
-            format!(" until {end} ({} left)", humanize(end.0.saturating_sub(now.0).max(1) * 1_000))
-        };
-        what + &end.map(left).unwrap_or_default()
-    };
-    let mut blocks: Vec<String> = status.blocks.iter().take(blocks_max).map(describe).collect();
-    match status.blocks.len() - blocks.len() + status.more_blocks {
-        0 if blocks.is_empty() => blocks.push("nothing".to_owned()),
-        0 => {}
-        more => blocks.push(format!("and {more} more")),
-    }
-    let titles = std::iter::once("Blocked:").chain(std::iter::repeat(""));
-    let mut lines: Vec<String> =
-        titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
-    if !status.never_blocked.is_empty() {
-        lines.push(line("Never blocked", &first_names(&status.never_blocked, blocks_max)));
-    }
-    lines.extend(list_ages::lines(&status.lists, now));
-    let without_trial = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
-    let without_trial = first_names(without_trial.map(|host| host.name.as_str()), HOSTS_MAX);
-    lines.push(match &status.trial {
-        Some(trial) if !without_trial.is_empty() => format!(
-            "Trial:             {} is open, but not in force on {without_trial}; it ends within {}s unless it is confirmed",
-            trial.name, trial.seconds_left
-        ),
-        Some(trial) => format!(
-            "Trial:             {} is open and shown above; it ends within {}s unless it is confirmed",
-            trial.name, trial.seconds_left
-        ),
-        None => "Trial:             none".to_owned(),
-    });
-    text(&lines)
-}
-
-pub(super) fn summary(host: &HostExposure) -> &'static str {
-    match host.state().protection {
-        Protection::Protected => "protected",
-        Protection::Partial => "NOT fully protected",
-        Protection::OnTrial => "protected only on trial",
-        Protection::Observed => "NOT protected, only observed",
-        Protection::Disarmed => "NOT protected, disarmed",
-        Protection::Open => "NOT protected",
-        Protection::Unknown if host.answered => "in an unknown state",
-        Protection::Unknown => "not answering",
-    }
-}
-
-/// The problems, and the expired trial, which does not belong in the preview of the next `protect`.
-fn all_problems(host: &HostExposure) -> Vec<String> {
-    let mut problems = problems(host);
-    if let Some(trial) = &host.expired_trial {
-        problems.push(expired_trial_message(&host.name, trial));
-    }
-    problems
-}
-
-pub(super) fn problems(host: &HostExposure) -> Vec<String> {
-    let state = host.state();
-    let mut problems = host.problems.clone();
-    for gap in &state.gaps {
-        if !problems.contains(&gap.message) {
-            problems.push(gap.message.clone());
-        }
-    }
-    if !host.answered {
-        problems.push("it does not answer, so it may have an older policy".to_owned());
-    } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
-        problems.push("it has no quorum or lags behind the leader, so its policy may be old".to_owned());
-    }
-    problems
-}
-
-/// The labels that users have chosen.
-fn labels(host: &HostExposure) -> String {
-    let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
-    let mut labels: Vec<String> = labels
-        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS, FORWARD].contains(&key.as_str()))
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    labels.sort_unstable();
-    labels.dedup();
-    labels.join(",")
-}
-
-/// Hosts choose the names of their processes.
-fn text(lines: &[String]) -> String {
-    lines.iter().map(|line| printable(line) + "\n").collect()
 }

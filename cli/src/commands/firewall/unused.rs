@@ -7,7 +7,8 @@ use appliance_resources::{PolicyType, Rule, yaml};
 use serde_json::{Value, json};
 
 use super::flows::{age, warn_of_unknown};
-use super::{rule_table, stored};
+use crate::output::rule_table;
+use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
 use crate::environment::Environment;

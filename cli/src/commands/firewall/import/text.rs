@@ -7,7 +7,7 @@ use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
 
-use crate::commands::firewall::rule_table;
+use crate::output::rule_table;
 use crate::output::printable;
 
 /// With more rules of one kind, the differences would be hard to find.

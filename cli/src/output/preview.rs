@@ -20,7 +20,7 @@ const ADVICE_MAX: usize = 5;
 /// An established tunnel outlasts a trial, so its closed port would be noticed too late.
 const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
 
-pub(super) fn render(host: &HostExposure) -> String {
+pub(crate) fn render(host: &HostExposure) -> String {
     let exposure = &host.exposure;
     let mut failsafes: Vec<String> = exposure.failsafes.iter().map(failsafe).collect();
     // A rule that opens the port to everybody gives all of its networks the same text.

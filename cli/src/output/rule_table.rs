@@ -8,7 +8,7 @@ use appliance_resources::{Kind, PolicyType, ProtocolName, Rule};
 use crate::output::table::Table;
 
 /// The table, with at most `limit` rules of policies.
-pub(super) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: usize) -> String {
+pub(crate) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: usize) -> String {
     let row = |cells: [&str; 4]| cells.map(str::to_owned).to_vec();
     let mut rows = Vec::new();
     for open in &exposure.failsafes {
@@ -52,7 +52,7 @@ pub(super) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: us
 }
 
 /// `22/tcp`.
-pub(super) fn port(protocol: u8, port: u16) -> String {
+pub(crate) fn port(protocol: u8, port: u16) -> String {
     let known = ProtocolName::ALL.iter().find(|known| known.number() == protocol);
     format!("{port}/{}", known.map_or(protocol.to_string(), |known| known.as_str().to_lowercase()))
 }
@@ -78,7 +78,7 @@ fn absence(interface: &str) -> String {
 }
 
 /// The port, the action and the other end.
-pub(super) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
+pub(crate) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
     let RuleText { mut action, options, mut service, ip_version, source, source_ports, destination } =
         RuleText::of(rule);
     let (own, other, preposition) = match direction {
