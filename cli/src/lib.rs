@@ -42,7 +42,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 
 mod args;
-mod ban_queue;
+pub mod ban_queue;
 mod client;
 mod cluster_status;
 mod commands;
@@ -69,7 +69,6 @@ mod usage;
 mod tests;
 
 pub use args::Args;
-pub use ban_queue::sender::send_queued_bans;
 pub use completion::{complete, script as completion_script};
 pub use environment::offline::{Offline, RestoreArgs, TriedModule};
 pub use environment::session::ssh_connection;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   listen ─► router ─► auth ─► verbs       objects, one file for each verb
-//!               │               command     protect, allow, block and rollback
+//!               │               commands    protect, allow, block and rollback
 //!               │               queries     traces, impacts and test runs
 //!            request            kubernetes  discovery, OpenAPI, reviews, nodes and namespaces
 //!            response           admin       /cluster/*
@@ -21,7 +21,7 @@ pub(crate) mod admin;
 pub mod api;
 pub(crate) mod auth;
 pub(crate) mod call;
-pub(crate) mod command;
+pub(crate) mod commands;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
 pub(crate) mod health;
@@ -30,16 +30,12 @@ mod host_services;
 pub(crate) mod kubernetes;
 pub(crate) mod leader_proxy;
 pub mod listen;
-pub mod lists;
 pub mod load;
-pub(crate) mod local_command;
 pub mod metrics;
 pub(crate) mod queries;
 pub(crate) mod request;
 pub mod response;
 pub(crate) mod router;
-mod ssh_search;
-mod sync;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verbs;

@@ -26,7 +26,7 @@ use crate::response::{compression, error_response, warn};
 use crate::verbs::{
     create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
 };
-use crate::{admin, command, health, leader_proxy};
+use crate::{admin, commands, health, leader_proxy};
 
 impl Api {
     /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.
@@ -116,8 +116,8 @@ impl Api {
             }
             Target::Command => {
                 queries::authorise(call)?;
-                let body = body::read_up_to(body, command::body_bytes_max(call)).await?;
-                Box::pin(command::run(self, call, body)).await
+                let body = body::read_up_to(body, commands::body_bytes_max(call)).await?;
+                Box::pin(commands::run(self, call, body)).await
             }
             Target::Trace => {
                 queries::authorise(call)?;

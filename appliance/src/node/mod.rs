@@ -9,6 +9,7 @@ pub(crate) mod boot_copy;
 mod default_objects;
 mod listeners;
 pub(crate) mod logging;
+mod queued_bans;
 pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;

@@ -17,9 +17,8 @@ use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
 use appliance_server::listen::unix_listener::SOCKET;
-use appliance_server::lists;
 
-use super::boot_copy;
+use super::{boot_copy, queued_bans};
 use crate::config::Config;
 
 /// Starts the compaction of the store, the copy for the boot unit, and the periodic snapshots.
@@ -77,14 +76,14 @@ pub(super) fn of_policy(
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("block audit", block_audit::run(registry.clone(), node_name.clone(), cluster.alarms.clone()));
     if !cluster.restricted {
-        tasks.spawn("list downloads", lists::task::run(cluster.clone(), registry.clone()));
+        tasks.spawn("list downloads", appliance_lists::task::run(cluster.clone(), registry.clone()));
     }
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
     tasks.spawn("local rules", registry.local_rules().clone().remove_expired());
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
-    tasks.spawn("queued bans", appliance_cli::send_queued_bans(config.run_dir.join(SOCKET)));
+    tasks.spawn("queued bans", queued_bans::run(config.run_dir.join(SOCKET)));
     tasks.spawn("policy cache", registry.prepare_for_writes());
 
     let lifetime = config.enforcer().report_lifetime();

@@ -23,26 +23,28 @@ const SENT: &[u8] = b"#";
 
 /// A queued command, with what its request has in headers.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) spec: CommandSpec,
+pub struct Entry {
+    /// The command.
+    pub spec: CommandSpec,
     pub(crate) reason: Option<String>,
     /// The SSH session of the author, whose address must not be blocked.
     pub(crate) session: Option<String>,
 }
 
 /// The open file, and the position of the sender in it.
-pub(crate) struct Queue {
+pub struct Queue {
     file: File,
     position: u64,
 }
 
 impl Queue {
-    pub(crate) fn path(socket: &Path) -> PathBuf {
+    /// The file for the node with this socket.
+    pub fn path(socket: &Path) -> PathBuf {
         socket.with_file_name(FILE)
     }
 
     /// Opens or creates the file. At boot, the node may not have created its directory yet.
-    pub(crate) fn open(path: &Path) -> io::Result<Queue> {
+    pub fn open(path: &Path) -> io::Result<Queue> {
         if let Some(directory) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
         }
@@ -75,7 +77,7 @@ impl Queue {
     }
 
     /// The oldest command that was not sent. It does not wait for the lock, but fails with `WouldBlock`.
-    pub(super) fn first(&mut self) -> io::Result<Option<Entry>> {
+    pub fn first(&mut self) -> io::Result<Option<Entry>> {
         self.file.try_lock()?;
         let entry = self.read_first();
         self.file.unlock()?;
@@ -83,7 +85,7 @@ impl Queue {
     }
 
     /// Marks the command that [`Queue::first`] has returned as sent.
-    pub(super) fn remove_first(&self) -> io::Result<()> {
+    pub fn remove_first(&self) -> io::Result<()> {
         self.file.write_all_at(SENT, self.position)
     }
 

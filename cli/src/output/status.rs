@@ -20,7 +20,12 @@ const HOSTS_MAX: usize = 5;
 const BLOCKS_MAX: usize = 5;
 
 /// The details of one host. `limit` turns the length of a list on one screen into the length to print.
-pub(crate) fn of_one_host(status: &ExposureStatus, host: &HostExposure, now: Time, limit: impl Fn(usize) -> usize) -> String {
+pub(crate) fn of_one_host(
+    status: &ExposureStatus,
+    host: &HostExposure,
+    now: Time,
+    limit: impl Fn(usize) -> usize,
+) -> String {
     one_host(host, &limit) + &cluster(status, now, limit(BLOCKS_MAX))
 }
 

@@ -13,6 +13,7 @@ use crate::source::imports::Crate;
 const LAYERS: &[&str] = &[
     "appliance",
     "appliance/server",
+    "appliance/lists",
     "appliance/agent",
     "appliance/registry",
     "appliance/cluster",

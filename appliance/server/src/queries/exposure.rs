@@ -11,6 +11,7 @@ use appliance_analysis::exposure::{Detail, Exposure, ExposureStatus, HostExposur
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::records::MemberRecord;
+use appliance_lists::ages;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
@@ -27,7 +28,6 @@ use time::OffsetDateTime;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::host_services::ask;
-use crate::lists::ages;
 use crate::queries::{self, audit, blocks, trace};
 use crate::request::{Scope, Verb};
 

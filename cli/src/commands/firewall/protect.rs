@@ -8,7 +8,6 @@ use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, Unpr
 use serde_json::json;
 
 use super::send::{self, Command, if_given};
-use crate::output::preview;
 use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::trial::TrialFlags;
@@ -16,6 +15,7 @@ use crate::client::Client;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
+use crate::output::preview;
 
 /// The time for a new login.
 const TRIAL: Duration = Duration::from_secs(120);

@@ -5,7 +5,7 @@ use appliance_resources::command::{BlockSpec, CommandSpec};
 
 use super::send::Command;
 use crate::args::firewall::ChangeFlags;
-use crate::ban_queue::file::{Entry, Queue};
+use crate::ban_queue::{Entry, Queue};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 

@@ -11,11 +11,11 @@ use serde_json::json;
 use time::OffsetDateTime;
 
 use super::flows::age;
-use crate::output::rule_table;
 use super::status;
 use crate::args::rules_file::{Report, ReportFormat};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::output::rule_table;
 use crate::output::table::Table;
 use crate::output::{self, csv, printable};
 

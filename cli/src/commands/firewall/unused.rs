@@ -7,12 +7,12 @@ use appliance_resources::{PolicyType, Rule, yaml};
 use serde_json::{Value, json};
 
 use super::flows::{age, warn_of_unknown};
-use crate::output::rule_table;
 use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::output::rule_table;
 use crate::output::table::Table;
 use crate::output::{self, first_names};
 use crate::response::decode;

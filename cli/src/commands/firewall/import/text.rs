@@ -7,8 +7,8 @@ use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
 
-use crate::output::rule_table;
 use crate::output::printable;
+use crate::output::rule_table;
 
 /// With more rules of one kind, the differences would be hard to find.
 const RULES_MAX: usize = 200;

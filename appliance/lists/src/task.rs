@@ -20,9 +20,9 @@ use appliance_registry::write::{ClientAddresses, Write};
 use appliance_storage::Revision;
 use tokio::time::Instant;
 
-use super::refresh::{Refresh, time_of_day};
-use super::schedule::Schedule;
-use super::state::{self, Followed};
+use crate::refresh::{Refresh, time_of_day};
+use crate::schedule::Schedule;
+use crate::state::{self, Followed};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

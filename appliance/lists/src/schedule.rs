@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::state::Attempt;
+use crate::state::Attempt;
 
 /// The wait for a new source. A command that has downloaded the list itself writes its record in this time.
 const SOON: Duration = Duration::from_secs(2);
@@ -16,20 +16,20 @@ const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
 const TURN_MIN: Duration = Duration::from_secs(5);
 const TURN_MAX: Duration = Duration::from_secs(60);
 
-pub(super) struct Schedule<'a> {
-    pub(super) period: Duration,
-    pub(super) last: &'a Attempt,
+pub(crate) struct Schedule<'a> {
+    pub(crate) period: Duration,
+    pub(crate) last: &'a Attempt,
     /// Whether that attempt says nothing about the list as it is now.
-    pub(super) is_outdated: bool,
+    pub(crate) is_outdated: bool,
     /// The age of that attempt when this member first saw it.
-    pub(super) age: Duration,
+    pub(crate) age: Duration,
     /// The ids of the Raft group, the leader first.
-    pub(super) group: &'a [u64],
+    pub(crate) group: &'a [u64],
 }
 
 impl Schedule<'_> {
     /// The time from when a member first saw the last attempt to its turn. `None` if it has none.
-    pub(super) fn wait(&self, member: u64) -> Option<Duration> {
+    pub(crate) fn wait(&self, member: u64) -> Option<Duration> {
         let Attempt { unreachable_from, problem, .. } = self.last;
         let mut line = self.group.to_vec();
         if self.last.number > 0 {

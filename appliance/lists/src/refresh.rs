@@ -19,9 +19,9 @@ use time::OffsetDateTime;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::download::{self, DownloadError, FILE_BYTES_MAX, without_query};
-use super::state::{self, Attempt, Followed};
-use super::tls;
+use crate::download::{self, DownloadError, FILE_BYTES_MAX, without_query};
+use crate::state::{self, Attempt, Followed};
+use crate::tls;
 
 /// Time limit for all files of a list. `ctl` waits a minute for the response.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(45);
@@ -33,7 +33,7 @@ const COMPARED_ENTRIES_MIN: usize = 10;
 const PROBLEM_CHARS_MAX: usize = 600;
 
 /// One attempt to update a list.
-pub(crate) struct Refresh<'a> {
+pub struct Refresh<'a> {
     cluster: &'a ClusterHandle,
     name: String,
     /// The stored source, unless the command sets one.
@@ -47,7 +47,7 @@ pub(crate) struct Refresh<'a> {
 
 impl<'a> Refresh<'a> {
     /// Downloads the content of a list. Certificates must be valid at `now`.
-    pub(crate) async fn begin(
+    pub async fn begin(
         cluster: &'a ClusterHandle,
         list: &mut List,
         now: Time,
@@ -77,7 +77,7 @@ impl<'a> Refresh<'a> {
     }
 
     /// Takes the result of the write.
-    pub(crate) async fn finish(self, result: &mut Result<Done, ApiError>) {
+    pub async fn finish(self, result: &mut Result<Done, ApiError>) {
         match result {
             Ok(done) => {
                 let mut left_out = Vec::new();
@@ -219,7 +219,7 @@ impl<'a> Refresh<'a> {
 }
 
 /// Seconds since 1970. `None` if the clock is not set.
-pub(super) fn time_of_day() -> Option<u64> {
+pub(crate) fn time_of_day() -> Option<u64> {
     let now = OffsetDateTime::now_utc();
     if now < EARLIEST { None } else { Some(Time::from(now).0) }
 }

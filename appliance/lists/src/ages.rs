@@ -12,7 +12,7 @@ use appliance_resources::{Kind, ObjectMeta, ResourceKey};
 use appliance_storage::{Key, Revision};
 use serde::Deserialize;
 
-use super::state::Followed;
+use crate::state::Followed;
 
 /// A part of a list without its networks.
 #[derive(Deserialize)]
@@ -21,7 +21,7 @@ struct Part {
 }
 
 /// All stored lists, and those that wait for their first download.
-pub(crate) fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
+pub fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
     let mut ages = BTreeMap::new();
     for (name, revision) in last_changes(registry)? {
         let time = registry.history().outline(revision)?.map(|outline| Time(outline.author.time / 1_000));

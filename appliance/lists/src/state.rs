@@ -15,36 +15,36 @@ use serde::{Deserialize, Serialize};
 /// The last attempt to download a list. Times are seconds since 1970, and absent if the member had no clock.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     /// Counts the attempts, because the store ignores a put of the same value.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The id of the member that made it.
-    pub(super) member: u64,
-    pub(super) time: Option<u64>,
-    pub(super) problem: Option<String>,
+    pub(crate) member: u64,
+    pub(crate) time: Option<u64>,
+    pub(crate) problem: Option<String>,
     /// The members that could not reach a server in this round.
-    pub(super) unreachable_from: BTreeSet<u64>,
+    pub(crate) unreachable_from: BTreeSet<u64>,
     /// The time of the last success.
-    pub(super) succeeded: Option<u64>,
+    pub(crate) succeeded: Option<u64>,
     /// The number of entries for each URL at the last success.
-    pub(super) entries: BTreeMap<String, usize>,
+    pub(crate) entries: BTreeMap<String, usize>,
     /// What the list has left out then.
-    pub(super) left_out: Vec<String>,
+    pub(crate) left_out: Vec<String>,
     #[serde(flatten)]
-    pub(super) other: Other,
+    pub(crate) other: Other,
 }
 
 /// A list that follows URLs.
-pub(crate) struct Followed {
-    pub(super) name: String,
-    pub(crate) spec: ListSourceSpec,
+pub struct Followed {
+    pub(crate) name: String,
+    pub spec: ListSourceSpec,
     /// The revision of the ListSource.
-    pub(super) revision: Revision,
-    pub(super) last: Option<Versioned<Attempt>>,
+    pub(crate) revision: Revision,
+    pub(crate) last: Option<Versioned<Attempt>>,
 }
 
 impl Followed {
-    pub(super) fn all(reader: &Reader) -> Result<Vec<Followed>, ApiError> {
+    pub(crate) fn all(reader: &Reader) -> Result<Vec<Followed>, ApiError> {
         let mut all = Vec::new();
         for key in reader.keys_after(&sources(), Revision::ZERO) {
             if let Some(list) = Followed::read(reader, records::id_of(&key).unwrap_or_default())? {
@@ -54,7 +54,7 @@ impl Followed {
         Ok(all)
     }
 
-    pub(crate) fn read(reader: &Reader, name: &str) -> Result<Option<Followed>, ApiError> {
+    pub fn read(reader: &Reader, name: &str) -> Result<Option<Followed>, ApiError> {
         let Some(record) = reader.get(&source_key(name))? else { return Ok(None) };
         let Ok(source) = records::decode::<ListSource>(&record.value) else { return Ok(None) };
         // An older record belongs to a deleted list with the same name.
@@ -63,22 +63,22 @@ impl Followed {
         Ok(Some(Followed { name: name.to_owned(), spec: source.spec, revision: record.mod_revision, last }))
     }
 
-    pub(super) fn last(&self) -> Attempt {
+    pub(crate) fn last(&self) -> Attempt {
         self.last.as_ref().map(|last| last.value.clone()).unwrap_or_default()
     }
 
     /// The revision of the last attempt, or zero.
-    pub(super) fn attempted(&self) -> Revision {
+    pub(crate) fn attempted(&self) -> Revision {
         self.last.as_ref().map_or(Revision::ZERO, |last| last.revision)
     }
 
     /// Whether something else has written the content after the last attempt: a trial, a rollback or a user.
-    pub(super) fn was_edited(&self, reader: &Reader) -> bool {
+    pub(crate) fn was_edited(&self, reader: &Reader) -> bool {
         !reader.keys_after(&parts(&self.name), self.attempted()).is_empty()
     }
 
     /// Stores the next attempt, unless the source has changed meanwhile.
-    pub(super) async fn record(
+    pub(crate) async fn record(
         &self,
         store: &RecordStore,
         author: Author,
@@ -93,7 +93,7 @@ impl Followed {
 }
 
 /// Deletes the records whose ListSource is deleted.
-pub(super) async fn delete_obsolete(store: &RecordStore, author: Author) -> Result<(), ApiError> {
+pub(crate) async fn delete_obsolete(store: &RecordStore, author: Author) -> Result<(), ApiError> {
     for key in store.reader().keys_after(&Key::from(LIST_DOWNLOADS), Revision::ZERO) {
         let source = source_key(records::id_of(&key).unwrap_or_default());
         if !store.reader().contains(&source) {
@@ -106,16 +106,16 @@ pub(super) async fn delete_obsolete(store: &RecordStore, author: Author) -> Resu
 }
 
 /// The prefix of all ListSources.
-pub(super) fn sources() -> Key {
+pub(crate) fn sources() -> Key {
     Key::from(ResourceKey::prefix(Kind::ListSource, None))
 }
 
-pub(super) fn source_key(name: &str) -> Key {
+pub(crate) fn source_key(name: &str) -> Key {
     Key::from(list_source::key(name).path())
 }
 
 /// The prefix of the parts of a list.
-pub(super) fn parts(name: &str) -> Key {
+pub(crate) fn parts(name: &str) -> Key {
     Key::from(ResourceKey::global(Kind::GlobalNetworkSet, part_prefix(name)).path())
 }
 

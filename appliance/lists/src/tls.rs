@@ -20,7 +20,7 @@ const BUNDLES: [&str; 4] = [
 ];
 
 /// Certificates must be valid at `now`, which a host without a clock takes from the latest write.
-pub(super) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
+pub(crate) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
     if now < EARLIEST.into() {
         return Err("the clock is not set, so no certificate can be checked".to_owned());
     }

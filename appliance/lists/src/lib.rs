@@ -1,4 +1,4 @@
-//! Lists from a URL.
+//! Keeps the lists that come from a URL up to date.
 //!
 //! ```text
 //!   a command, or the task ─► refresh ─► download ─► the parser of `-f` ─► the write pipeline
@@ -9,10 +9,13 @@
 //! The result of each attempt is a record in the store. From it, each member calculates when its turn comes, so no member has to be
 //! the leader, reach the internet or know the time of day.
 
-pub(crate) mod ages;
+// The crate is a part of one program. Names and types explain many of its items.
+#![allow(missing_docs)]
+
+pub mod ages;
 mod download;
-pub(crate) mod refresh;
+pub mod refresh;
 mod schedule;
-pub(crate) mod state;
+pub mod state;
 pub mod task;
 mod tls;

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 /// Upper limit for a file, also when it is unpacked.
-pub(super) const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const REDIRECTS_MAX: usize = 5;
 
@@ -42,7 +42,7 @@ pub(crate) enum DownloadError {
     Refused(String),
 }
 
-pub(super) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
+pub(crate) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
     let refused = |why: String| DownloadError::Refused(format!("{}: {why}", without_query(url)));
     let unreachable = |why: String| DownloadError::Unreachable(format!("{}: {why}", without_query(url)));
     let mut target = Target::new(url).map_err(refused)?;
@@ -66,7 +66,7 @@ pub(super) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, D
 }
 
 /// A URL for messages. Its query may have a key, and logs leave the cluster.
-pub(super) fn without_query(url: &str) -> &str {
+pub(crate) fn without_query(url: &str) -> &str {
     url.split('?').next().unwrap_or(url)
 }
 

@@ -1,11 +1,18 @@
 //! `POST /apis/appliance/v1/commands`: `protect`, `allow`, `block`, `rollback` and their opposites.
 //!
-//! This file collects what the planner cannot read from the store. The registry plans and writes.
+//! This file collects what the planner cannot read from the store. The registry plans and writes. `ssh_search` asks hosts
+//! for their SSH ports, `sync` completes a rules file, and `local` runs the commands that concern only this host.
+
+mod local;
+mod ssh_search;
+mod sync;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_agent::{listeners, services};
+use appliance_lists::refresh::Refresh;
+use appliance_lists::state::Followed;
 use appliance_planner::block::{Block, Unblock};
 use appliance_planner::list::List;
 use appliance_planner::list_source::Origin;
@@ -33,14 +40,11 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::lists::refresh::Refresh;
-use crate::lists::state::Followed;
 use crate::queries::{self, exposure};
 use crate::request::{Scope, Verb};
 use crate::response::body;
 use crate::verbs::trials::hosts;
 use crate::verbs::{create, transaction};
-use crate::{local_command, ssh_search, sync};
 
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -66,7 +70,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         return queries::created(
             wire::KIND,
             &json!({}),
-            &local_command::run(api, call, &command, shows_objects).await?,
+            &local::run(api, call, &command, shows_objects).await?,
         );
     }
     // The members, the history and the warnings have no condition in the write.
@@ -75,7 +79,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     }
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
-        Request::Rules(rules) => rules.with_local_rules = local_command::hosts_with_rules(api).await?,
+        Request::Rules(rules) => rules.with_local_rules = local::hosts_with_rules(api).await?,
         Request::Sync(file) => sync::add_members(api, call, file).await?,
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
@@ -198,7 +202,7 @@ fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
 fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {
     let mut local = None;
     if spec.local {
-        local_command::authorise(call)?;
+        local::authorise(call)?;
         local = Some(local::duration(&spec).unwrap_or_default());
     }
     let now = match &spec.now {

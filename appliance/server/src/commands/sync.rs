@@ -16,10 +16,10 @@ use appliance_resources::protection::{Ssh, endpoint_key};
 use appliance_resources::{AnyResource, Kind};
 use appliance_storage::Key;
 
+use super::ssh_search;
 use crate::api::Api;
 use crate::call::Call;
 use crate::queries::{self, exposure};
-use crate::ssh_search;
 
 /// The port of a host that has neither named nor found one.
 const SSH_PORT: u16 = 22;

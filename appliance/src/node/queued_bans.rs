@@ -1,30 +1,22 @@
-//! Sends the queued commands to the node in their order, and retries each until the cluster has accepted or refused it.
+//! Sends the commands of `block --queue` to this node in their order, and retries each until the cluster has accepted or refused it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use appliance_resources::command::{CommandSpec, PATH};
+use appliance_cli::ban_queue::{Entry, Queue, SendError, send};
+use appliance_resources::command::CommandSpec;
 use appliance_resources::expiry::Time;
 use serde_json::json;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::file::{Entry, Queue};
-use crate::client::{Client, ClientOptions};
-use crate::config::Connection;
-use crate::console::Console;
-use crate::error::ClientError;
-
 /// The time between two looks at the queue, and between two attempts. fail2ban reads its logs at the same rate.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The HTTP codes after which a retry can succeed: too many requests, unavailable, timeout, and a full disk.
-const TEMPORARY: [u16; 4] = [429, 503, 504, 507];
-
 /// Sends the commands of `block --queue` and `unblock --queue` to the node at `socket`. Runs until it is aborted.
-pub async fn send_queued_bans(socket: PathBuf) {
+pub(super) async fn run(socket: PathBuf) {
     let path = Queue::path(&socket);
     let mut has_warned = false;
     loop {
@@ -58,11 +50,11 @@ async fn send_with_retries(socket: &Path, entry: &Entry) {
     while !has_ended(&entry.spec) {
         match send(socket, entry).await {
             Ok(()) => return,
-            Err(error) if !is_temporary(&error) => {
+            Err(SendError::Refused(error)) => {
                 warn!("the queued command {} is refused: {error}", json!(entry.spec));
                 return;
             }
-            Err(error) => {
+            Err(SendError::Temporary(error)) => {
                 if !has_warned {
                     warn!("the queued bans wait: {error}");
                     has_warned = true;
@@ -70,22 +62,6 @@ async fn send_with_retries(socket: &Path, entry: &Entry) {
             }
         }
         sleep(INTERVAL).await;
-    }
-}
-
-async fn send(socket: &Path, entry: &Entry) -> Result<(), ClientError> {
-    let options = ClientOptions { reason: entry.reason.clone(), changes: true, ..ClientOptions::default() };
-    let mut client = Client::new(&Connection::Socket(socket.to_owned()), options, &Console::silent())?;
-    client.set_session(entry.session.clone());
-    client.create(PATH, &json!({"spec": entry.spec})).await?;
-    Ok(())
-}
-
-fn is_temporary(error: &ClientError) -> bool {
-    match error {
-        ClientError::Api(api) => TEMPORARY.contains(&api.code),
-        ClientError::OutcomeUnknown(_) | ClientError::ConnectionLost(_) => true,
-        other => other.is_connection(),
     }
 }
 
