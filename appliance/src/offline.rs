@@ -15,7 +15,7 @@ use crate::config::sources;
 
 pub(crate) const FUNCTIONS: Offline = Offline {
     try_modules,
-    network: appliance_dataplane::network::read,
+    network: appliance_host::network::read,
     join: |data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
     inspect: |file| restore::inspect(file).map_err(|error| error.to_string()),
     restore: |RestoreArgs { file, data_dir, node_name, revision_jump }| {

@@ -11,11 +11,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use appliance_dataplane::Update;
-use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::plan::{LoadMode, plan};
 use appliance_dataplane::nft::{Actual, Kernel, Nft, Ruleset};
 use appliance_dataplane::policy::Calculator;
 use appliance_dataplane::rule_renderer::{RenderOptions, refresh, render};
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::{AnyResource, manifest};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 

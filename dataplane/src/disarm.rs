@@ -56,7 +56,7 @@ impl Firewall {
 
     /// Other tables of this host that drop packets, for example `ip filter`.
     pub fn other_tables_that_drop(&self) -> io::Result<BTreeSet<String>> {
-        self.netlink.other_tables_that_drop(&self.table)
+        self.netlink.tables().other_tables_that_drop(&self.table)
     }
 
     fn fill(&self, members: &[Element], timeout: Duration) -> Result<(), DisarmError> {

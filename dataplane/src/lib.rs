@@ -9,6 +9,7 @@
 //! `policy` selects what applies to this node. `rule_renderer` turns it into nftables rules. `nft` compares these
 //! with the kernel's table and changes it. `reconciler` is the loop around them, and `saved_ruleset` keeps the result
 //! for the next boot. `traffic` reads what the rules do, and `dns` finds the addresses of the names in them.
+//! The crate `appliance-host` reads the interfaces and the other facts of the host.
 //! `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
 //! `clippy.toml`).
 //!
@@ -29,12 +30,8 @@ pub mod connections;
 pub mod disarm;
 pub mod dns;
 pub mod filtered_endpoints;
-pub mod interfaces;
-pub mod listeners;
 pub mod live_trace;
 pub mod local_rules;
-pub mod nat;
-pub mod network;
 pub mod nft;
 pub mod policy;
 pub mod reconciler;
@@ -45,6 +42,7 @@ pub mod traffic;
 pub mod trial;
 
 pub use nft::features::{Feature, KernelSupport, kernel_features};
+pub use nft::netlink::queue_rule::is_supported as has_queue;
 pub use nft::ruleset::TABLE;
 pub use nft::{NftVersion, ProbeError, probe};
 pub use policy::Update;

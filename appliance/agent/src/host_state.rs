@@ -4,7 +4,7 @@ use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{feature_level, host_network};
 use appliance_consensus::Raft;
-use appliance_dataplane::interfaces::Monitor;
+use appliance_host::interfaces::Monitor;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::stored;
 use appliance_resources::host::state::HostState;

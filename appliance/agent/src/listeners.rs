@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv6Addr;
 
-use appliance_dataplane::interfaces::Interfaces;
-use appliance_dataplane::listeners::tunnels::Tunnels;
-use appliance_dataplane::listeners::{ipsec, socket_options};
+use appliance_host::interfaces::Interfaces;
+use appliance_host::listeners::tunnels::Tunnels;
+use appliance_host::listeners::{ipsec, socket_options};
+use appliance_host::sockets::listeners;
+pub use appliance_host::sockets::listeners::ports;
 use appliance_resources::host::listener::{Listener, any_address};
 use appliance_resources::packet::{TCP, UDP};
-use appliance_sockets::listeners;
-pub use appliance_sockets::listeners::ports;
 
 /// All listeners, sorted by port. Without sock_diag, a socket counts for all interfaces, and one at `::` for IPv4 too.
 pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {

@@ -9,12 +9,12 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::Versioned;
 use appliance_cluster::records::{self, MemberId, MemberRecord};
+use appliance_host::sockets::ssh;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_resources::FelixConfiguration;
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{Ssh, configuration_key};
-use appliance_sockets::ssh;
 use appliance_storage::{Key, Revision};
 use time::OffsetDateTime;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
-use appliance_dataplane::interfaces::{Interfaces, Monitor};
-use appliance_dataplane::nat::NatReader;
+use appliance_host::interfaces::{Interfaces, Monitor};
+use appliance_host::nat::NatReader;
+use appliance_host::sockets::ssh;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::packet::TCP;
-use appliance_sockets::ssh;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Documentation addresses (RFC 5737, RFC 3849). They use the default route and belong to no host.

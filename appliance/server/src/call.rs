@@ -6,6 +6,8 @@
 use std::net::IpAddr;
 
 use appliance_cluster::access::caller::{Caller, Identity};
+use appliance_host::sockets::connections::{TcpConnection, established};
+use appliance_host::sockets::ssh;
 use appliance_protocol::header::{
     FORWARDED, LOGIN_PORTS_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
     SSH_PORTS_HEADER,
@@ -17,8 +19,6 @@ use appliance_registry::write::test_check::{TestCheck, Warnings};
 use appliance_registry::write::write_request;
 use appliance_resources::Status;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_sockets::connections::{TcpConnection, established};
-use appliance_sockets::ssh;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
 use bytes::Bytes;
 use http::Uri;

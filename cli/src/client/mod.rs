@@ -21,12 +21,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use appliance_client::{Body, Sender};
+use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::header::{
     LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
     SSH_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_sockets::connections::TcpConnection;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};

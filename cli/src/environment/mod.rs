@@ -13,8 +13,8 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
+use appliance_host::sockets::ssh;
 use appliance_resources::text;
-use appliance_sockets::ssh;
 use rustix::termios::{
     LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, tcflush, tcgetattr, tcsetattr,
 };
@@ -24,7 +24,7 @@ use crate::client::{Client, ClientOptions};
 use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
 use crate::environment::offline::Offline;
-use crate::environment::session::{self, ssh_connection};
+use crate::environment::session::ssh_connection;
 use crate::exit::CommandError;
 
 /// Upper limit for a typed answer.

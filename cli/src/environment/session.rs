@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::os::unix::process::parent_id;
 use std::{fs, iter};
 
-use appliance_sockets::connections::{TcpConnection, established};
-use appliance_sockets::ssh;
+use appliance_host::sockets::connections::{TcpConnection, established};
+use appliance_host::sockets::ssh;
 
 /// The variable in which SSH puts the addresses and ports of its connection.
 const SSH_CONNECTION: &str = "SSH_CONNECTION";

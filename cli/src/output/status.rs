@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
+use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};

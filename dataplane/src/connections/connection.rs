@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::packet::live_trace::Flow;
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, TCP, WITH_PORTS};
-use rustix::net::AddressFamily;
 
 /// A connection of this host, or one that it forwards. Protocols without ports have the port 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,13 +115,5 @@ impl Connection {
         [(self.final_server, self.final_client), (self.client, self.server)]
             .into_iter()
             .filter(|_| self.is_tcp())
-    }
-}
-
-/// The family and the bytes of an address, for netlink.
-pub(super) fn encode(address: IpAddr) -> (u8, Vec<u8>) {
-    match address {
-        IpAddr::V4(address) => (AddressFamily::INET.as_raw() as u8, address.octets().into()),
-        IpAddr::V6(address) => (AddressFamily::INET6.as_raw() as u8, address.octets().into()),
     }
 }

@@ -4,12 +4,14 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
+use appliance_host::netlink::Socket;
+use appliance_host::netlink::wire::{
+    Message, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, be32, encode_address,
+};
 use appliance_resources::packet::IcmpMessage;
 use rustix::net::netlink::NETFILTER;
 
-use super::connection::{Connection, Entry, Progress, encode};
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{Message, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, be32};
+use super::connection::{Connection, Entry, Progress};
 use crate::nft::ruleset::{SEVERED, SEVERED_MASK};
 
 const NEW_ENTRY: u16 = 1 << 8;
@@ -72,7 +74,7 @@ impl Conntrack {
     /// Marks a connection. Packets do not prolong the timeout of a marked entry, so the kernel removes the mark by itself.
     pub(super) fn mark_severed(&mut self, connection: &Connection, entry: &Entry) -> io::Result<()> {
         let identify = |request: &mut Writer| {
-            request.nfgen(encode(connection.client.ip()).0, 0);
+            request.nfgen(encode_address(connection.client.ip()).0, 0);
             let tuple = request.nest(ORIGINAL_TUPLE);
             request.raw(&entry.tuple);
             request.end(tuple);

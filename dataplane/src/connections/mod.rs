@@ -6,7 +6,6 @@
 
 mod connection;
 mod conntrack;
-pub(crate) mod routes;
 mod sockets;
 
 use std::collections::BTreeSet;
@@ -18,7 +17,7 @@ use appliance_resources::packet::{LOOPBACK, Packet, Path};
 
 pub use self::connection::{Connection, Progress};
 use self::conntrack::Conntrack;
-use self::routes::Routes;
+use appliance_host::routes::Routes;
 
 /// Maximum number of connections in a list. They need about 12 MB.
 pub const CONNECTIONS_MAX: usize = 50_000;

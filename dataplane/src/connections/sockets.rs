@@ -3,12 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
+use appliance_host::netlink::Socket;
+use appliance_host::netlink::wire::{Message, NLM_F_ACK, Writer, encode_address};
 use appliance_resources::packet::TCP;
 use rustix::net::netlink::SOCK_DIAG;
-
-use super::connection::encode;
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{Message, NLM_F_ACK, Writer};
 
 const GET_SOCKET: u16 = 20;
 const DESTROY_SOCKET: u16 = 21;
@@ -54,9 +52,9 @@ fn find(local: SocketAddr, remote: SocketAddr) -> Option<Found> {
 /// Writes `struct inet_diag_req_v2`.
 fn identify(request: &mut Writer, ends: [SocketAddr; 2], cookie: Cookie) {
     let (all_states, any_interface) = ([0xff; 4], [0; 4]);
-    let mut bytes = [[encode(ends[0].ip()).0, TCP, 0, 0], all_states].concat();
+    let mut bytes = [[encode_address(ends[0].ip()).0, TCP, 0, 0], all_states].concat();
     bytes.extend(ends.iter().flat_map(|end| end.port().to_be_bytes()));
-    bytes.extend(ends.iter().flat_map(|end| encode(end.ip()).1.into_iter().chain([0; 12]).take(16)));
+    bytes.extend(ends.iter().flat_map(|end| encode_address(end.ip()).1.into_iter().chain([0; 12]).take(16)));
     bytes.extend(any_interface.into_iter().chain(cookie));
     request.raw(&bytes);
 }

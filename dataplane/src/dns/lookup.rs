@@ -7,13 +7,13 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use appliance_host::network::resolvers;
 use appliance_resources::rule::domain;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use crate::dns::message::{Outcome, Response, query};
-use crate::network::resolvers;
 use crate::nft::Family;
 
 /// How long one server may take.

@@ -149,7 +149,7 @@ impl NftCommand {
 /// nft reads the sets of all tables before it adds a rule, so no command avoids those of a newer version.
 fn crash_reason() -> String {
     let mut tables =
-        Netlink::open().and_then(|netlink| netlink.tables_with_described_sets()).unwrap_or_default();
+        Netlink::open().and_then(|netlink| netlink.tables().tables_with_described_sets()).unwrap_or_default();
     // Older versions describe concatenated keys too, which our table has.
     tables.remove(&format!("inet {TABLE}"));
     match tables.is_empty() {

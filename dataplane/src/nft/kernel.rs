@@ -65,7 +65,7 @@ impl Kernel {
         transaction: &[Operation],
     ) -> Result<u32, NetlinkError> {
         for _ in 0..STALE_ATTEMPTS {
-            let generation = netlink.generation()?;
+            let generation = netlink.tables().generation()?;
             let changed = if members(transaction) <= INLINE_MEMBERS {
                 send(netlink, &self.table, transaction, generation)
             } else {
@@ -267,7 +267,7 @@ impl Nft for Kernel {
     }
 
     fn generation(&mut self) -> Result<Option<u32>, NftError> {
-        let generation = self.netlink.as_ref().map(|netlink| netlink.generation()).transpose();
+        let generation = self.netlink.as_ref().map(|netlink| netlink.tables().generation()).transpose();
         generation.map_err(|error| NftError::Unavailable(error.to_string()))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::nft::expr::quotable;
 
 /// The name of our table, in the family `inet`.
-pub const TABLE: &str = "appliance";
+pub const TABLE: &str = appliance_host::nf_tables::OWN_TABLE;
 
 /// The bit in the status of a severed connection: `IPS_FIXED_TIMEOUT`.
 pub(crate) const SEVERED: u32 = 0x400;

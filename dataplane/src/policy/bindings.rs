@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_host::interfaces::Interface;
 use serde::{Deserialize, Serialize};
-
-use crate::interfaces::Interface;
 
 /// Names, and hardware addresses, that an endpoint remembers. A virtual interface gets a new address whenever it is created.
 const REMEMBERED_MAX: usize = 64;

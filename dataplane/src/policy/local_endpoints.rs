@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::{
     AnyResource, EndpointState, HostEndpoint, ResourceKey, UncoveredInterface, WorkloadEndpoint,
     is_visible_to_others, kinds::host_endpoint::ANY_INTERFACE,
 };
 
-use crate::interfaces::Interfaces;
 use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Settings;
 use crate::policy::settings::InterfaceExclude;
@@ -393,7 +393,7 @@ mod tests {
     use appliance_resources::Kind;
 
     use super::*;
-    use crate::interfaces::Interface;
+    use appliance_host::interfaces::Interface;
 
     fn endpoint(interface: &str, expected: &[&str]) -> HostEndpoint {
         let mut endpoint = HostEndpoint::default();

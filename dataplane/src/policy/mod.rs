@@ -52,12 +52,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     AnyResource, EntityRule, InterfaceAddresses, Kind, PolicySpec, Refusal, ResourceKey, Selector,
 };
 
-use crate::interfaces::Interfaces;
 use crate::nft::{ByFamily, Set};
 use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::protection::{self, Scope};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
 
-use crate::interfaces::Interfaces;
 use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
 use crate::policy::desired::{DesiredReport, Protected, Structure};

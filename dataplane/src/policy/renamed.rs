@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::host::state::{Gap, GapKind};
 use appliance_resources::protection::configuration_key;
 use appliance_resources::rule::interface::{ANY, admits, matches};
 use appliance_resources::{Action, is_visible_to_others};
 
-use crate::interfaces::{Interface, Interfaces};
 use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Structure;
 

@@ -5,11 +5,11 @@ mod long_lists;
 
 use std::collections::BTreeMap;
 
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, manifest};
 use proptest::prelude::*;
 
 use super::*;
-use crate::interfaces::{Interface, Interfaces};
 use crate::nft::Element;
 use crate::rule_renderer::{Cache, PartSizes, RenderOptions, render, render_again};
 

@@ -9,6 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::ResourceKey;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use futures_util::FutureExt;
@@ -18,7 +19,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{debug, error, info, warn};
 
 use crate::dns::follower::Lookup;
-use crate::interfaces::Interfaces;
 use crate::nft::{Event, Nft, NftError, Ruleset};
 use crate::policy::desired::{REFRESH_INTERVAL, Structure};
 use crate::policy::{Calculator, Desired, Update};

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_host::network::resolvers;
 use appliance_resources::PolicyType;
 use appliance_resources::host::state::{Gap, GapKind};
 use appliance_resources::rule::domain;
@@ -18,7 +19,6 @@ use crate::dns::Names;
 use crate::dns::follower::{FOLLOWED_MAX, Follower};
 use crate::dns::learner::Learner;
 use crate::dns::rules::Learning;
-use crate::network::resolvers;
 use crate::nft::netlink::dns_packets::HeldPackets;
 use crate::nft::netlink::queue_rule;
 use crate::nft::ruleset::DNS_QUEUE;

@@ -28,13 +28,13 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use appliance_host::interfaces::{self, Interfaces, Monitor};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::dns::Names;
-use crate::interfaces::{self, Interfaces, Monitor};
 use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;

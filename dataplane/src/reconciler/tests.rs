@@ -7,13 +7,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::{EndpointState, EnforcementState};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::*;
-use crate::interfaces::{Interface, Interfaces};
 use crate::nft::actual::Actual;
 use crate::nft::fake::FakeNft;
 use crate::nft::{Event, Generations, Nft, NftError, Operation, Ruleset};

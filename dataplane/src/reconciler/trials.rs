@@ -15,13 +15,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::kinds::trial::{DURATION_MAX, RETURN_DELAY};
 use appliance_resources::{AnyResource, EndpointState, Kind, ResourceKey, TrialReport, TrialState};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::interfaces::Interfaces;
 use crate::nft::{Elements, Nft, NftError, Ruleset, SetKind};
 use crate::policy::{Calculator, Desired, Structure, Update};
 use crate::reconciler::enforcer::Enforcer;

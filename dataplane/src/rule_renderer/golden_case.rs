@@ -9,10 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use appliance_dataplane::Update;
-use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::fingerprint::Fingerprint;
 use appliance_dataplane::policy::{Calculator, Desired};
 use appliance_dataplane::rule_renderer::RenderOptions;
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::manifest;
 
 pub(crate) fn testdata() -> PathBuf {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use appliance_dataplane::interfaces::{Interfaces, Monitor, follow};
+use appliance_host::interfaces::{Interfaces, Monitor, follow};
 use tokio::sync::watch;
 
 use crate::netns::{eventually, inside, sh};

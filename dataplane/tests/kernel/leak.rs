@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use appliance_dataplane::Update;
-use appliance_dataplane::interfaces::Interfaces;
 use appliance_dataplane::nft::plan::{LoadMode, plan};
 use appliance_dataplane::nft::{
     Actual, Chain, Element, Elements, Expr, Family, Hook, HookPoint, Kernel, Nft, NftError, Op, Operation,
@@ -13,6 +12,7 @@ use appliance_dataplane::nft::{
 };
 use appliance_dataplane::policy::Calculator;
 use appliance_dataplane::rule_renderer::{RenderOptions, render, render_again};
+use appliance_host::interfaces::Interfaces;
 use appliance_resources::{AnyResource, Unknown};
 use serde_json::{Value, json};
 

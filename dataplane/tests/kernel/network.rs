@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use appliance_dataplane::network::{self, NetworkReader, READ_ROUTES_MAX};
+use appliance_host::network::{self, NetworkReader, READ_ROUTES_MAX};
 
 use crate::netns::{inside, sh};
 

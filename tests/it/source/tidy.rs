@@ -19,10 +19,10 @@ const LAYERS: &[&str] = &[
     "appliance/cluster",
     "cli",
     "cli/client",
-    "cli/sockets",
     "consensus",
     "storage",
     "dataplane",
+    "dataplane/host",
     "resources/protocol",
     "resources/analysis",
     "resources/importer",
@@ -79,7 +79,9 @@ fn crates_use_only_lower_layers() {
             "appliance" => &[],
             "appliance/registry" | "appliance/agent" => &["appliance-cli.", "http", "hyper"],
             "storage" => &["appliance-", "hyper", "raft", "nftables"],
-            "dataplane" => &["appliance-analysis.", "appliance-protocol.", "sled", "raft", "hyper"],
+            "dataplane" | "dataplane/host" => {
+                &["appliance-analysis.", "appliance-protocol.", "sled", "raft", "hyper"]
+            }
             "resources" | "resources/analysis" | "resources/protocol" => {
                 &["tokio", "hyper", "sled", "rustix"]
             }

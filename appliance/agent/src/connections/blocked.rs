@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use appliance_analysis::evaluator::AddressSet;
 use appliance_dataplane::connections::{Connection, Connections};
-use appliance_dataplane::interfaces::Monitor;
+use appliance_host::interfaces::Monitor;
+use appliance_host::sockets::connections::established;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::stored;
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, parse_net};
-use appliance_sockets::connections::established;
 use appliance_storage::{Key, WatchClosed};
 use ipnet::IpNet;
 use tokio::task::spawn_blocking;

@@ -9,11 +9,11 @@ use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_analysis::tracer::Tracer;
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
 use appliance_dataplane::dns::Names;
-use appliance_dataplane::network;
+use appliance_host::network;
+use appliance_host::sockets::connections::established;
 use appliance_registry::parallel::MayContinue;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_sockets::connections::established;
 
 use super::messages::{Example, Found, Purpose, Search};
 

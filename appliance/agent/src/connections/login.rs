@@ -6,12 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_dataplane::dns::Names;
-use appliance_dataplane::interfaces::Interfaces;
+use appliance_host::interfaces::Interfaces;
+use appliance_host::sockets::connections::TcpConnection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Message, Packet, Path, TCP};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, is_visible_to_others};
-use appliance_sockets::connections::TcpConnection;
 use serde::Serialize;
 
 use super::local::protected_interfaces;
@@ -138,7 +138,7 @@ impl LoginHost {
 
 #[cfg(test)]
 mod tests {
-    use appliance_dataplane::interfaces::Interface;
+    use appliance_host::interfaces::Interface;
     use appliance_resources::{AnyResource, ReportedAddresses, Unknown};
     use serde_json::json;
 

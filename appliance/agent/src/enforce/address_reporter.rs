@@ -12,8 +12,8 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult};
 use appliance_cluster::records::reported_addresses::{self, AddressRecord};
 use appliance_cluster::records::{self, MemberRecord};
-use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
+use appliance_host::interfaces::{self, Interfaces, Monitor};
 use appliance_registry::changed_keys::changed_keys;
 use appliance_registry::open_trial;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -292,7 +292,7 @@ fn configurations(reader: &Reader, node: &str) -> Result<Vec<FelixConfiguration>
 mod tests {
     use appliance_cluster::members::membership::{self, MemberRef};
     use appliance_cluster::records::author;
-    use appliance_dataplane::interfaces::Interface;
+    use appliance_host::interfaces::Interface;
     use appliance_registry::testing::TestRegistry;
     use appliance_storage::Revision;
     use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use appliance_cluster::records;
 use appliance_cluster::records::host_network::{self, NetworkRecord};
 use appliance_cluster::records::record_store::{self, RecordStoreError};
 use appliance_consensus::transport::RESTRICTED_COMMAND_BYTES_MAX;
-use appliance_dataplane::network::NetworkReader;
+use appliance_host::network::NetworkReader;
 use appliance_registry::stored;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -91,7 +91,9 @@ pub async fn run(
 
 fn read(reader: &mut Option<NetworkReader>) -> io::Result<HostNetwork> {
     let opened = reader.take().map_or_else(NetworkReader::open, Ok)?;
-    Ok(reader.insert(opened).read()?.summary())
+    let summary = reader.insert(opened).read()?.summary();
+
+    Ok(HostNetwork { lacks_queue: !appliance_dataplane::has_queue(), ..summary })
 }
 
 impl Reporter {

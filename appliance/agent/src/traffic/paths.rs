@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use appliance_analysis::traffic::Key;
 use appliance_dataplane::connections::{Connection, Connections};
-use appliance_dataplane::network::NetworkReader;
 use appliance_dataplane::traffic::Sample;
+use appliance_host::network::NetworkReader;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::Packet;
 

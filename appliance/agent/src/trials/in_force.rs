@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use appliance_host::sockets::connections::{TcpConnection, established};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus, TrialReport, TrialState};
-use appliance_sockets::connections::{TcpConnection, established};
 use appliance_storage::Revision;
 use tokio::sync::watch;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
 use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
-use appliance_sockets::ssh;
+use appliance_host::sockets::ssh;
 use appliance_storage::Author;
 use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};

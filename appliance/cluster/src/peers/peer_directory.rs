@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_dataplane::network::resolvers;
+use appliance_host::network::resolvers;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;

@@ -1,8 +1,8 @@
 //! `status`: asks a node what the hosts expose. `output::status` has the text.
 
 use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
+use appliance_host::sockets::listeners;
 use appliance_resources::yaml;
-use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
 use super::{address_status, stored};

@@ -7,16 +7,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 
+use appliance_host::netlink::wire::{Message, attribute, attributes, be64, text};
+use appliance_host::netlink::{read_waiting, set_receive_buffer, socket};
+use appliance_host::nf_tables::{GET_RULE, INET, RULE_CHAIN, RULE_EXPRESSIONS, SUBSYSTEM};
 use rustix::net::netlink::NETFILTER;
 
-use crate::nft::netlink::elements::{INET, SUBSYSTEM};
 use crate::nft::netlink::handles::{EXPRESSION_DATA, EXPRESSION_NAME};
-use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
-use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
-use crate::nft::netlink::{
-    GET_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, TABLE_NAME, comment, events, name_table, read_waiting,
-    set_receive_buffer, socket,
-};
+use crate::nft::netlink::{Netlink, RULE_HANDLE, TABLE_NAME, comment, events, name_table};
 
 const DELETED_RULE: u16 = SUBSYSTEM << 8 | 8;
 const COUNTER_PACKETS: u16 = 2;
@@ -79,7 +76,7 @@ impl Counters {
                     .and_then(|rule| count(&self.table, &rule)),
             )
         };
-        read_waiting(&self.announcements, &mut self.netlink.locked().buffer, READ_MAX, each);
+        read_waiting(&self.announcements, self.netlink.tables.socket().parts().1, READ_MAX, each);
         for deleted in &mut counts {
             let before = self
                 .values
@@ -87,7 +84,7 @@ impl Counters {
                 .find_map(|values| values.remove(&(deleted.handle, deleted.fingerprint)));
             deleted.packets = since(before, deleted.packets);
         }
-        let listed = self.netlink.dump(
+        let listed = self.netlink.tables.dump(
             GET_RULE,
             |request| name_table(request, &self.table),
             |rule| count(&self.table, &rule),

@@ -3,11 +3,12 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use appliance_host::netlink::wire::{NLM_F_ACK, NLM_F_REQUEST, Writer};
+use appliance_host::netlink::{Socket, read_waiting, set_receive_buffer};
 use rustix::net::SendFlags;
 use rustix::net::netlink::NETFILTER;
 
-use crate::nft::netlink::wire::{NLM_F_ACK, NLM_F_REQUEST, Writer};
-use crate::nft::netlink::{Socket, read_waiting, samples, set_receive_buffer};
+use crate::nft::netlink::samples;
 use crate::nft::ruleset::DNS_QUEUE;
 
 /// Upper limit for the packets that wait for the node. Further ones pass at once.
@@ -65,7 +66,7 @@ impl HeldPackets {
 
     /// Calls `each` for the packets that have arrived, from their IP header on, and accepts each afterwards.
     pub(crate) fn read(&mut self, mut each: impl FnMut(&[u8])) {
-        let Socket { fd, buffer, .. } = &mut self.0;
+        let (fd, buffer) = self.0.parts();
         read_waiting(fd, buffer, READ_MAX, |message| {
             if message.kind != QUEUE_PACKET {
                 return;
@@ -78,14 +79,14 @@ impl HeldPackets {
             verdict.attribute(VERDICT, &[ACCEPT.to_be_bytes(), *id].concat());
             verdict.end_message(open);
             // After an error, the verdict for the next packet releases this one too.
-            let _ = rustix::net::send(&*fd, verdict.bytes(), SendFlags::empty());
+            let _ = rustix::net::send(fd, verdict.bytes(), SendFlags::empty());
         });
     }
 }
 
 impl AsFd for HeldPackets {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.fd.as_fd()
+        self.0.as_fd()
     }
 }
 
@@ -104,7 +105,7 @@ impl CopiedPackets {
 
     /// Calls `each` for the packets that have arrived, from their IP header on.
     pub(crate) fn read(&mut self, mut each: impl FnMut(&[u8])) {
-        let Socket { fd, buffer, .. } = &mut self.0;
+        let (fd, buffer) = self.0.parts();
         read_waiting(fd, buffer, READ_MAX, |message| {
             samples::packet(&message).into_iter().for_each(&mut each)
         });
@@ -113,13 +114,13 @@ impl CopiedPackets {
 
 impl AsFd for CopiedPackets {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.fd.as_fd()
+        self.0.as_fd()
     }
 }
 
 fn open(kind: u16, configure: impl FnOnce(&mut Writer)) -> io::Result<Socket> {
     let mut socket = Socket::open(Some(NETFILTER))?;
-    set_receive_buffer(&socket.fd, BUFFER_BYTES)?;
+    set_receive_buffer(&socket, BUFFER_BYTES)?;
     socket.ask(kind, NLM_F_ACK, configure, |_| {})?;
     Ok(socket)
 }

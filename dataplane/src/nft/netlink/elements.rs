@@ -6,15 +6,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use appliance_host::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Open, Writer};
+use appliance_host::nf_tables::{INET, SUBSYSTEM};
 use ipnet::IpNet;
 
-use crate::nft::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Open, Writer};
 use crate::nft::ruleset::{Delta, Element, SetKind};
-
-/// `NFPROTO_INET`.
-pub(crate) const INET: u8 = 1;
-/// The nf_tables subsystem of nfnetlink.
-pub(crate) const SUBSYSTEM: u16 = 10;
 
 // Constants of the kernel, from `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
 
@@ -237,8 +233,8 @@ fn address_after(net: IpNet) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nft::netlink::wire::{attributes, messages};
     use crate::nft::ruleset::Family;
+    use appliance_host::netlink::wire::{attributes, messages};
 
     fn delta(added: Vec<Element>) -> Delta {
         Delta { added, removed: Vec::new() }

@@ -7,14 +7,11 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
+use appliance_host::netlink::wire::{Message, be32, messages, text};
+use appliance_host::netlink::{RECEIVE_BYTES, async_socket, from_kernel, set_receive_buffer, socket};
+use appliance_host::nf_tables::{DORMANT, GENERATION_ID, INET, SUBSYSTEM, table_flags};
 use rustix::net::{RecvFlags, SocketAddrAny, netlink};
 use tokio::io::unix::AsyncFd;
-
-use crate::nft::netlink::elements::{INET, SUBSYSTEM};
-use crate::nft::netlink::wire::{Message, be32, messages, text};
-use crate::nft::netlink::{
-    DORMANT, GENERATION_ID, RECEIVE_BYTES, async_socket, from_kernel, set_receive_buffer, socket, table_flags,
-};
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 pub(super) const GROUP: u32 = 1 << (7 - 1);
@@ -200,7 +197,7 @@ fn describe(message: &Message<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nft::netlink::wire::Writer;
+    use appliance_host::netlink::wire::Writer;
 
     fn message(kind: u16, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
         let mut writer = Writer::default();

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
-use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
-use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be64, text};
-use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
+use appliance_host::netlink::wire::{Message, Writer, attribute, attributes, be64, text};
+use appliance_host::nf_tables::{GET_RULE, NEW_RULE, RULE_CHAIN, RULE_EXPRESSIONS};
+
+use crate::nft::netlink::{Netlink, RULE_HANDLE, name_table};
 
 pub(super) const EXPRESSION_NAME: u16 = 1;
 pub(super) const EXPRESSION_DATA: u16 = 2;
@@ -27,7 +28,7 @@ impl Netlink {
                 name_table(request, table);
                 chain.iter().for_each(|chain| request.text(RULE_CHAIN, chain));
             };
-            for (chain, handle) in self.dump(GET_RULE, request, |answer| rule_handle(&answer))? {
+            for (chain, handle) in self.tables.dump(GET_RULE, request, |answer| rule_handle(&answer))? {
                 handles.entry(chain).or_default().push(handle);
             }
         }

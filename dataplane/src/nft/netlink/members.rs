@@ -4,25 +4,23 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use appliance_host::netlink::wire::{
+    Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
+};
+use appliance_host::nf_tables::{GET_ELEMENTS, GET_SETS, INET, SUBSYSTEM, VERDICT_CODE, consistent_listing};
 use ipnet::IpNet;
 
 use crate::nft::actual::{Actual, ActualSet};
 use crate::nft::netlink::elements::{
-    DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, ELEMENT_TIMEOUT, INET, INTERVAL_END, LIST_ELEMENTS, LIST_SET,
-    LIST_TABLE, NEW_ELEMENTS, SUBSYSTEM,
+    DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, ELEMENT_TIMEOUT, INTERVAL_END, LIST_ELEMENTS, LIST_SET,
+    LIST_TABLE, NEW_ELEMENTS,
 };
-use crate::nft::netlink::other_tables::{GET_SETS, VERDICT_CODE};
 use crate::nft::netlink::structure::{DYNAMIC, SET_FLAGS, SET_NAME};
-use crate::nft::netlink::wire::{
-    Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
-};
-use crate::nft::netlink::{Netlink, consistent_listing, name_table};
+use crate::nft::netlink::{Netlink, name_table};
 use crate::nft::ruleset::{Element, Elements, Family, Set, SetKind, Verdict, VerdictMap};
 
 /// `NFT_MSG_NEWSET`.
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
-/// `NFT_MSG_GETSETELEM`.
-pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
 /// `NFTA_SET_ELEM_DATA`.
 const ELEMENT_DATA: u16 = 2;
 /// `NFTA_DATA_VERDICT`.
@@ -49,7 +47,7 @@ impl Netlink {
             let flags = answer.attribute(SET_FLAGS).and_then(be32).unwrap_or_default();
             Some((text(answer.attribute(SET_NAME)?), flags))
         };
-        let sets = self.dump(GET_SETS, |request| name_table(request, table), name_and_flags)?;
+        let sets = self.tables.dump(GET_SETS, |request| name_table(request, table), name_and_flags)?;
         if sets.iter().any(|(_, flags)| flags & DYNAMIC != 0) {
             return Ok(true);
         }
@@ -126,7 +124,7 @@ impl Netlink {
             request.text(LIST_TABLE, table);
             request.text(LIST_SET, set);
         };
-        self.locked().ask(GET_ELEMENTS, NLM_F_DUMP, request, |answer| {
+        self.tables.socket().ask(GET_ELEMENTS, NLM_F_DUMP, request, |answer| {
             let list = answer.attribute(LIST_ELEMENTS).filter(|_| answer.kind == NEW_ELEMENTS);
             list.into_iter().flat_map(attributes).for_each(|(_, element)| each(element));
         })

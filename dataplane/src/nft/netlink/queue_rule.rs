@@ -5,11 +5,11 @@
 
 use std::sync::OnceLock;
 
-use crate::nft::netlink::elements::{BATCH_BEGIN, BATCH_END, Batch, INET, SUBSYSTEM};
-use crate::nft::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Writer};
-use crate::nft::netlink::{
-    NEW_RULE, NEW_TABLE, Netlink, NetlinkError, RULE_CHAIN, RULE_USER_DATA, TABLE_NAME,
-};
+use appliance_host::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Writer};
+use appliance_host::nf_tables::{INET, NEW_RULE, RULE_CHAIN, SUBSYSTEM};
+
+use crate::nft::netlink::elements::{BATCH_BEGIN, BATCH_END, Batch};
+use crate::nft::netlink::{NEW_TABLE, Netlink, NetlinkError, RULE_USER_DATA, TABLE_NAME};
 use crate::nft::ruleset::DNS_QUEUE;
 
 // Constants of the kernel, from `nf_tables.h` and `nf_tables_compat.h`.
@@ -38,7 +38,7 @@ enum Form {
 }
 
 /// Whether the kernel can hold packets for this process.
-pub(crate) fn is_supported() -> bool {
+pub fn is_supported() -> bool {
     form().is_some()
 }
 

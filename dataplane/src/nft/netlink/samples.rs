@@ -1,15 +1,16 @@
 //! Receives the packets of `Expr::Sample`. The numbers are those of `nfnetlink_log.h`.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 
+use appliance_host::netlink::wire::{Message, NLM_F_ACK, Writer, be32};
+use appliance_host::netlink::{Socket, async_socket, read_waiting, set_receive_buffer};
 use appliance_resources::packet::live_trace::Flow;
 use appliance_resources::packet::stage::HookPoint;
 use rustix::net::netlink::NETFILTER;
 use tokio::io::unix::AsyncFd;
 
-use crate::nft::netlink::wire::{Message, NLM_F_ACK, Writer, be32};
-use crate::nft::netlink::{Socket, async_socket, read_waiting, set_receive_buffer, trace};
+use crate::nft::netlink::trace;
 use crate::nft::ruleset::{SAMPLE_BYTES, SAMPLE_GROUP};
 
 const PACKET: u16 = 4 << 8;
@@ -60,7 +61,7 @@ impl Samples {
     /// Binds the group in the network namespace of the calling thread. This fails if another process has it.
     pub fn open() -> io::Result<Samples> {
         let mut socket = Socket::open(Some(NETFILTER))?;
-        set_receive_buffer(&socket.fd, BUFFER_BYTES)?;
+        set_receive_buffer(&socket, BUFFER_BYTES)?;
         let configure = |request: &mut Writer| {
             bind(request, SAMPLE_GROUP, SAMPLE_BYTES);
             request.attribute(BATCH_BYTES, &DATAGRAM_BYTES.to_be_bytes());
@@ -72,13 +73,14 @@ impl Samples {
 
     /// A handle that becomes readable when samples arrive.
     pub fn readiness(&self) -> io::Result<AsyncFd<OwnedFd>> {
-        async_socket(self.0.fd.try_clone()?)
+        async_socket(self.0.as_fd().try_clone_to_owned()?)
     }
 
     /// The samples that have arrived, without waiting.
     pub fn read(&mut self) -> Vec<Sample> {
         let mut samples = Vec::new();
-        read_waiting(&self.0.fd, &mut self.0.buffer, READ_MAX, |message| samples.extend(sample(&message)));
+        let (fd, buffer) = self.0.parts();
+        read_waiting(fd, buffer, READ_MAX, |message| samples.extend(sample(&message)));
         samples
     }
 }

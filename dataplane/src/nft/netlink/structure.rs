@@ -4,13 +4,13 @@
 
 use std::io;
 
+use appliance_host::netlink::wire::{Message, attribute, be32, text};
+use appliance_host::nf_tables::{CHAIN_POLICY, GET_CHAIN, GET_RULE, GET_SETS, SUBSYSTEM, TABLE};
+
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::netlink::elements::SUBSYSTEM;
 use crate::nft::netlink::handles::rule_handle;
-use crate::nft::netlink::other_tables::{CHAIN_POLICY, GET_CHAIN, GET_SETS, TABLE};
-use crate::nft::netlink::wire::{Message, attribute, be32, text};
-use crate::nft::netlink::{GET_RULE, Netlink, comment, name_table};
+use crate::nft::netlink::{Netlink, comment, name_table};
 use crate::nft::ruleset::{
     DEFAULT_DYNAMIC_SIZE, Elements, Family, Hook, HookPoint, Set, SetKind, VerdictMap,
 };
@@ -107,7 +107,7 @@ impl Netlink {
             }
             read(&answer)
         };
-        self.dump(kind, |request| name_table(request, table), read_own)
+        self.tables.dump(kind, |request| name_table(request, table), read_own)
     }
 }
 

@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use appliance_host::netlink::wire::{attribute, be64};
+
 use crate::nft::netlink::elements::fill_batch;
-use crate::nft::netlink::wire::{attribute, be64};
 use crate::nft::netlink::{Netlink, NetlinkError};
 use crate::nft::ruleset::{Element, SetKind};
 

@@ -4,16 +4,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
+use appliance_host::netlink::wire::{Message, Writer, attribute, be32, be64, text};
+use appliance_host::netlink::{RECEIVE_BYTES, Socket, read_waiting, set_receive_buffer, socket};
+use appliance_host::nf_tables::{GET_RULE, RULE_CHAIN, SUBSYSTEM, family_name};
 use appliance_resources::packet::live_trace::Flow;
 use rustix::net::{netdevice, netlink};
 
-use crate::nft::netlink::elements::SUBSYSTEM;
-use crate::nft::netlink::other_tables::family_name;
-use crate::nft::netlink::wire::{Message, Writer, attribute, be32, be64, text};
-use crate::nft::netlink::{
-    GET_RULE, RECEIVE_BYTES, RULE_CHAIN, RULE_HANDLE, Socket, TABLE_NAME, comment, read_waiting,
-    set_receive_buffer, socket,
-};
+use crate::nft::netlink::{RULE_HANDLE, TABLE_NAME, comment};
 
 /// `NFNLGRP_NFTRACE`, as a bit.
 const GROUP: u32 = 1 << (9 - 1);

@@ -2,10 +2,10 @@
 
 use appliance_analysis::evaluator::Host;
 use appliance_dataplane::Update;
-use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::Ruleset;
 use appliance_dataplane::policy::{Calculator, Desired};
 use appliance_dataplane::rule_renderer::{PartSizes, RenderOptions, render};
+use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::AnyResource;
 
 use super::host::{TestHost, Verdict};

@@ -4,11 +4,11 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use appliance_host::netlink::wire::{Message, NLM_F_REQUEST, Writer, be32, messages};
 use rustix::net::netlink::{self, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 
 use super::frame::{self, Seen};
-use super::wire::{Message, NLM_F_REQUEST, Writer, be32, messages};
 
 /// The group in the rules.
 pub(crate) const GROUP: u16 = 7;

@@ -22,6 +22,3 @@ mod random_policy;
 mod recorded_verdicts;
 mod reduction;
 mod traces;
-#[path = "../../../src/nft/netlink/wire.rs"]
-#[expect(dead_code, reason = "the crate uses the other parts")]
-mod wire;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use appliance_dataplane::interfaces::Interface;
 use appliance_dataplane::{Input, Options, reconciler};
+use appliance_host::interfaces::Interface;
 use tokio::sync::{mpsc, watch};
 
 use super::checker::SUSPENDED;

@@ -9,7 +9,7 @@ use appliance_resources::host::nat::{NatCondition, NatTarget};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 
-use crate::nft::netlink::wire::{attribute, attributes, be32, ip_address, text};
+use crate::netlink::wire::{attribute, attributes, be32, ip_address, text};
 
 /// Values from the first to the last, in network byte order.
 pub(super) type Range = (Vec<u8>, Vec<u8>);

@@ -6,8 +6,8 @@ use std::io;
 use appliance_resources::packet::TCP;
 use rustix::net::netlink::SOCK_DIAG;
 
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{NLM_F_DUMP, Writer, attribute};
+use crate::netlink::Socket;
+use crate::netlink::wire::{NLM_F_DUMP, Writer, attribute};
 
 const GET_SOCKETS: u16 = 20;
 /// `AF_INET` and `AF_INET6`.

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
-use crate::connections::{self, TcpConnection};
-use crate::ssh_settings;
-use crate::table::{self, Row, Transport};
+use crate::sockets::connections::{self, TcpConnection};
+use crate::sockets::ssh_settings;
+use crate::sockets::table::{self, Row, Transport};
 
 const DEFAULT_PORT: u16 = 22;
 

@@ -6,12 +6,10 @@ use std::io;
 
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
-use crate::nft::netlink::elements::INET;
-use crate::nft::netlink::members::GET_ELEMENTS;
-use crate::nft::netlink::nat_expressions::{Effect, Range, RuleReader};
-use crate::nft::netlink::other_tables::{GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, table_of};
-use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
-use crate::nft::netlink::{DORMANT, GET_RULE, GET_TABLE, Netlink, RULE_CHAIN, table_flags};
+use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
+use crate::nf_tables::nat_expressions::{Effect, Range, RuleReader};
+use crate::nf_tables::other_tables::{GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, table_of};
+use crate::nf_tables::{DORMANT, GET_ELEMENTS, GET_RULE, GET_TABLE, INET, NfTables, RULE_CHAIN, table_flags};
 
 /// The conditions in all rules together. One rule with an unknown target stands for the rest, so the record of a host stays small.
 const CONDITIONS_MAX: usize = 4_096;
@@ -44,7 +42,7 @@ struct Way {
 
 /// The search below one base chain.
 struct Walk<'a> {
-    netlink: &'a Netlink,
+    netlink: &'a NfTables,
     base: &'a BaseChain,
     rules: &'a mut Vec<NatRule>,
     /// The ways on which the base chain has ended.
@@ -57,7 +55,7 @@ struct Budget {
     conditions: usize,
 }
 
-impl Netlink {
+impl NfTables {
     /// The rules in the order in which an arriving packet meets them. The targets have no interfaces yet.
     pub(crate) fn nat_rules(&self) -> io::Result<Vec<NatRule>> {
         let all = |request: &mut Writer| request.nfgen(0, 0);
@@ -133,7 +131,7 @@ impl Walk<'_> {
     fn members(&self, set: &str) -> Option<Vec<Range>> {
         let mut flags = None;
         self.netlink
-            .locked()
+            .socket()
             .ask(
                 GET_SETS,
                 0,

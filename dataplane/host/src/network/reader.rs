@@ -11,8 +11,7 @@ use rustix::io::Errno;
 use super::{resolvers, routing};
 use crate::interfaces;
 use crate::nat::NatReader;
-use crate::nft::netlink::queue_rule;
-use crate::nft::netlink::{Socket, socket};
+use crate::netlink::{Socket, socket};
 
 /// `RTNLGRP_LINK`, and the groups for the addresses, routes, rules and settings of both IP versions.
 const GROUPS: [u32; 9] = [1, 5, 7, 8, 9, 11, 19, 24, 25];
@@ -58,7 +57,6 @@ impl NetworkReader {
         self.network.other_firewalls =
             self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
         self.network.resolvers = resolvers::read();
-        self.network.lacks_queue = !queue_rule::is_supported();
         Ok(&self.network)
     }
 

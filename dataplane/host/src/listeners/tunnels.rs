@@ -7,8 +7,8 @@ use appliance_resources::host::listener::{Listener, any_address};
 use appliance_resources::packet::IP_IN_IP;
 use rustix::net::netlink::GENERIC;
 
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, ip_address, text};
+use crate::netlink::Socket;
+use crate::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, ip_address, text};
 
 const GET_LINK: u16 = 18;
 /// `struct ifinfomsg`, and the position of its flags.

@@ -16,8 +16,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, ip_address, text};
-use crate::nft::netlink::{Socket, async_socket, socket};
+use crate::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, ip_address, text};
+use crate::netlink::{Socket, async_socket, socket};
 
 /// All interfaces of the network namespace, by name.
 pub type Interfaces = BTreeMap<String, Interface>;
@@ -282,7 +282,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::nft::netlink::wire::{Writer, messages};
+    use crate::netlink::wire::{Writer, messages};
 
     fn answer(kind: u16, fixed: &[u8], body: impl FnOnce(&mut Writer)) -> Vec<u8> {
         let mut writer = Writer::default();

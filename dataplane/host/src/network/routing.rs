@@ -9,8 +9,8 @@ use appliance_resources::network::{HostNetwork, MAIN_TABLE, Route, RouteKind, Ro
 use appliance_resources::packet::LOOPBACK;
 use ipnet::IpNet;
 
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{attribute, ip_address, text};
+use crate::netlink::Socket;
+use crate::netlink::wire::{attribute, ip_address, text};
 
 /// Upper limit for the routes of one IP version that are read. A router can have a million.
 pub const READ_ROUTES_MAX: usize = 10_000;

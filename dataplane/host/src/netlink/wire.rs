@@ -2,45 +2,47 @@
 
 use std::net::IpAddr;
 
+use rustix::net::AddressFamily;
+
 /// Netlink aligns everything to four bytes.
 const ALIGN: usize = 4;
 /// `struct nlmsghdr`.
 const HEADER_BYTES: usize = 16;
 /// `struct nfgenmsg`.
-pub(crate) const NFGEN_BYTES: usize = 4;
+pub const NFGEN_BYTES: usize = 4;
 /// `struct nlattr`.
 const ATTRIBUTE_BYTES: usize = 4;
 /// Flag of attributes that contain attributes.
 const NESTED: u16 = 0x8000;
 
 /// A request.
-pub(crate) const NLM_F_REQUEST: u16 = 0x01;
+pub const NLM_F_REQUEST: u16 = 0x01;
 /// Request an acknowledgement also without an error.
-pub(crate) const NLM_F_ACK: u16 = 0x04;
+pub const NLM_F_ACK: u16 = 0x04;
 /// List everything.
-pub(crate) const NLM_F_DUMP: u16 = 0x300;
+pub const NLM_F_DUMP: u16 = 0x300;
 /// Create if missing.
-pub(crate) const NLM_F_CREATE: u16 = 0x400;
+pub const NLM_F_CREATE: u16 = 0x400;
 /// In answers: the listing may be inconsistent because of a change.
-pub(crate) const NLM_F_DUMP_INTR: u16 = 0x10;
+pub const NLM_F_DUMP_INTR: u16 = 0x10;
 /// `struct nlmsgerr` follows; errno 0 is an acknowledgement.
-pub(crate) const NLMSG_ERROR: u16 = 2;
+pub const NLMSG_ERROR: u16 = 2;
 /// The end of a listing.
-pub(crate) const NLMSG_DONE: u16 = 3;
+pub const NLMSG_DONE: u16 = 3;
 
 /// Writes messages.
 #[derive(Default)]
-pub(crate) struct Writer {
+pub struct Writer {
     bytes: Vec<u8>,
 }
 
 /// The start of a message or attribute whose length is not written yet.
 #[must_use]
-pub(crate) struct Open(usize);
+pub struct Open(usize);
 
 impl Writer {
     /// Starts a message. The port is zero, because the kernel knows the socket.
-    pub(crate) fn message(&mut self, kind: u16, flags: u16, sequence: u32) -> Open {
+    pub fn message(&mut self, kind: u16, flags: u16, sequence: u32) -> Open {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&0u32.to_ne_bytes());
         self.bytes.extend_from_slice(&kind.to_ne_bytes());
@@ -51,26 +53,26 @@ impl Writer {
     }
 
     /// `struct nfgenmsg`: family, version 0, and a resource id in network order.
-    pub(crate) fn nfgen(&mut self, family: u8, resource: u16) {
+    pub fn nfgen(&mut self, family: u8, resource: u16) {
         self.bytes.extend_from_slice(&[family, 0]);
         self.bytes.extend_from_slice(&resource.to_be_bytes());
     }
 
     /// Ends a message.
-    pub(crate) fn end_message(&mut self, open: Open) {
+    pub fn end_message(&mut self, open: Open) {
         let length = (self.bytes.len() - open.0) as u32;
         self.bytes[open.0..open.0 + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
     /// One attribute.
-    pub(crate) fn attribute(&mut self, kind: u16, value: &[u8]) {
+    pub fn attribute(&mut self, kind: u16, value: &[u8]) {
         let open = self.attribute_header(kind);
         self.bytes.extend_from_slice(value);
         self.end(open);
     }
 
     /// A text attribute with the final zero that the kernel expects.
-    pub(crate) fn text(&mut self, kind: u16, value: &str) {
+    pub fn text(&mut self, kind: u16, value: &str) {
         let open = self.attribute_header(kind);
         self.bytes.extend_from_slice(value.as_bytes());
         self.bytes.push(0);
@@ -78,29 +80,29 @@ impl Writer {
     }
 
     /// Starts an attribute that contains attributes.
-    pub(crate) fn nest(&mut self, kind: u16) -> Open {
+    pub fn nest(&mut self, kind: u16) -> Open {
         self.attribute_header(kind | NESTED)
     }
 
     /// Ends an attribute. It must have less than 64 KiB, because its length has 16 bits.
-    pub(crate) fn end(&mut self, open: Open) {
+    pub fn end(&mut self, open: Open) {
         let length = (self.bytes.len() - open.0) as u16;
         self.bytes[open.0..open.0 + 2].copy_from_slice(&length.to_ne_bytes());
         self.bytes.resize(aligned(self.bytes.len()), 0);
     }
 
     /// The fixed part after the header.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+    pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Bytes since `open`.
-    pub(crate) fn since(&self, open: &Open) -> usize {
+    pub fn since(&self, open: &Open) -> usize {
         self.bytes.len() - open.0
     }
 
     /// The messages.
-    pub(crate) fn bytes(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -118,31 +120,31 @@ fn aligned(length: usize) -> usize {
 
 /// One received message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Message<'a> {
+pub struct Message<'a> {
     /// The type.
-    pub(crate) kind: u16,
+    pub kind: u16,
     /// The flags.
-    pub(crate) flags: u16,
+    pub flags: u16,
     /// The request it answers.
-    pub(crate) sequence: u32,
+    pub sequence: u32,
     /// Everything after the header.
-    pub(crate) payload: &'a [u8],
+    pub payload: &'a [u8],
 }
 
 impl<'a> Message<'a> {
     /// The value of the first attribute of this type, after the `nfgenmsg`.
-    pub(crate) fn attribute(&self, kind: u16) -> Option<&'a [u8]> {
+    pub fn attribute(&self, kind: u16) -> Option<&'a [u8]> {
         attribute(self.payload.get(NFGEN_BYTES..)?, kind)
     }
 
     /// For an error or acknowledgement: the positive errno.
-    pub(crate) fn errno(&self) -> Option<i32> {
+    pub fn errno(&self) -> Option<i32> {
         Some(i32::from_ne_bytes(self.payload.get(..4)?.try_into().ok()?).saturating_neg())
     }
 }
 
 /// The messages of a datagram.
-pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
+pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
     std::iter::from_fn(move || {
         let length = u32::from_ne_bytes(bytes.get(..4)?.try_into().ok()?) as usize;
         let message = bytes.get(..length).or(bytes.get(..bytes.len().min(length)))?;
@@ -156,7 +158,7 @@ pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
 }
 
 /// Type and value of each attribute.
-pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(bytes.get(..2)?.try_into().ok()?));
         let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & !NESTED;
@@ -167,28 +169,36 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
 }
 
 /// The value of the first attribute of type `wanted`.
-pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+pub fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
 }
 
 /// The value of a text attribute without its final zero.
-pub(crate) fn text(value: &[u8]) -> String {
+pub fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned()
 }
 
 /// An IPv4 or IPv6 address, by the length of the value.
-pub(crate) fn ip_address(value: &[u8]) -> Option<IpAddr> {
+pub fn ip_address(value: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
     ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
+/// The family and the bytes of an address, for netlink.
+pub fn encode_address(address: IpAddr) -> (u8, Vec<u8>) {
+    match address {
+        IpAddr::V4(address) => (AddressFamily::INET.as_raw() as u8, address.octets().into()),
+        IpAddr::V6(address) => (AddressFamily::INET6.as_raw() as u8, address.octets().into()),
+    }
+}
+
 /// A 32-bit number in network byte order.
-pub(crate) fn be32(value: &[u8]) -> Option<u32> {
+pub fn be32(value: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(value.get(..4)?.try_into().ok()?))
 }
 
 /// A 64-bit number in network byte order.
-pub(crate) fn be64(value: &[u8]) -> Option<u64> {
+pub fn be64(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(value.get(..8)?.try_into().ok()?))
 }
 

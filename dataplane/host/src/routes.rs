@@ -6,9 +6,8 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::net::netdevice;
 
-use super::connection::encode;
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{Message, Writer, attribute};
+use crate::netlink::Socket;
+use crate::netlink::wire::{Message, Writer, attribute, encode_address};
 
 const GET_ROUTE: u16 = 26;
 /// The size of `struct rtmsg`, and the position of the route's type in it.
@@ -21,7 +20,8 @@ const OUTPUT_INTERFACE: u16 = 4;
 const LOCAL: u8 = 2;
 const BROADCAST: u8 = 3;
 
-pub(crate) struct Routes {
+/// A socket for such queries.
+pub struct Routes {
     netlink: Socket,
     /// The name of an interface can be asked on any socket.
     names: UnixDatagram,
@@ -33,12 +33,13 @@ struct Route {
 }
 
 impl Routes {
-    pub(crate) fn open() -> io::Result<Routes> {
+    /// Fails without netlink.
+    pub fn open() -> io::Result<Routes> {
         Ok(Routes { netlink: Socket::open(None)?, names: UnixDatagram::unbound()? })
     }
 
     /// The interfaces to the client and to the server. `None` stands for this host.
-    pub(super) fn interfaces(
+    pub fn interfaces(
         &mut self,
         client: IpAddr,
         server: IpAddr,
@@ -69,13 +70,13 @@ impl Routes {
 
     fn route(&mut self, to: IpAddr, from: Option<IpAddr>) -> io::Result<Route> {
         let request = |request: &mut Writer| {
-            let (family, destination) = encode(to);
+            let (family, destination) = encode_address(to);
             let bits = if to.is_ipv4() { 32 } else { 128 };
             let mut header = [0; ROUTE_BYTES];
             header[..3].copy_from_slice(&[family, bits, if from.is_some() { bits } else { 0 }]);
             request.raw(&header);
             request.attribute(DESTINATION, &destination);
-            from.into_iter().for_each(|from| request.attribute(SOURCE, &encode(from).1));
+            from.into_iter().for_each(|from| request.attribute(SOURCE, &encode_address(from).1));
         };
         let mut found = None;
         self.netlink.ask(GET_ROUTE, 0, request, |answer| found = route(&answer))?;

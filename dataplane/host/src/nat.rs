@@ -6,8 +6,8 @@ use std::io;
 
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
-use crate::connections::routes::Routes;
-use crate::nft::netlink::Netlink;
+use crate::nf_tables::{NfTables, OWN_TABLE};
+use crate::routes::Routes;
 
 /// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.
 const LEGACY_TABLES: [(&str, bool); 2] =
@@ -15,7 +15,7 @@ const LEGACY_TABLES: [(&str, bool); 2] =
 
 /// Reads the rules in the network namespace of the thread that opens it.
 pub struct NatReader {
-    netlink: Netlink,
+    netlink: NfTables,
     routes: Routes,
     /// The last rules, and the generation of the ruleset then.
     known: Option<(u32, Vec<NatRule>)>,
@@ -26,7 +26,7 @@ pub struct NatReader {
 impl NatReader {
     /// Fails without netlink.
     pub fn open() -> io::Result<NatReader> {
-        Ok(NatReader { netlink: Netlink::open()?, routes: Routes::open()?, known: None, firewalls: None })
+        Ok(NatReader { netlink: NfTables::open()?, routes: Routes::open()?, known: None, firewalls: None })
     }
 
     /// The rules in their order. While the ruleset is the same, this only asks for the routes to the targets.
@@ -61,7 +61,7 @@ impl NatReader {
         let generation = self.netlink.generation()?;
         let mut names = match &self.firewalls {
             Some((known, names)) if *known == generation => names.clone(),
-            _ => self.firewalls.insert((generation, self.netlink.other_firewalls(crate::TABLE)?)).1.clone(),
+            _ => self.firewalls.insert((generation, self.netlink.other_firewalls(OWN_TABLE)?)).1.clone(),
         };
         if LEGACY_TABLES.iter().any(|(path, _)| has_table(path, "filter")) {
             names.insert("iptables-legacy (if it has rules)".to_owned());

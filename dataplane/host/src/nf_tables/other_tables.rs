@@ -5,42 +5,41 @@ use std::io;
 
 use appliance_resources::host::other_firewalls::owner_of_chain;
 
-use crate::nft::netlink::elements::{INET, SUBSYSTEM};
-use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
-use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN};
+use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
+use crate::nf_tables::{GET_RULE, INET, NEW_RULE, NfTables, RULE_CHAIN, SUBSYSTEM};
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 
 /// `NFT_MSG_GETCHAIN`.
-pub(super) const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
+pub const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
 /// `NFT_MSG_NEWCHAIN`.
 const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
 /// `NFT_MSG_GETSET`.
-pub(super) const GET_SETS: u16 = SUBSYSTEM << 8 | 10;
+pub const GET_SETS: u16 = SUBSYSTEM << 8 | 10;
 /// `NFTA_SET_USERDATA`.
 const SET_USER_DATA: u16 = 13;
 /// `NFTNL_UDATA_SET_KEY_TYPEOF` of libnftnl.
 const KEY_DESCRIPTION: u8 = 3;
 /// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
-pub(super) const TABLE: u16 = 1;
+pub const TABLE: u16 = 1;
 /// `NFTA_CHAIN_NAME`.
 const CHAIN_NAME: u16 = 3;
 /// `NFTA_CHAIN_POLICY`.
-pub(super) const CHAIN_POLICY: u16 = 5;
+pub const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.
-pub(super) const RULE_EXPRESSIONS: u16 = 4;
+pub const RULE_EXPRESSIONS: u16 = 4;
 /// `NFTA_EXPR_NAME` and `NFTA_TARGET_NAME`.
 const NAME: u16 = 1;
 /// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA` and `NFTA_DATA_VERDICT`.
 const DATA: u16 = 2;
 /// `NFTA_VERDICT_CODE`.
-pub(super) const VERDICT_CODE: u16 = 1;
+pub const VERDICT_CODE: u16 = 1;
 /// `NF_DROP`.
 const DROP: u32 = 0;
 
-impl Netlink {
+impl NfTables {
     /// The tables besides `inet own` with a rule or a chain policy that drops or rejects packets, for example `ip filter`.
-    pub(crate) fn other_tables_that_drop(&self, own: &str) -> io::Result<BTreeSet<String>> {
+    pub fn other_tables_that_drop(&self, own: &str) -> io::Result<BTreeSet<String>> {
         let read = |answer: Message<'_>| {
             let drops = match answer.kind {
                 NEW_CHAIN => answer.attribute(CHAIN_POLICY).and_then(be32) == Some(DROP),
@@ -97,7 +96,7 @@ impl Netlink {
     }
 
     /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.
-    pub(crate) fn tables_with_described_sets(&self) -> io::Result<BTreeSet<String>> {
+    pub fn tables_with_described_sets(&self) -> io::Result<BTreeSet<String>> {
         let read = |answer: Message<'_>| {
             let mut data = answer.attribute(SET_USER_DATA)?;
             while let [kind, length, rest @ ..] = data {
@@ -137,7 +136,7 @@ fn has_drop(expressions: &[u8]) -> bool {
 }
 
 /// The name that nft uses for a family.
-pub(super) fn family_name(family: u8) -> &'static str {
+pub fn family_name(family: u8) -> &'static str {
     match family {
         INET => "inet",
         2 => "ip",

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::{fs, io};
 
-use crate::table::{self, Row, Transport};
+use crate::sockets::table::{self, Row, Transport};
 
 /// A raw socket for one of these protocols offers no service. It watches ICMP, IGMP, TCP or UDP, which the kernel handles, or
 /// it only sends.

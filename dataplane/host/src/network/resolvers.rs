@@ -40,14 +40,14 @@ pub fn read() -> BTreeSet<IpAddr> {
 }
 
 /// The servers whose responses the host trusts: those of [`read`], and the local caches that its programs ask.
-pub(crate) fn trusted() -> BTreeSet<IpAddr> {
+pub fn trusted() -> BTreeSet<IpAddr> {
     let mut servers = read();
     servers.extend(of_programs().iter().map(SocketAddr::ip));
     servers
 }
 
 /// The servers that the C library asks, in its order.
-pub(crate) fn of_programs() -> Vec<SocketAddr> {
+pub fn of_programs() -> Vec<SocketAddr> {
     let text = text_of(&Path::new("/").join(SYSTEM[0]));
     let mut servers = Vec::new();
     for line in text.split(['\n', '\r']) {
@@ -58,7 +58,7 @@ pub(crate) fn of_programs() -> Vec<SocketAddr> {
 }
 
 /// The first address that `/etc/hosts` has for a name.
-pub(crate) fn in_hosts_file(name: &str) -> Option<IpAddr> {
+pub fn in_hosts_file(name: &str) -> Option<IpAddr> {
     text_of(Path::new("/etc/hosts")).lines().find_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
         let address = words.next()?.parse().ok()?;
@@ -67,7 +67,7 @@ pub(crate) fn in_hosts_file(name: &str) -> Option<IpAddr> {
 }
 
 /// Whether programs ask systemd-resolved without DNS, while that encrypts its own queries. Then the host sees no response at all.
-pub(crate) fn are_hidden() -> bool {
+pub fn are_hidden() -> bool {
     are_hidden_below(Path::new("/"))
 }
 

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use appliance_resources::host::listener::{Listener, any_address};
 use rustix::net::netlink::XFRM;
 
-use crate::nft::netlink::Socket;
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, ip_address};
+use crate::netlink::Socket;
+use crate::netlink::wire::{Message, NLM_F_DUMP, attribute, ip_address};
 
 const GET_STATES: u16 = 18;
 const GET_POLICIES: u16 = 21;

@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use crate::table::{self, Transport};
+use crate::sockets::table::{self, Transport};
 
 /// A TCP connection. IPv4 addresses in IPv6 form are written as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,0 +1,17 @@
+//! Reads the facts of this host from the kernel and from its files. Nothing here decides about a packet.
+//!
+//! * [`interfaces`] follows the interfaces with their addresses, and [`routes`] asks which of them leads to an address.
+//! * [`network`] puts the interfaces, the routes, the resolvers and the [`nat`] rules of other programs into one description.
+//! * [`sockets`] and [`listeners`] find the connections, and what waits for packets.
+//! * [`netlink`] and [`nf_tables`] talk to the kernel. The dataplane uses them too, for its own table.
+//!
+//! All functions read the network namespace of the calling thread.
+
+pub mod interfaces;
+pub mod listeners;
+pub mod nat;
+pub mod netlink;
+pub mod network;
+pub mod nf_tables;
+pub mod routes;
+pub mod sockets;

@@ -1,0 +1,191 @@
+//! Netlink sockets, for requests to the kernel and for its announcements. [`wire`] reads and writes the messages.
+
+pub mod wire;
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
+use tokio::io::unix::AsyncFd;
+
+use self::wire::{
+    Message, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, Writer, messages,
+};
+
+/// The kernel answers before the send call returns, so a longer wait is useless.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A part of a listing has up to 32 KiB. An error contains the refused message, which has up to 64 KiB.
+pub const RECEIVE_BYTES: usize = 128 * 1_024;
+
+/// A socket for requests.
+pub struct Socket {
+    fd: OwnedFd,
+    sequence: u32,
+    buffer: Vec<u8>,
+}
+
+/// A netlink socket in the network namespace of the calling thread, listening to `groups`.
+pub fn socket(protocol: Option<Protocol>, groups: u32) -> io::Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC | if groups == 0 { SocketFlags::empty() } else { SocketFlags::NONBLOCK };
+    let fd = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
+    rustix::net::bind(&fd, &SocketAddrNetlink::new(0, groups))?;
+    Ok(fd)
+}
+
+impl Socket {
+    /// Opens a socket in the network namespace of the calling thread.
+    pub fn open(protocol: Option<Protocol>) -> io::Result<Socket> {
+        let fd = socket(protocol, 0)?;
+        sockopt::set_socket_timeout(&fd, sockopt::Timeout::Recv, Some(ANSWER_TIMEOUT))?;
+        Ok(Socket { fd, sequence: 1, buffer: vec![0; RECEIVE_BYTES] })
+    }
+
+    /// Sends a request and calls `each` for every answer. Returns false if a change made a listing inconsistent.
+    pub fn ask(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        body: impl FnOnce(&mut Writer),
+        mut each: impl FnMut(Message<'_>),
+    ) -> io::Result<bool> {
+        let sequence = self.request(kind, flags, body)?;
+        let (mut failed, mut consistent) = (None, true);
+        let is_listing = flags & NLM_F_DUMP != 0;
+        while !self.receive(|answer| {
+            if answer.sequence != sequence {
+                return false;
+            }
+            consistent &= answer.flags & NLM_F_DUMP_INTR == 0;
+            let is_last = !is_listing || matches!(answer.kind, NLMSG_ERROR | NLMSG_DONE);
+            match answer.kind {
+                // A listing that fails after its first part has the error in its last message.
+                NLMSG_ERROR | NLMSG_DONE => failed = answer.errno().filter(|errno| *errno > 0),
+                _ => each(answer),
+            }
+            is_last
+        })? {}
+        failed.map_or(Ok(consistent), |errno| Err(io::Error::from_raw_os_error(errno)))
+    }
+
+    /// The payloads of a listing, which ends once it has at least `count`. Only closing the socket ends a listing early.
+    pub fn list_first(mut self, kind: u16, header: &[u8], count: usize) -> io::Result<Vec<Vec<u8>>> {
+        self.request(kind, NLM_F_DUMP, |request| request.raw(header))?;
+        let (mut payloads, mut failed, mut is_done) = (Vec::new(), None, false);
+        while !is_done && payloads.len() < count {
+            is_done = self.receive(|answer| {
+                let is_last = matches!(answer.kind, NLMSG_ERROR | NLMSG_DONE);
+                if is_last {
+                    failed = answer.errno().filter(|errno| *errno > 0);
+                } else {
+                    payloads.push(answer.payload.to_vec());
+                }
+                is_last
+            })?;
+        }
+        failed.map_or(Ok(payloads), |errno| Err(io::Error::from_raw_os_error(errno)))
+    }
+
+    /// Sends a request, and returns its sequence number.
+    fn request(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Writer)) -> io::Result<u32> {
+        let sequence = self.sequence;
+        self.sequence = sequence.wrapping_add(1);
+        let mut request = Writer::default();
+        let message = request.message(kind, NLM_F_REQUEST | flags, sequence);
+        body(&mut request);
+        request.end_message(message);
+        self.send(request.bytes())?;
+        Ok(sequence)
+    }
+
+    /// The sequence number with which the next request or batch must begin.
+    pub fn next_sequence(&self) -> u32 {
+        self.sequence
+    }
+
+    /// Sends messages whose sequence numbers end with `last`. The caller receives the answers.
+    pub fn send_batch(&mut self, bytes: &[u8], last: u32) -> io::Result<()> {
+        self.sequence = last.wrapping_add(1);
+        self.send(bytes)
+    }
+
+    /// The descriptor and the receive buffer, for [`read_waiting`].
+    pub fn parts(&mut self) -> (&OwnedFd, &mut [u8]) {
+        (&self.fd, &mut self.buffer)
+    }
+
+    /// Sends a batch with one call, as the kernel requires. The socket's buffer must be large enough.
+    fn send(&self, bytes: &[u8]) -> io::Result<()> {
+        // The kernel's own overhead counts too.
+        let wanted = bytes.len() * 2;
+        if sockopt::socket_send_buffer_size(&self.fd)? < wanted {
+            sockopt::set_socket_send_buffer_size_force(&self.fd, wanted)?;
+        }
+        let sent = rustix::net::send(&self.fd, bytes, SendFlags::empty())?;
+        if sent == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+    }
+
+    /// Receives one datagram and calls `handle` for its messages, which returns true for the last answer. Returns whether
+    /// the last answer has arrived. Datagrams of other processes are ignored.
+    pub fn receive(&mut self, mut handle: impl FnMut(Message<'_>) -> bool) -> io::Result<bool> {
+        let (_, length, from) = rustix::net::recvfrom(&self.fd, &mut self.buffer[..], RecvFlags::empty())?;
+        if !from_kernel(from.as_ref()) {
+            return Ok(false);
+        }
+        let received = self.buffer.get(..length).unwrap_or(&self.buffer);
+        let mut done = false;
+        for message in messages(received) {
+            done |= handle(message);
+        }
+        Ok(done)
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+}
+
+/// Enlarges the buffer of a socket. Without the privilege, it gets the size that the system allows.
+pub fn set_receive_buffer(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
+    let forced = sockopt::set_socket_recv_buffer_size_force(socket, bytes);
+    Ok(forced.or_else(|_| sockopt::set_socket_recv_buffer_size(socket, bytes))?)
+}
+
+/// Calls `each` for the messages that have arrived, in at most `datagrams`. Returns whether the kernel has lost some.
+pub fn read_waiting(
+    socket: &OwnedFd,
+    buffer: &mut [u8],
+    datagrams: usize,
+    mut each: impl FnMut(Message<'_>),
+) -> bool {
+    let mut lost = false;
+    for _ in 0..datagrams {
+        match rustix::net::recvfrom(socket, &mut *buffer, RecvFlags::DONTWAIT) {
+            Ok((_, length, from)) if from_kernel(from.as_ref()) => {
+                messages(buffer.get(..length).unwrap_or_default()).for_each(&mut each);
+            }
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(Errno::NOBUFS) => lost = true,
+            Err(error) => return lost || error != Errno::AGAIN,
+        }
+    }
+    lost
+}
+
+/// Makes a socket asynchronous.
+#[expect(
+    deprecated,
+    reason = "the replacement is unsafe; nothing closes this socket, because `AsyncFd` owns it"
+)]
+pub fn async_socket(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+    AsyncFd::new(fd)
+}
+
+/// Whether a datagram is from the kernel.
+pub fn from_kernel(from: Option<&rustix::net::SocketAddrAny>) -> bool {
+    from.and_then(|from| SocketAddrNetlink::try_from(from.clone()).ok()).is_some_and(|from| from.pid() == 0)
+}
