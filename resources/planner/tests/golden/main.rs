@@ -1,0 +1,61 @@
+//! Runs the cases in `testdata` against a cluster in memory, and compares the plans with those in the files.
+//!
+//! `UPDATE_EXPECT=1 cargo test -p appliance-planner --test golden` writes the files. Read the difference before you commit.
+
+mod cluster;
+mod command_line;
+mod host;
+mod print;
+mod script;
+mod session;
+
+use std::collections::BTreeSet;
+
+use appliance_resources::command::Command;
+use expect_test::expect_file;
+
+use crate::session::PlannerSession;
+
+#[test]
+fn plans_match_the_golden_files_for_every_command_and_option() {
+    let mut session = PlannerSession::default();
+    for path in script::files() {
+        let printed = script::run(&path, &mut session);
+        expect_file![path].assert_eq(&printed);
+    }
+
+    assert_every_command_and_option_is_among(&session.planned_fields);
+}
+
+/// The schema of the API is the list of commands, so a new command or option fails the test until a case has a plan for it.
+fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
+    /// The server reads these fields, and the planner does not.
+    const OF_SERVER: [&str; 2] = ["now", "showObjects"];
+
+    let mut missing = Vec::new();
+    for (command, schema) in command_line::spec_schema().as_object().unwrap() {
+        let options = schema["properties"].as_object().into_iter().flatten();
+        missing.push(command.clone());
+        missing.extend(options.map(|(option, _)| format!("{command}.{option}")));
+    }
+    // `allow` and `deny` share their fields, but each refuses the option of the other.
+    missing.retain(|field| !["allow.reject", "deny.limit"].contains(&field.as_str()));
+    missing.retain(|field| !OF_SERVER.contains(&field.as_str()) && !planned_fields.contains(field));
+
+    assert!(missing.is_empty(), "no case plans a command with these fields: {missing:?}");
+}
+
+#[test]
+fn every_warning_reason_has_a_case() {
+    /// Only the server runs PolicyTests.
+    const OF_SERVER: &str = "TestFails";
+
+    let cases: String = script::files().iter().map(|path| script::read(path)).collect();
+    let definition = Command::definition();
+    let reasons = definition.pointer("/properties/status/properties/warnings/items/properties/reason/enum");
+
+    for reason in reasons.unwrap().as_array().unwrap().iter().map(|reason| reason.as_str().unwrap()) {
+        let has_case = cases.contains(&format!("\n  warning {reason}: "));
+        assert!(has_case || reason == OF_SERVER, "no case has a warning with the reason {reason}");
+    }
+}

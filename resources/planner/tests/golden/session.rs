@@ -1,0 +1,378 @@
+//! The steps of a case. This file has the role of the node: it completes a request, plans it, and stores the plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_planner::as_command::{self, Change, Line};
+use appliance_planner::list::List;
+use appliance_planner::list_source::{self, Origin};
+use appliance_planner::nets::NetSet;
+use appliance_planner::never_block::Remainder;
+use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::protect::{self, SshSearch};
+use appliance_planner::request::{Defaults, Request};
+use appliance_planner::rollback::Rollback;
+use appliance_planner::rule::periods;
+use appliance_planner::{list_file, sites};
+use appliance_resources::command::{Command, CommandSpec};
+use appliance_resources::expiry::Time;
+use appliance_resources::{AnyResource, Kind, ListSourceSpec, Node, ObjectMeta, ResourceKey, yaml};
+use serde_json::{Value, json};
+
+use crate::cluster::{Changes, Cluster, Objects};
+use crate::host::Host;
+use crate::script::Session;
+use crate::{command_line, print};
+
+/// The time at which each case begins: 2027-01-01T12:00:00Z.
+const START: Time = Time(1_798_804_800);
+
+/// Upper limit for a download.
+const DOWNLOAD_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Default)]
+pub(crate) struct PlannerSession {
+    case: Case,
+    /// The fields of all commands that have got a plan, such as `allow` and `allow.from`.
+    pub(crate) planned_fields: BTreeSet<String>,
+}
+
+#[derive(Default)]
+struct Case {
+    cluster: Cluster,
+    now: Time,
+    /// The host at whose socket the commands arrive.
+    socket: Option<String>,
+    /// The port of the user's SSH session on that host.
+    ssh_session: Option<u16>,
+    /// The objects that `--local` has written on that host.
+    local: Objects,
+    /// The file at each URL.
+    downloads: BTreeMap<String, String>,
+    /// The output of the last `export`.
+    exported: String,
+}
+
+impl Session for PlannerSession {
+    fn reset(&mut self) {
+        self.case = Case { now: START, ..Case::default() };
+    }
+
+    fn run(&mut self, verb: &str, arguments: &str, body: &str) -> Result<Vec<String>, String> {
+        let spec = match verb {
+            "api" => yaml::to_value(&format!("{arguments}\n{body}")).unwrap(),
+            "export" => json!({"export": true}),
+            "sync" => command_line::parse_sync(arguments, body),
+            "sync-export" => command_line::parse_sync(arguments, &self.case.exported),
+            _ if verb == "undo" || verb == "never-block" || command_line::spec_schema()[verb].is_object() => {
+                command_line::parse(verb, arguments)
+            }
+            _ => return self.case.other_step(verb, arguments, body),
+        };
+
+        let output = self.case.command(&spec)?;
+        for (command, options) in spec.as_object().unwrap() {
+            let options = options.as_object().into_iter().flatten();
+            self.planned_fields.insert(command.clone());
+            self.planned_fields.extend(options.map(|(option, _)| format!("{command}.{option}")));
+        }
+        Ok(output)
+    }
+}
+
+impl Case {
+    /// Plans a command, and applies the plan to the store, the trial or the local objects.
+    fn command(&mut self, spec: &Value) -> Result<Vec<String>, String> {
+        let spec = decode(spec)?;
+        let mut cluster = self.cluster.clone();
+        if spec.local {
+            cluster.objects.extend(self.local.clone());
+        }
+
+        let plan = self.plan(&spec, &cluster)?;
+        let changes = checked_changes(&plan, &cluster.objects)?;
+        let mut output = [print::statements(&plan), print::steps(&plan, &cluster.objects)].concat();
+
+        if spec.export {
+            self.exported = plan.messages.join("\n");
+        } else if spec.local {
+            let keys: Vec<ResourceKey> = self.local.keys().chain(changes.keys()).cloned().collect();
+            cluster.commit(changes);
+            self.local = keys.iter().filter_map(|key| cluster.objects.remove_entry(key)).collect();
+        } else if spec.trial.is_some() {
+            self.cluster.on_trial = changes;
+        } else {
+            output.extend(self.store(changes));
+        }
+        Ok(output)
+    }
+
+    fn plan(&self, spec: &CommandSpec, cluster: &Cluster) -> Result<Plan, String> {
+        let mut request = Request::parse(spec, Defaults { host: self.socket.as_deref(), now: self.now })?;
+        self.complete(&mut request, spec.local);
+        request.plan(cluster, self.now, spec.trial.is_some()).map_err(|error| error.to_string())
+    }
+
+    /// Adds what the planner cannot read from its source.
+    fn complete(&self, request: &mut Request, is_local: bool) {
+        match request {
+            Request::Protect(protect) => {
+                protect.hosts = self.ssh_searches();
+                protect.hosts.retain(|name, _| protect.named.is_empty() || protect.named.contains(name));
+            }
+            Request::Rules(rules) => {
+                rules.own_host = self.socket.as_ref().and_then(|name| Host::named(name).as_own_host(name));
+                if !is_local && !self.local.is_empty() {
+                    rules.with_local_rules.extend(self.socket.clone());
+                }
+            }
+            Request::Sync(file) => {
+                file.members = self.ssh_searches();
+                for (_, list) in file.lists_to_download(|name| self.list_source(name)) {
+                    self.download(list);
+                }
+            }
+            Request::Rollback(rollback) => self.read_past(rollback),
+            _ => {}
+        }
+
+        if let Some(list) = request.list_to_download() {
+            self.download(list);
+        }
+    }
+
+    fn ssh_searches(&self) -> BTreeMap<String, SshSearch> {
+        let search = |name: &String| {
+            let session = self.ssh_session.filter(|_| self.socket.as_ref() == Some(name));
+            (name.clone(), Host::named(name).ssh_search(session))
+        };
+        self.cluster.members.keys().map(search).collect()
+    }
+
+    fn list_source(&self, list: &str) -> Option<ListSourceSpec> {
+        match self.cluster.objects.get(&list_source::key(list)) {
+            Some(AnyResource::ListSource(source)) => Some(source.spec.clone()),
+            _ => None,
+        }
+    }
+
+    /// Without a stored source, `refresh` gets no addresses, as if the source was deleted during the download.
+    fn download(&self, list: &mut List) {
+        if let Origin::Refresh(spec) = &mut list.origin {
+            *spec = self.list_source(&list.name).unwrap_or_default();
+        }
+
+        for url in &list.origin.spec().unwrap().urls {
+            let file = self.downloads.get(url).unwrap_or_else(|| panic!("no step serves {url}"));
+            list.nets.extend(list_file::parse(file.as_bytes(), DOWNLOAD_BYTES_MAX).unwrap().nets);
+        }
+        list.nets.sort_unstable();
+        list.nets.dedup();
+    }
+
+    fn read_past(&self, rollback: &mut Rollback) {
+        if let Some(undone) = rollback.undone() {
+            rollback.set_undone(self.cluster.changed_by(undone).into_iter());
+        }
+
+        let keys = rollback.keys();
+        for (key, object) in &self.cluster.history[rollback.revision as usize] {
+            let is_wanted = keys.as_ref().map_or(object.ban().is_none(), |keys| keys.contains(key));
+            if is_wanted && Kind::POLICY.contains(&key.kind) {
+                rollback.past.extend(self.corrected(object.clone()));
+            }
+        }
+    }
+
+    /// An object with the present addresses of its sites, and without the networks that are never blocked.
+    fn corrected(&self, mut object: AnyResource) -> Option<AnyResource> {
+        sites::refresh(&self.cluster, &mut object).unwrap();
+
+        let never = self.cluster.objects.values().flat_map(|object| match object {
+            AnyResource::SafetySettings(settings) => settings.spec.never_blocked(),
+            _ => Vec::new(),
+        });
+        match Remainder::of(&object, &NetSet::new(never.collect())) {
+            Remainder::Unaffected | Remainder::Conflict(_) => Some(object),
+            Remainder::Part(rest) => Some(*rest),
+            Remainder::Nothing => None,
+        }
+    }
+
+    /// Commits the changes, if there are any, and returns the line with the revision.
+    fn store(&mut self, changes: Changes) -> Option<String> {
+        if changes.is_empty() {
+            return None;
+        }
+
+        self.cluster.commit(changes);
+        let revision = self.cluster.revision();
+        Some(match self.sync_of_export() {
+            Ok(changed) if changed.is_empty() => format!("revision {revision}"),
+            Ok(changed) => {
+                format!("revision {revision}, but a sync of its export changes {}", changed.join(", "))
+            }
+            Err(why) => format!("revision {revision}, but a sync of its export is refused: {why}"),
+        })
+    }
+
+    /// The objects that a `sync` of an `export` would change. There should be none in any state.
+    fn sync_of_export(&self) -> Result<Vec<String>, String> {
+        let export = self.plan(&CommandSpec { export: true, ..CommandSpec::default() }, &self.cluster)?;
+        let spec = decode(&command_line::parse_sync("", &export.messages.join("\n")))?;
+        if spec.sync.as_ref().is_some_and(|sync| sync.lines.is_empty()) {
+            return Ok(Vec::new());
+        }
+
+        let sync = self.plan(&spec, &self.cluster)?;
+        Ok(sync.changes().map(|step| print::name(&step.key)).collect())
+    }
+
+    /// Runs a step that is no command of the API.
+    fn other_step(&mut self, verb: &str, arguments: &str, body: &str) -> Result<Vec<String>, String> {
+        let (first, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
+        match verb {
+            "members" => self.add_members(arguments),
+            "old-member" => self.cluster.has_old_member = true,
+            "socket" => self.socket = Some(first.to_owned()).filter(|name| name != "none"),
+            "ssh-session" => self.ssh_session = Some(first.parse().unwrap()),
+            "wait" => self.now.0 += command_line::seconds(first),
+            "clock" => self.now = first.parse().unwrap(),
+            "serve" => {
+                let file = command_line::words(rest).join(",").replace(',', "\n");
+                self.downloads.insert(first.to_owned(), file);
+            }
+            "apply" => {
+                let key = self.find(first);
+                let object = self.cluster.patched(&key, &yaml::to_value(&format!("{rest}\n{body}")).unwrap());
+                object.validate().map_err(|errors| errors.to_string())?;
+                self.cluster.commit([(key, Some(object))].into());
+            }
+            "delete" => self.cluster.commit([(self.find(first), None)].into()),
+            "join" | "add-ssh-ports" => return self.join(verb, first, rest),
+            "leader" => return Ok(self.run_tasks_of_leader()),
+            "history" => return Ok(self.history(first.parse().unwrap())),
+            _ => panic!("there is no step {verb}"),
+        }
+        Ok(Vec::new())
+    }
+
+    /// The first member of a case gets the socket.
+    fn add_members(&mut self, names: &str) {
+        let mut nodes = Changes::new();
+        for name in names.split(' ') {
+            let node = AnyResource::from(self.add_member(name));
+            nodes.insert(node.key(), Some(node));
+            self.socket.get_or_insert(name.to_owned());
+        }
+        self.cluster.commit(nodes);
+    }
+
+    fn add_member(&mut self, name: &str) -> Node {
+        let revision = self.cluster.revision() + 1;
+        self.cluster.members.entry(name.to_owned()).or_insert(revision);
+
+        let metadata = ObjectMeta { labels: Host::named(name).labels.clone(), ..ObjectMeta::named(name) };
+        Node { metadata, ..Node::default() }
+    }
+
+    /// Parses `KIND/NAME`. With `*` at its end, the name is that of the only stored object with this beginning.
+    fn find(&self, text: &str) -> ResourceKey {
+        let key = command_line::key(text);
+        let Some(prefix) = key.name.strip_suffix('*') else { return key };
+
+        let keys = self.cluster.objects.keys();
+        let found: Vec<_> = keys.filter(|one| one.kind == key.kind && one.name.starts_with(prefix)).collect();
+        assert_eq!(found.len(), 1, "{text} must match one object");
+        found[0].clone()
+    }
+
+    /// Plans a join with a labelled token, or the later search for the SSH ports of that host.
+    fn join(&mut self, verb: &str, host: &str, flags: &str) -> Result<Vec<String>, String> {
+        /// The SSH ports that a host can have after the search.
+        const PORTS_MAX: usize = 3;
+
+        let spec = decode(&command_line::parse("protect", flags))?.protect.unwrap();
+        let ports = spec.ssh_ports.into_iter().collect();
+        let plan = if verb == "join" {
+            let node = self.add_member(host);
+            protect::join(&self.cluster, node, &spec.labels, &ports)
+        } else {
+            protect::add_ssh_ports(&self.cluster, host, &ports, PORTS_MAX)
+        };
+        let plan = plan.map_err(|error| error.to_string())?;
+
+        let mut output = [print::statements(&plan), print::steps(&plan, &self.cluster.objects)].concat();
+        output.extend(self.store(checked_changes(&plan, &self.cluster.objects)?));
+        Ok(output)
+    }
+
+    /// Removes what has ended, and corrects the stored blocks and sites.
+    fn run_tasks_of_leader(&mut self) -> Vec<String> {
+        let mut output = Vec::new();
+        let mut changes = Changes::new();
+        for (key, stored) in &self.cluster.objects {
+            let mut next = self.corrected(stored.clone());
+            if periods::next_end(stored).is_some_and(|end| end <= self.now) {
+                next = next.and_then(|object| periods::remainder(object, self.now));
+            }
+
+            if next.as_ref() != Some(stored) {
+                output.extend(print::change(key, Some(stored), next.as_ref()));
+                changes.insert(key.clone(), next);
+            }
+        }
+
+        output.push(self.store(changes).unwrap_or("no change".to_owned()));
+        output
+    }
+
+    /// The commands that the history shows for a revision.
+    fn history(&self, revision: u64) -> Vec<String> {
+        let change = |key: ResourceKey| {
+            let before = self.cluster.history[revision as usize - 1].get(&key);
+            let after = self.cluster.history[revision as usize].get(&key);
+            Change {
+                key,
+                existed: before.is_some(),
+                exists: after.is_some(),
+                before: before.and_then(Line::of),
+                after: after.and_then(Line::of),
+            }
+        };
+        as_command::commands(self.cluster.changed_by(revision).into_iter().map(change).collect(), self.now)
+    }
+}
+
+/// Checks the JSON of a command against the schema, as the server does.
+fn decode(spec: &Value) -> Result<CommandSpec, String> {
+    let command = json!({"apiVersion": "appliance/v1", "kind": "Command", "spec": spec});
+    Ok(Command::from_value(command)?.spec)
+}
+
+/// The changes of a plan. Each object must have one step with its stored version, and the store refuses an invalid one.
+fn checked_changes(plan: &Plan, stored: &Objects) -> Result<Changes, String> {
+    let mut keys = BTreeSet::new();
+    let mut changes = Changes::new();
+    for step in &plan.steps {
+        let key = &step.key;
+        let version = stored.get(key).and_then(|object| object.meta().resource_version.as_deref());
+        assert_eq!(
+            step.version.to_string(),
+            version.unwrap_or("0"),
+            "the step for {key} has another version"
+        );
+        assert!(keys.insert(key), "the plan has two steps for {key}");
+
+        match &step.operation {
+            Operation::Put(object) => {
+                object.validate().map_err(|errors| format!("the plan has the invalid {key}: {errors}"))?;
+                changes.insert(key.clone(), Some(object.clone()));
+            }
+            Operation::Delete => {
+                changes.insert(key.clone(), None);
+            }
+            Operation::Keep(_) | Operation::Read => {}
+        }
+    }
+    Ok(changes)
+}
