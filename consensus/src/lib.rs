@@ -12,7 +12,7 @@
 //!
 //! | folder | content |
 //! |---|---|
-//! | `driver` | the raft thread, its queue, and the handle [`Raft`] |
+//! | `driver` | the raft thread, its queue, the handle [`Raft`], and the loop of a [`LeaderTask`] |
 //! | `raft_core` | one member without its thread: the work for raft, the waiting callers, and checkpoints |
 //! | `raft_node` | raft-rs, and the work that it leaves to its caller |
 //! | `membership` | the members and their changes |
@@ -66,7 +66,11 @@ pub mod transport;
 use std::thread;
 
 pub use config::{COMMAND_BYTES_MAX, Config, GROUP_SIZE};
-pub use driver::{handle::Raft, input::QueueFull};
+pub use driver::{
+    handle::Raft,
+    input::QueueFull,
+    leader_task::{LeaderTask, Pace},
+};
 pub use error::{ChangeError, ProposeError, ReadError, StartError, StopReason};
 pub use log::LogFiles;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::status::alarms::Alarms;
+use appliance_consensus::{LeaderTask, Pace};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::Key;
 use tokio::time::{Instant, sleep};
@@ -28,25 +29,45 @@ const ALARMS_MAX: usize = 5;
 
 /// Runs on every member until it is aborted. Only the leader runs the tests, and only after their input has changed.
 pub async fn run(registry: Registry, alarms: Alarms) {
-    let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
-    let mut checked = Weak::new();
-    loop {
-        sleep(INTERVAL).await;
-        if !registry.raft().status().is_leader() || !registry.reader().has_any(&tests) {
-            checked = Weak::new();
-            alarms.clear(ALARM);
-            registry.raft().until_leader().await;
-        } else if let Ok(policy) = registry.policy().await
-            && !checked.ptr_eq(&Arc::downgrade(&policy.tracer))
-        {
-            checked = Arc::downgrade(&policy.tracer);
-            let start = Instant::now();
-            match parallel::while_wanted(move |may_continue| failures(&policy.tracer, may_continue)).await {
-                Ok(texts) => alarms.set(ALARM, texts),
-                Err(error) => alarms.raise(ALARM, format!("cannot run the PolicyTests: {error}")),
-            }
-            sleep(start.elapsed() * PAUSE_FACTOR).await;
+    registry.raft().repeat_as_leader(RunTests { registry: &registry, alarms }).await;
+}
+
+struct RunTests<'a> {
+    registry: &'a Registry,
+    alarms: Alarms,
+}
+
+impl LeaderTask for RunTests<'_> {
+    /// The input of the last run.
+    type State = Weak<Tracer>;
+
+    const PACE: Pace = Pace::Pause(INTERVAL);
+
+    async fn step(&mut self, checked: &mut Weak<Tracer>) {
+        let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
+        if !self.registry.reader().has_any(&tests) {
+            *checked = Weak::new();
+            self.alarms.clear(ALARM);
+            return;
         }
+
+        let Ok(policy) = self.registry.policy().await else { return };
+        let input = Arc::downgrade(&policy.tracer);
+        if checked.ptr_eq(&input) {
+            return;
+        }
+        *checked = input;
+
+        let start = Instant::now();
+        match parallel::while_wanted(move |may_continue| failures(&policy.tracer, may_continue)).await {
+            Ok(texts) => self.alarms.set(ALARM, texts),
+            Err(error) => self.alarms.raise(ALARM, format!("cannot run the PolicyTests: {error}")),
+        }
+        sleep(start.elapsed() * PAUSE_FACTOR).await;
+    }
+
+    fn on_standby(&mut self) {
+        self.alarms.clear(ALARM);
     }
 }
 

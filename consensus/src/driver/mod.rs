@@ -3,9 +3,11 @@
 //! commit needs.
 //!
 //! [`handle`] is the async interface for the rest of the process, and [`input`] is the limited queue between both.
+//! [`leader_task`] repeats the work of other crates while this member leads.
 
 pub(crate) mod handle;
 pub(crate) mod input;
+pub(crate) mod leader_task;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use appliance_consensus::{ChangeError, MemberChange};
+use appliance_consensus::{ChangeError, LeaderTask, MemberChange, Pace};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Author, Key, Op};
 use time::OffsetDateTime;
@@ -41,30 +41,37 @@ const ALARM: &str = "removal";
 
 /// Runs on every member; only the leader does anything.
 pub(crate) async fn run(cluster: ClusterHandle) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut waiting, mut members) = (Waiting::new(), MemberList::default());
-    loop {
-        ticks.tick().await;
-        if !cluster.records.raft().status().is_leader() {
-            waiting.clear();
-            cluster.alarms.clear(ALARM);
-            cluster.records.raft().until_leader().await;
-            ticks.reset();
-            continue;
-        }
-        if let Err(error) = raise_feature_level::follow_members(&cluster).await {
+    let task = Cleanup { cluster: &cluster, members: MemberList::default() };
+    cluster.records.raft().repeat_as_leader(task).await;
+}
+
+struct Cleanup<'a> {
+    cluster: &'a ClusterHandle,
+    members: MemberList,
+}
+
+impl LeaderTask for Cleanup<'_> {
+    type State = Waiting;
+
+    const PACE: Pace = Pace::Interval(INTERVAL);
+
+    async fn step(&mut self, waiting: &mut Waiting) {
+        if let Err(error) = raise_feature_level::follow_members(self.cluster).await {
             tracing::debug!("cannot raise the feature level: {error}");
         }
-        if let Err(error) = finish_removals(&cluster, &mut members, &mut waiting).await {
+        if let Err(error) = finish_removals(self.cluster, &mut self.members, waiting).await {
             tracing::debug!("cannot look for interrupted removals: {error}");
         }
-        if let Err(error) = delete_stored_reports(&cluster).await {
+        if let Err(error) = delete_stored_reports(self.cluster).await {
             tracing::debug!("cannot delete the reports of older versions: {error}");
         }
-        if let Err(error) = delete_expired_tokens(&cluster).await {
+        if let Err(error) = delete_expired_tokens(self.cluster).await {
             tracing::debug!("cannot delete expired tokens: {error}");
         }
+    }
+
+    fn on_standby(&mut self) {
+        self.cluster.alarms.clear(ALARM);
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use appliance_consensus::transport::PeerConnections;
-use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange, Status};
+use appliance_consensus::{ChangeError, GROUP_SIZE, LeaderTask, MemberChange, Pace, Status};
 use futures_util::{StreamExt, stream};
 
 use crate::members::cluster_handle::ClusterHandle;
@@ -49,23 +49,28 @@ struct Findings {
     failures: BTreeMap<MemberId, u32>,
     /// Successive passes in which a member had a connection to the leader, and the leader none to it.
     one_way: BTreeMap<MemberId, u32>,
-    /// When this member last gave up the leadership because it could not connect to a voter.
-    handed_over: Option<Instant>,
     members: MemberList,
 }
 
 /// Runs on every member; only the leader does anything.
 pub(crate) async fn run(cluster: ClusterHandle) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut findings = Findings::default();
-    loop {
-        ticks.tick().await;
-        if !cluster.records.raft().status().is_leader() {
-            findings = Findings { handed_over: findings.handed_over, ..Findings::default() };
-            cluster.records.raft().until_leader().await;
-            ticks.reset();
-        } else if let Err(error) = run_once(&cluster, &mut findings).await {
+    let task = Resize { cluster: &cluster, handed_over: None };
+    cluster.records.raft().repeat_as_leader(task).await;
+}
+
+struct Resize<'a> {
+    cluster: &'a ClusterHandle,
+    /// When this member last gave up the leadership because it could not connect to a voter. Its next leadership needs this time.
+    handed_over: Option<Instant>,
+}
+
+impl LeaderTask for Resize<'_> {
+    type State = Findings;
+
+    const PACE: Pace = Pace::Interval(INTERVAL);
+
+    async fn step(&mut self, findings: &mut Findings) {
+        if let Err(error) = run_once(self.cluster, findings, &mut self.handed_over).await {
             tracing::debug!("cannot check the size of the Raft group: {error}");
         }
     }
@@ -89,7 +94,11 @@ pub(crate) async fn announce_address(cluster: ClusterHandle) {
     }
 }
 
-async fn run_once(cluster: &ClusterHandle, findings: &mut Findings) -> Result<(), RecordStoreError> {
+async fn run_once(
+    cluster: &ClusterHandle,
+    findings: &mut Findings,
+    handed_over: &mut Option<Instant>,
+) -> Result<(), RecordStoreError> {
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
         return Ok(());
     }
@@ -103,11 +112,11 @@ async fn run_once(cluster: &ClusterHandle, findings: &mut Findings) -> Result<()
     }
     findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
     if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
-        let is_retry = findings.handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
+        let is_retry = handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
         match group.second_opinion(*id).filter(|_| !is_retry) {
             Some(next) => {
                 tracing::info!("cannot connect to voter {id}; member {next} leads next, and tries it too");
-                findings.handed_over = Some(Instant::now());
+                *handed_over = Some(Instant::now());
                 if let Err(error) = cluster.records.raft().transfer_leadership(Some(next.0)).await {
                     tracing::debug!("cannot transfer the leadership: {error}");
                 }

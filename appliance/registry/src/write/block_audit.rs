@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use appliance_cluster::records::author;
 use appliance_cluster::status::alarms::Alarms;
+use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::manifest;
@@ -49,27 +50,46 @@ const ATTEMPTS: usize = 5;
 
 /// Runs on every member until it is aborted; only the leader does anything.
 pub async fn run(registry: Registry, node_name: String, alarms: Alarms) {
-    let sets = Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None));
-    let mut audit = Audit::default();
-    loop {
-        sleep(INTERVAL).await;
-        if !registry.raft().status().is_leader() || !registry.reader().has_any(&sets) {
-            audit = Audit::default();
-            alarms.clear(ALARM);
-            registry.raft().until_leader().await;
-        } else if registry.reader().revision() != audit.revision {
-            let start = Instant::now();
-            match audit.update(&registry, &node_name).await {
-                Ok(_) => alarms.set(ALARM, audit.findings()),
-                Err(error) if error.is_temporary() => {
-                    tracing::debug!("cannot check the blocks, will try again: {error}")
-                }
-                Err(error) => {
-                    alarms.raise(ALARM, format!("cannot apply never-block to the stored blocks: {error}"))
-                }
-            }
-            sleep(start.elapsed() * PAUSE_FACTOR).await;
+    registry.raft().repeat_as_leader(AuditBlocks { registry: &registry, node_name, alarms }).await;
+}
+
+struct AuditBlocks<'a> {
+    registry: &'a Registry,
+    node_name: String,
+    alarms: Alarms,
+}
+
+impl LeaderTask for AuditBlocks<'_> {
+    type State = Audit;
+
+    const PACE: Pace = Pace::Pause(INTERVAL);
+
+    async fn step(&mut self, audit: &mut Audit) {
+        let sets = Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None));
+        if !self.registry.reader().has_any(&sets) {
+            *audit = Audit::default();
+            self.alarms.clear(ALARM);
+            return;
         }
+        if self.registry.reader().revision() == audit.revision {
+            return;
+        }
+
+        let start = Instant::now();
+        match audit.update(self.registry, &self.node_name).await {
+            Ok(_) => self.alarms.set(ALARM, audit.findings()),
+            Err(error) if error.is_temporary() => {
+                tracing::debug!("cannot check the blocks, will try again: {error}")
+            }
+            Err(error) => {
+                self.alarms.raise(ALARM, format!("cannot apply never-block to the stored blocks: {error}"))
+            }
+        }
+        sleep(start.elapsed() * PAUSE_FACTOR).await;
+    }
+
+    fn on_standby(&mut self) {
+        self.alarms.clear(ALARM);
     }
 }
 

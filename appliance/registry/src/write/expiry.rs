@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_cluster::records::author;
+use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::plan::manifest;
 use appliance_planner::rule::periods;
 use appliance_resources::expiry::{EXPIRES, Time};
@@ -35,13 +36,22 @@ pub struct Known {
 
 /// Runs on every member until it is aborted; only the leader does anything.
 pub async fn run(registry: Registry, node_name: String) {
-    let mut known = Known::default();
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        if !registry.raft().status().is_leader() {
-            known = Known::default();
-            registry.raft().until_leader().await;
-        } else if let Err(error) = known.remove_expired(&registry, &node_name, now(registry.reader())).await {
+    registry.raft().repeat_as_leader(RemoveExpired { registry: &registry, node_name }).await;
+}
+
+struct RemoveExpired<'a> {
+    registry: &'a Registry,
+    node_name: String,
+}
+
+impl LeaderTask for RemoveExpired<'_> {
+    type State = Known;
+
+    const PACE: Pace = Pace::Pause(INTERVAL);
+
+    async fn step(&mut self, known: &mut Known) {
+        let now = now(self.registry.reader());
+        if let Err(error) = known.remove_expired(self.registry, &self.node_name, now).await {
             tracing::debug!("cannot delete expired objects, will try again: {error}");
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use appliance_cluster::records::{MEMBERS, NETWORKS, OPEN_TRIAL, author};
+use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::plan::manifest;
 use appliance_planner::sites;
 use appliance_planner::source::Source;
@@ -23,18 +24,29 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs on every member until it is aborted; only the leader does anything.
 pub async fn run(registry: Registry, node_name: String) {
-    let mut checked = Revision::ZERO;
-    loop {
-        registry.raft().until_leader().await;
-        tokio::time::sleep(INTERVAL).await;
-        let revision = registry.reader().revision();
-        if has_new_input(registry.reader(), checked)
-            && let Err(error) = update(&registry, &node_name).await
+    registry.raft().repeat_as_leader(UpdateSets { registry: &registry, node_name }).await;
+}
+
+struct UpdateSets<'a> {
+    registry: &'a Registry,
+    node_name: String,
+}
+
+impl LeaderTask for UpdateSets<'_> {
+    /// The revision of the store up to which the sets are correct.
+    type State = Revision;
+
+    const PACE: Pace = Pace::Pause(INTERVAL);
+
+    async fn step(&mut self, checked: &mut Revision) {
+        let revision = self.registry.reader().revision();
+        if has_new_input(self.registry.reader(), *checked)
+            && let Err(error) = update(self.registry, &self.node_name).await
         {
             tracing::debug!("cannot update the addresses of sites, will try again: {error}");
-            continue;
+            return;
         }
-        checked = revision;
+        *checked = revision;
     }
 }
 
