@@ -12,7 +12,6 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::never_block::Remainder;
-use appliance_planner::plan::manifest;
 use appliance_planner::text::command_line;
 use appliance_resources::blocks::LIST;
 use appliance_resources::{AnyResource, Kind, Reason, ResourceKey};
@@ -20,14 +19,12 @@ use appliance_storage::{Key, Revision};
 use ipnet::IpNet;
 use tokio::time::{Instant, sleep};
 
-use super::Write;
 use super::command::off_runtime;
-use super::plan::Refused;
-use super::transaction::{Action, Change};
+use super::transaction::Change;
+use super::{Write, if_unchanged};
 use crate::bans::records::net_in_key;
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
-use crate::options::{DeleteOptions, WriteOptions};
 use crate::registry::Registry;
 use crate::spared::{self, Owner};
 use crate::{open_trial, stored};
@@ -170,15 +167,8 @@ impl Audit {
                     "{} keeps a network that is never blocked until the open trial ends",
                     block.key()
                 )),
-                Remainder::Nothing => {
-                    let options = DeleteOptions { resource_version: Some(record.mod_revision.0), ..DeleteOptions::default() };
-                    changes.push(Change { key: block.key(), action: Action::Delete(options) });
-                }
-                Remainder::Part(rest) => {
-                    let mut rest = manifest(*rest);
-                    rest.meta_mut().resource_version = Some(record.mod_revision.to_string());
-                    changes.push(Change::replace(rest));
-                }
+                Remainder::Nothing => changes.push(if_unchanged::delete(block.key(), record.mod_revision)),
+                Remainder::Part(rest) => changes.push(if_unchanged::replace(*rest, record.mod_revision)),
             }
             if !findings.is_empty() {
                 self.findings.insert(key, findings);
@@ -219,7 +209,7 @@ impl Audit {
 
 async fn write_in_batches(write: &Write<'_>, changes: &[Change]) -> Result<(), ApiError> {
     for batch in changes.chunks(BATCH_MAX) {
-        write.transact(batch, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+        if_unchanged::commit(write, batch).await?;
     }
     Ok(())
 }

@@ -6,17 +6,14 @@ use std::time::Duration;
 
 use appliance_cluster::records::author;
 use appliance_consensus::{LeaderTask, Pace};
-use appliance_planner::plan::manifest;
 use appliance_planner::rule::periods;
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Record, Revision};
 
-use super::Write;
-use super::plan::Refused;
-use super::transaction::{Action, Change};
+use super::transaction::Change;
+use super::{Write, if_unchanged};
 use crate::error::ApiError;
-use crate::options::{DeleteOptions, WriteOptions};
 use crate::policy_cache::prepared::now;
 use crate::registry::Registry;
 use crate::{bans, open_trial, stored};
@@ -75,7 +72,7 @@ impl Known {
             let changes = Known::changes(registry, &expired, now)?;
             if !changes.is_empty() {
                 let write = Write::by_node(registry, author::node(node_name, "expired"));
-                write.transact(&changes, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+                if_unchanged::commit(&write, &changes).await?;
             }
         }
         Ok(())
@@ -97,14 +94,10 @@ impl Known {
             } else {
                 None
             };
-            if let Some(mut rest) = policy.and_then(|policy| periods::remainder(manifest(policy), now)) {
-                rest.meta_mut().resource_version = Some(revision.to_string());
-                changes.push(Change::replace(rest));
-            } else {
-                let options =
-                    DeleteOptions { resource_version: Some(revision.0), ..DeleteOptions::default() };
-                changes.push(Change { key, action: Action::Delete(options) });
-            }
+            changes.push(match policy.and_then(|policy| periods::remainder(policy, now)) {
+                Some(rest) => if_unchanged::replace(rest, *revision),
+                None => if_unchanged::delete(key, *revision),
+            });
         }
         Ok(changes)
     }

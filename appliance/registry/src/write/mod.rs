@@ -24,6 +24,7 @@ pub mod expiry;
 pub mod finalizers;
 pub(crate) mod guard;
 mod host_labels;
+mod if_unchanged;
 pub mod incoming;
 mod join;
 pub mod local;

@@ -4,21 +4,18 @@ use std::time::Duration;
 
 use appliance_cluster::records::{MEMBERS, NETWORKS, OPEN_TRIAL, author};
 use appliance_consensus::{LeaderTask, Pace};
-use appliance_planner::plan::manifest;
 use appliance_planner::sites;
 use appliance_planner::source::Source;
 use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Revision};
 
-use super::Write;
 use super::command::off_runtime;
-use super::plan::Refused;
 use super::transaction::Change;
+use super::{Write, if_unchanged};
 use crate::error::ApiError;
-use crate::options::WriteOptions;
 use crate::planner_source::StoreSource;
-use crate::registry::Registry;
+use crate::registry::{Current, Registry};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -55,21 +52,26 @@ pub async fn update(registry: &Registry, node_name: &str) -> Result<(), ApiError
     let changes = off_runtime(|| changes(registry))?;
     if !changes.is_empty() {
         let write = Write::by_node(registry, author::node(node_name, "addresses of sites"));
-        write.transact(&changes, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+        if_unchanged::commit(&write, &changes).await?;
     }
     Ok(())
 }
 
 /// A set on trial stays as it is until the trial has ended.
 fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
-    let (source, mut changes) = (StoreSource::new(registry)?, Vec::new());
+    let source = StoreSource::new(registry)?;
+
+    let mut changes = Vec::new();
     for key in registry.reader().keys(&sets()).iter().filter_map(|key| ResourceKey::parse(key.as_str()?)) {
-        let Some(mut set) = source.get(&key)? else { continue };
-        if !source.on_trial().contains_key(&key) && sites::refresh(&source, &mut set)? {
-            let version = set.meta().resource_version.clone();
-            let mut set = manifest(set);
-            set.meta_mut().resource_version = version;
-            changes.push(Change::replace(set));
+        let Some(record) = registry.reader().get(&Key::from(key.path()))? else { continue };
+        let Current { resource: mut set, record } = Current::of(key.kind, record)?;
+        if source.on_trial().contains_key(&key) {
+            continue;
+        }
+
+        let is_changed = sites::refresh(&source, &mut set)?;
+        if is_changed {
+            changes.push(if_unchanged::replace(set, record.mod_revision));
         }
     }
     Ok(changes)
