@@ -42,6 +42,7 @@ pub mod labels;
 pub mod managed_fields;
 pub mod manifest;
 pub mod meta;
+pub mod name_list;
 pub mod network;
 pub mod no_effect;
 pub mod node_configuration;

@@ -23,7 +23,7 @@ use crate::output::summary::Verb;
 const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];
 
 /// Endpoints that a refusal names.
-const NAMED_MAX: usize = 10;
+const REFUSAL_ENDPOINTS_MAX: usize = 10;
 
 /// The label selector. `None` without `--prune`.
 pub(super) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError> {
@@ -75,7 +75,7 @@ pub(super) async fn apply(
         return Err(format!(
             "nothing was changed, because --prune would delete {}. A host's interface without an endpoint is open. Add --yes, or try the \
              change with --confirm 60s",
-            first_names(endpoints, NAMED_MAX)
+            first_names(endpoints, REFUSAL_ENDPOINTS_MAX)
         )
         .into());
     }

@@ -15,7 +15,7 @@ use super::{first_names, printable, test_report};
 use crate::duration::humanize;
 
 /// Endpoints that a line about verdicts names. The others are counted.
-const NAMED_MAX: usize = 4;
+const LINE_ENDPOINTS_MAX: usize = 4;
 
 /// Flows that get a line each.
 const FLOWS_MAX: usize = 20;
@@ -161,7 +161,7 @@ fn describe(change: &VerdictChange) -> String {
             .map(|(name, list)| format!("{name} {}", values(list))),
     );
     words.extend(change.ip_version.map(|version| format!("(IPv{version})")));
-    format!("{} {direction}: {}", names(&change.endpoints, NAMED_MAX), words.join(" "))
+    format!("{} {direction}: {}", names(&change.endpoints, LINE_ENDPOINTS_MAX), words.join(" "))
 }
 
 fn values(list: &[String]) -> String {

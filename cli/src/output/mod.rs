@@ -25,9 +25,8 @@ pub(crate) mod test_report;
 pub(crate) mod trace;
 pub(crate) mod wrapped_text;
 
+pub(crate) use appliance_resources::name_list::first_names;
 pub(crate) use appliance_resources::text::printable;
-
-pub(crate) use appliance_planner::text::first_names;
 
 /// The output format of `get`.
 #[derive(Clone, Debug, PartialEq, Eq)]

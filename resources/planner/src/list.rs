@@ -26,7 +26,7 @@ use crate::text::{command_line, until};
 const PART_ENTRIES: usize = 40_000;
 
 /// Entries that a message names.
-const NAMED_MAX: usize = 3;
+const EXAMPLE_ENTRIES_MAX: usize = 3;
 
 /// The new content of a list.
 #[derive(Debug)]
@@ -294,10 +294,10 @@ fn part_key(list: &str, index: usize) -> ResourceKey {
 /// `2 added (192.0.2.1, 192.0.2.2)`, for the entries of `these` that the sorted `those` lacks.
 fn difference(these: &[IpNet], those: &[IpNet], verb: &str) -> String {
     let missing = these.iter().filter(|net| those.binary_search(net).is_err());
-    let names: Vec<String> = missing.clone().take(NAMED_MAX).map(net_text).collect();
+    let names: Vec<String> = missing.clone().take(EXAMPLE_ENTRIES_MAX).map(net_text).collect();
     match missing.count() {
         0 => format!("0 {verb}"),
-        count @ ..=NAMED_MAX => format!("{count} {verb} ({})", names.join(", ")),
+        count @ ..=EXAMPLE_ENTRIES_MAX => format!("{count} {verb} ({})", names.join(", ")),
         count => format!("{count} {verb} ({}, …)", names.join(", ")),
     }
 }

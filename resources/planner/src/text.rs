@@ -2,19 +2,7 @@
 
 use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
-
-/// Hosts, rules or blocks that a message names.
-pub(crate) const NAMED_MAX: usize = 5;
-
-/// `a, b and 3 more`.
-pub fn first_names(names: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> String {
-    let mut names = names.into_iter();
-    let named: Vec<String> = names.by_ref().take(limit).map(|name| name.as_ref().to_owned()).collect();
-    match names.count() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
-}
+pub(crate) use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 /// A command that a user can paste into a shell. Each argument stays one word, whatever it contains.
 pub fn command_line(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {

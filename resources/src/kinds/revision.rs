@@ -46,7 +46,7 @@ impl Definition for Revision {
 }
 
 /// Objects that a table names for each revision.
-const NAMED_MAX: usize = 3;
+const SUMMARY_CHANGES_MAX: usize = 3;
 
 /// The administrative action with its place, or the changed objects, as `+Kind/name` (created), `-Kind/name` (deleted) or `Kind/name`.
 fn changes(revision: &Value) -> String {
@@ -64,8 +64,9 @@ impl RevisionSpec {
         }
         let keeps_trials = self.is_only_trial();
         let changes = self.changes.iter().filter(|change| keeps_trials || !change.is_trial());
-        let mut texts: Vec<String> = changes.clone().take(NAMED_MAX).map(ToString::to_string).collect();
-        if let Some(more) = changes.count().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
+        let mut texts: Vec<String> =
+            changes.clone().take(SUMMARY_CHANGES_MAX).map(ToString::to_string).collect();
+        if let Some(more) = changes.count().checked_sub(SUMMARY_CHANGES_MAX).filter(|more| *more > 0) {
             texts.push(format!("{more} more"));
         }
         texts.join(", ")

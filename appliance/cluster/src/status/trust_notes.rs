@@ -1,9 +1,8 @@
 //! The notes in the cluster status about who can administer the cluster, and who can reach it.
 
-use crate::records::MemberRecord;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 
-/// Hosts that a text names.
-const NAMED_MAX: usize = 5;
+use crate::records::MemberRecord;
 
 pub(crate) fn all(
     members: &[MemberRecord],
@@ -43,7 +42,5 @@ pub(crate) fn all(
 pub fn names(all: impl IntoIterator<Item = impl ToString>) -> Option<String> {
     let mut all: Vec<String> = all.into_iter().map(|name| name.to_string()).collect();
     all.sort();
-    let more = all.split_off(all.len().min(NAMED_MAX)).len();
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!all.is_empty()).then(|| all.join(", ") + &more)
+    (!all.is_empty()).then(|| first_names(all, NAMED_MAX))
 }

@@ -1,14 +1,12 @@
 //! Warns of a ClusterAccess that does not name the proxy or the load balancer of a member.
 
 use appliance_cluster::records::{self, MEMBERS, MemberRecord};
-use appliance_planner::text::first_names;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{AnyResource, Kind};
 use appliance_storage::{Key, Reader};
 
 use super::Written;
 use super::objects::Objects;
-
-const NAMED_MAX: usize = 5;
 
 pub(super) fn check(reader: &Reader, objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
     let object = objects.resource(written.of_kind(Kind::ClusterAccess).next()?)?;

@@ -23,7 +23,7 @@ use crate::planner_source::StoreSource;
 use crate::{expired_protection, open_trial};
 
 /// Refused objects that an error names.
-const NAMED_MAX: usize = 100;
+const REFUSED_OBJECTS_MAX: usize = 100;
 
 /// How often a refused command is planned again because of concurrent writes.
 const RETRIES_MAX: usize = 2;
@@ -221,7 +221,7 @@ pub(super) fn describe(refused: Refused, changes: &[Change]) -> ApiError {
     };
     let mut message =
         format!("nothing was changed, because {} of {} resources were refused:", errors.len(), changes.len());
-    for (index, error) in errors.iter().take(NAMED_MAX) {
+    for (index, error) in errors.iter().take(REFUSED_OBJECTS_MAX) {
         // A trial can have Nodes after the changes of the command.
         let object = changes.get(*index).map_or(Kind::Node.to_string(), |change| change.key.to_string());
         message += &format!("\n  {object}: {error}");

@@ -11,6 +11,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_resources::EnforcementState::{Disabled, Enforcing};
 use appliance_resources::Status;
+use appliance_resources::name_list::NAMED_MAX;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -18,9 +19,6 @@ use crate::admin::{conflict, decode};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
-
-/// Objects that a refusal names.
-const NAMED_MAX: usize = 5;
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     // Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.

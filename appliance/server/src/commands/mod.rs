@@ -22,7 +22,6 @@ use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::rollback::reason;
 use appliance_planner::rule::network::OwnHost;
-use appliance_planner::text::first_names;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{Freshness, WriteOptions};
 use appliance_registry::policy_cache::prepared;
@@ -33,6 +32,7 @@ use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
@@ -48,9 +48,6 @@ use crate::verbs::{create, transaction};
 
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
-
-/// Blocks that a message names.
-const NAMED_MAX: usize = 5;
 
 /// A viewer can run a command that changes nothing, but must not make the node read a long list.
 pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {

@@ -8,10 +8,10 @@ use appliance_analysis::tracer::{KINDS, Tracer};
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::SshSearch;
 use appliance_planner::rules_file::{RulesFile, at_line};
-use appliance_planner::text::first_names;
 use appliance_registry::error::ApiError;
 use appliance_resources::command::WarningReason;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::name_list::first_names;
 use appliance_resources::protection::{Ssh, endpoint_key};
 use appliance_resources::{AnyResource, Kind};
 use appliance_storage::Key;
@@ -25,7 +25,7 @@ use crate::queries::{self, exposure};
 const SSH_PORT: u16 = 22;
 
 /// Hosts that the warning names.
-const NAMED_MAX: usize = 10;
+const NARROWED_HOSTS_MAX: usize = 10;
 
 /// Only the hosts that get their first protection are asked, so a host that is switched off does not stop the command.
 pub(crate) async fn add_members(api: &Api, call: &Call<'_>, file: &mut RulesFile) -> Result<(), ApiError> {
@@ -75,7 +75,7 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
         }
         narrowed_ssh::hosts(before, &after, &servers, may_continue)
     });
-    let hosts = first_names(hosts.await?, NAMED_MAX);
+    let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);
     if !hosts.is_empty() {
         plan.warn(
             WarningReason::NarrowsSsh,

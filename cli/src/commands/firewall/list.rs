@@ -18,8 +18,8 @@ use crate::output::first_names;
 /// Upper limit for a file.
 const FILE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Entries that a message names.
-const NAMED_MAX: usize = 3;
+/// Private networks of a list that the warning names.
+const PRIVATE_NETS_MAX: usize = 3;
 
 pub(crate) async fn refresh(args: &Refresh, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let refresh = Some(RefreshSpec { list: args.list.clone(), accept: args.accept });
@@ -85,7 +85,7 @@ pub(super) fn read(
         return Err(format!("{name} has no address that is public; nothing was changed").into());
     }
     let own = nets.iter().filter(|net| private.overlaps(net));
-    let own = first_names(own.map(net_text), NAMED_MAX);
+    let own = first_names(own.map(net_text), PRIVATE_NETS_MAX);
     if !own.is_empty() {
         env.console.warn(&format!("{name} has private or reserved networks, which your own machines may use: {own}; --public-only leaves them out"));
     }

@@ -29,7 +29,7 @@ use crate::response::decode;
 const TRIAL: Duration = Duration::from_secs(300);
 
 /// Hosts that a comment names.
-const NAMED_MAX: usize = 10;
+const COMMENT_HOSTS_MAX: usize = 10;
 
 pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (mut to, client) = (Peers::parse("--to", &args.to)?, env.client()?);
@@ -111,7 +111,7 @@ fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetwork
 fn head(suggestion: &Suggestion) -> String {
     let hosts =
         suggestion.hosts.iter().map(|(host, seconds)| format!("{host} in the last {}", age(*seconds)));
-    let mut text = format!("# What was answered by {}.\n", first_names(hosts, NAMED_MAX));
+    let mut text = format!("# What was answered by {}.\n", first_names(hosts, COMMENT_HOSTS_MAX));
     text.extend(suggestion.notes.iter().map(|note| format!("# Note: {}\n", printable(note))));
     text
 }

@@ -18,7 +18,7 @@ use crate::output::{self, first_names};
 use crate::response::decode;
 
 /// Hosts that a cell names.
-const NAMED_MAX: usize = 3;
+const SILENT_HOSTS_MAX: usize = 3;
 
 pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (client, seconds) = (env.client()?, u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX));
@@ -55,7 +55,8 @@ fn items(list: &Value) -> &[Value] {
 
 fn row(policy: &Value, usage: &Value) -> Result<Vec<String>, CommandError> {
     let seconds = |field: &str| usage[field].as_u64().and_then(|seconds| seconds.try_into().ok()).map(age);
-    let silent = first_names(items(&policy["silentHosts"]).iter().filter_map(Value::as_str), NAMED_MAX);
+    let silent =
+        first_names(items(&policy["silentHosts"]).iter().filter_map(Value::as_str), SILENT_HOSTS_MAX);
     let last = match (seconds("lastSecondsAgo"), seconds("watchedSeconds")) {
         _ if !silent.is_empty() => format!("not known, without {silent}"),
         (Some(last), _) => format!("{last} ago"),

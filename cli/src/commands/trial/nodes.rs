@@ -23,7 +23,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Nodes that a message names before it counts the others.
-const NAMED_MAX: usize = 3;
+const NODES_PER_STATE_MAX: usize = 3;
 
 /// The state of a trial on all nodes.
 #[derive(Debug, Default, PartialEq, serde::Serialize)]
@@ -117,11 +117,11 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &St
 impl fmt::Display for Nodes {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "in force on {} of {} nodes", self.in_force, self.total)?;
-        for refused in self.refused.iter().take(NAMED_MAX) {
+        for refused in self.refused.iter().take(NODES_PER_STATE_MAX) {
             write!(formatter, "; {refused}")?;
         }
-        if self.refused.len() > NAMED_MAX {
-            write!(formatter, "; and {} more cannot enforce it", self.refused.len() - NAMED_MAX)?;
+        if self.refused.len() > NODES_PER_STATE_MAX {
+            write!(formatter, "; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX)?;
         }
         for (nodes, state) in [
             (&self.disabled, "cannot enforce any policy (Disabled)"),
@@ -129,7 +129,7 @@ impl fmt::Display for Nodes {
             (&self.silent, "did not answer"),
         ] {
             if !nodes.is_empty() {
-                write!(formatter, "; {} {state}", first_names(nodes, NAMED_MAX))?;
+                write!(formatter, "; {} {state}", first_names(nodes, NODES_PER_STATE_MAX))?;
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 16 * 1_024 * 1_024;
 /// Datagrams that one call of `drain` reads, in case other processes commit without end.
 const DRAIN_MAX: usize = 10_000;
 /// Changes of one commit that the report names.
-const NAMED_MAX: usize = 3;
+const REPORTED_CHANGES_MAX: usize = 3;
 /// In all messages about objects: the table.
 const TABLE: u16 = 1;
 /// In messages about rules and other objects: the chain or the name.
@@ -149,7 +149,7 @@ impl Reader {
         if self.changes.contains(&change) {
             return;
         }
-        if self.changes.len() < NAMED_MAX { self.changes.push(change) } else { self.unnamed += 1 }
+        if self.changes.len() < REPORTED_CHANGES_MAX { self.changes.push(change) } else { self.unnamed += 1 }
     }
 
     fn commit(&mut self, message: &Message<'_>) -> Option<Event> {

@@ -13,7 +13,7 @@ use crate::text::first_names;
 const HEAD: &str = "# The rules of the cluster. To apply them: appliance ctl sync -f FILE";
 
 /// Objects that a comment names.
-const NAMED_MAX: usize = 50;
+const COMMENT_OBJECTS_MAX: usize = 50;
 
 /// A plan without a change, whose messages are the lines of the file.
 pub(crate) fn plan(source: &dyn Source) -> Result<Plan, PlanError> {
@@ -51,10 +51,10 @@ fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
     let in_yaml = state.in_yaml.iter().map(|object| object.key().to_string());
     let mut notes = Vec::new();
     for (text, names) in [
-        ("Not protected", first_names(unprotected, NAMED_MAX)),
-        ("In rules, but no host and no list any more", first_names(unknown, NAMED_MAX)),
-        ("Lists whose content is not in this file", first_names(lists, NAMED_MAX)),
-        ("In YAML, and not in this file", first_names(in_yaml, NAMED_MAX)),
+        ("Not protected", first_names(unprotected, COMMENT_OBJECTS_MAX)),
+        ("In rules, but no host and no list any more", first_names(unknown, COMMENT_OBJECTS_MAX)),
+        ("Lists whose content is not in this file", first_names(lists, COMMENT_OBJECTS_MAX)),
+        ("In YAML, and not in this file", first_names(in_yaml, COMMENT_OBJECTS_MAX)),
     ] {
         if !names.is_empty() {
             notes.push(format!("{text}: {names}"));

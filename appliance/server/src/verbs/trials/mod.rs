@@ -18,6 +18,7 @@ use appliance_registry::options::{FieldValidation, WriteOptions};
 use appliance_registry::write::Written;
 use appliance_registry::write::plan::Refused;
 use appliance_registry::write::transaction::Change;
+use appliance_resources::name_list::first_names;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
 use appliance_storage::{Author, Revision};
 use serde_json::json;
@@ -31,7 +32,7 @@ use crate::response;
 use crate::response::body::ApiBody;
 
 /// Objects or hosts that a message names before it counts the others.
-const NAMED_MAX: usize = 3;
+const MESSAGE_ITEMS_MAX: usize = 3;
 
 /// How long the answer to a new trial waits for the dataplane of this host. It needs less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,12 +151,7 @@ fn check_kinds(changes: &[Change]) -> Result<(), ApiError> {
 
 /// `a, b, c and 2 more`. `None` if there are no items.
 fn first_of(items: &[impl ToString]) -> Option<String> {
-    let named =
-        items.iter().take(NAMED_MAX).map(ToString::to_string).reduce(|all, next| all + ", " + &next)?;
-    Some(match items.len().saturating_sub(NAMED_MAX) {
-        0 => named,
-        more => format!("{named} and {more} more"),
-    })
+    (!items.is_empty()).then(|| first_names(items.iter().map(ToString::to_string), MESSAGE_ITEMS_MAX))
 }
 
 /// The path of a change in the trial, which has this number of objects in `spec.put`.
