@@ -33,7 +33,7 @@ use crate::model::firewall::{Firewall, Phase};
 use crate::model::packets::Packets;
 
 /// Unknown rules that an error names.
-const NAMED_MAX: usize = 20;
+const UNKNOWN_RULES_MAX: usize = 20;
 
 const DIRECTIONS: [Direction; 3] = [Direction::Incoming, Direction::Outgoing, Direction::Forwarded];
 
@@ -141,11 +141,11 @@ fn refuse_unknown(findings: &Findings) -> Result<(), String> {
     let mut text = "nothing was changed, because these rules can change a verdict, and have a match, a set or a target that the import \
         does not know:\n"
         .to_owned();
-    for origin in findings.unknown.iter().take(NAMED_MAX) {
+    for origin in findings.unknown.iter().take(UNKNOWN_RULES_MAX) {
         text += &format!("  {origin}\n    To import the others without it: --skip {}\n", origin.id());
     }
-    if findings.unknown.len() > NAMED_MAX {
-        text += &format!("  and {} more", findings.unknown.len() - NAMED_MAX);
+    if findings.unknown.len() > UNKNOWN_RULES_MAX {
+        text += &format!("  and {} more", findings.unknown.len() - UNKNOWN_RULES_MAX);
     }
     Err(text)
 }
