@@ -53,7 +53,7 @@ pub fn rule_arguments(verb: &str, rule: &RuleSpec) -> Vec<String> {
 }
 
 /// A duration in the largest unit that divides it, as `--for` and `--every` take it.
-pub(crate) fn duration(seconds: u64) -> String {
+pub fn duration(seconds: u64) -> String {
     for (unit, name) in [(3_600, 'h'), (60, 'm')] {
         if seconds.is_multiple_of(unit) {
             return format!("{}{name}", seconds / unit);

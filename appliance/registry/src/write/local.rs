@@ -8,6 +8,7 @@ use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
 use appliance_planner::local::command_of;
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::request::Request;
+use appliance_planner::text;
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, Status};
 use appliance_storage::{Key, Op};
@@ -61,7 +62,7 @@ impl Write<'_> {
                 Operation::Put(object) | Operation::Keep(object) => {
                     self.check_local(object)?;
                     let line = command_of(object)
-                        .map(|line| format!("{line} --for {}", duration_text(command.duration)));
+                        .map(|line| format!("{line} --for {}", text::duration(command.duration.as_secs())));
                     let description = line
                         .as_ref()
                         .map(|line| format!("root has added a local rule at {}: {line}", command.now));
@@ -101,15 +102,6 @@ impl Write<'_> {
             .into());
         }
         own_blocks::check(reader, &[put], &self.addresses.own)
-    }
-}
-
-/// `2h`, `90m` or `45s`.
-pub fn duration_text(duration: Duration) -> String {
-    match duration.as_secs() {
-        seconds if seconds % 3_600 == 0 => format!("{}h", seconds / 3_600),
-        seconds if seconds % 60 == 0 => format!("{}m", seconds / 60),
-        seconds => format!("{seconds}s"),
     }
 }
 

@@ -8,8 +8,9 @@ use appliance_agent::disarm_reporter;
 use appliance_planner::block::Block;
 use appliance_planner::plan::Plan;
 use appliance_planner::request::Request;
+use appliance_planner::text;
 use appliance_registry::error::ApiError;
-use appliance_registry::write::local::{LocalCommand, LocalDone, duration_text};
+use appliance_registry::write::local::{LocalCommand, LocalDone};
 use appliance_resources::command::{CommandStatus, WarningReason};
 use appliance_resources::{DisarmSpec, EnforcementState, Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Key};
@@ -53,7 +54,7 @@ pub(crate) async fn run(
     let LocalDone { mut plan, commands } = api.write(call, author.clone()).local_command(command)?;
     if !command.duration.is_zero() {
         for message in &mut plan.messages {
-            *message += &format!(", only on this host, for {}", duration_text(command.duration));
+            *message += &format!(", only on this host, for {}", text::duration(command.duration.as_secs()));
         }
     }
     if !command.dry_run && !commands.is_empty() {
