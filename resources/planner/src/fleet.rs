@@ -7,15 +7,12 @@ use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::for_node;
-use appliance_resources::protection::{self, Ssh};
+use appliance_resources::protection::{self, SSH_PORT, Ssh};
 use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
 
 use crate::plan::{Operation, Plan};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
-
-/// The port of SSH on a host that has not named one.
-pub(crate) const SSH_PORT: u16 = 22;
 
 pub(crate) struct Fleet<'a> {
     pub(crate) source: &'a dyn Source,

@@ -8,7 +8,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::network::{HostNetwork, NoPackets};
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Ssh};
+use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, SSH_PORT, Ssh};
 use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
@@ -17,7 +17,7 @@ use appliance_resources::{
 use ipnet::IpNet;
 
 use crate::batch::Batch;
-use crate::fleet::{self, Fleet, SSH_PORT};
+use crate::fleet::{self, Fleet};
 use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
 use crate::plan::Plan;

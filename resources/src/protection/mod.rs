@@ -51,6 +51,9 @@ const SSH_PORTS: &str = "appliance/ssh-ports";
 const SSH_FROM: &str = "appliance/ssh-from";
 const SSH_ON: &str = "appliance/ssh-on";
 
+/// The standard port of SSH. It is assumed for a host whose ports are not known.
+pub const SSH_PORT: u16 = 22;
+
 /// The names of the settings for failsafe ports.
 pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeOutboundHostPorts"];
 
@@ -204,7 +207,7 @@ impl Ssh {
             all.retain(|open| !self.ports.iter().any(|port| is_at(open, *port)));
         }
         for port in self.ports.iter().copied() {
-            let like = if chosen.iter().any(|open| is_at(open, port)) { port } else { 22 };
+            let like = if chosen.iter().any(|open| is_at(open, port)) { port } else { SSH_PORT };
             let mut entries: Vec<ProtoPort> =
                 chosen.iter().filter(|open| is_at(open, like)).cloned().collect();
             if entries.is_empty() {

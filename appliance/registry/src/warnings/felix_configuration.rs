@@ -9,9 +9,6 @@ use appliance_resources::{
 use super::Written;
 use super::objects::Objects;
 
-/// The port of SSH if the real ones are not known.
-const SSH: u16 = 22;
-
 /// The ports of the SSH server on this host.
 pub struct SshPorts<'a> {
     pub node: &'a str,
@@ -37,7 +34,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
             _ if is_known => own.ports.clone(),
             // The host itself has named its port.
             Some([first, ..]) if metadata.annotations.contains_key(protection::ADDED) => vec![first.port],
-            _ => vec![SSH],
+            _ => vec![protection::SSH_PORT],
         };
         // One open port is enough for a login.
         let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(&spec, *port)).collect();

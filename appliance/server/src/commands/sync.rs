@@ -12,7 +12,7 @@ use appliance_registry::error::ApiError;
 use appliance_resources::command::WarningReason;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::name_list::first_names;
-use appliance_resources::protection::{Ssh, endpoint_key};
+use appliance_resources::protection::{SSH_PORT, Ssh, endpoint_key};
 use appliance_resources::{AnyResource, Kind};
 use appliance_storage::Key;
 
@@ -20,9 +20,6 @@ use super::ssh_search;
 use crate::api::Api;
 use crate::call::Call;
 use crate::queries::{self, exposure};
-
-/// The port of a host that has neither named nor found one.
-const SSH_PORT: u16 = 22;
 
 /// Hosts that the warning names.
 const NARROWED_HOSTS_MAX: usize = 10;

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::interface;
 use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
 
 use super::id::RuleId;
 use super::overlap::Machines;
-use crate::fleet::{Fleet, Host, SSH_PORT};
+use crate::fleet::{Fleet, Host};
 use crate::plan::Plan;
 use crate::text::{NAMED_MAX, first_names};
 
