@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
+use appliance_resources::protection::SSH_PORT;
+
 use crate::sockets::connections::{self, TcpConnection};
 use crate::sockets::ssh_settings;
 use crate::sockets::table::{self, Row, Transport};
-
-const DEFAULT_PORT: u16 = 22;
 
 /// Upper limit for the SSH ports of a host.
 pub const PORTS_MAX: usize = 8;
@@ -51,7 +51,7 @@ pub fn find(published: &BTreeSet<u16>) -> BTreeSet<u16> {
         ports = ssh_settings::in_files(Path::new("/"));
     }
     if ports.is_empty() {
-        ports.insert(DEFAULT_PORT);
+        ports.insert(SSH_PORT);
     }
     ports.into_iter().take(PORTS_MAX).collect()
 }
@@ -96,7 +96,7 @@ fn servers() -> Vec<PathBuf> {
 fn known(listeners: &[Row], earlier: Option<u16>) -> BTreeSet<u16> {
     let root = Path::new("/");
     let mut named = ssh_settings::in_files(root);
-    named.insert(DEFAULT_PORT);
+    named.insert(SSH_PORT);
     named.extend(earlier);
     for process in servers().iter().filter(|process| is_service_of_host(process)) {
         let line = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
@@ -166,7 +166,7 @@ fn is_proxy(listener: SocketAddr, targets: &BTreeSet<SocketAddr>) -> bool {
 /// The connections of this host to port 22 of other machines, in any state.
 fn outgoing_ssh() -> BTreeSet<TcpConnection> {
     let all = tcp_sockets().into_iter().map(|row| TcpConnection { local: row.local, remote: row.remote });
-    all.filter(|connection| connection.remote.port() == DEFAULT_PORT && !connection.is_internal()).collect()
+    all.filter(|connection| connection.remote.port() == SSH_PORT && !connection.is_internal()).collect()
 }
 
 fn new_targets(before: &BTreeSet<TcpConnection>) -> BTreeSet<SocketAddr> {
