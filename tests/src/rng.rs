@@ -1,4 +1,6 @@
 //! A small random number generator. The same seed gives the same numbers on every machine.
+//!
+//! The tests of other crates include this file with `#[path]`, so it must use only the standard library.
 
 /// A random number generator.
 #[derive(Clone, Debug)]
@@ -11,14 +13,18 @@ impl Rng {
         Rng(seed)
     }
 
-    /// A number below `limit`.
-    pub fn below(&mut self, limit: u64) -> u64 {
-        // splitmix64
+    /// The next 64 bits, by SplitMix64.
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut x = self.0;
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % limit
+        x ^ (x >> 31)
+    }
+
+    /// A number below `limit`.
+    pub fn below(&mut self, limit: u64) -> u64 {
+        self.next_u64() % limit
     }
 
     /// True in this percentage of calls.

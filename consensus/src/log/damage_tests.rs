@@ -186,7 +186,7 @@ fn missing_newest_file_is_detected_by_a_newer_state() {
 #[test]
 fn failed_sync_is_fatal_and_keeps_earlier_entries() {
     let folder = TempDir::new().unwrap();
-    let disk = Disk::mount(folder.path(), &Image::default(), Rng::new(0));
+    let disk = Disk::mount(folder.path(), &Image::default(), Rng::for_simulation(0));
     let mut wal = Wal::open(folder.path(), FILE_BYTES).unwrap();
     wal.stage_entries(&[entry(2)]).unwrap();
     wal.commit().unwrap();

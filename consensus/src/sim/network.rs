@@ -9,9 +9,9 @@ use super::rng::Rng;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LinkConditions {
     /// Percent of messages that are lost.
-    pub(crate) loss: u64,
+    pub(crate) loss: u8,
     /// Percent of messages that arrive twice.
-    pub(crate) repeated: u64,
+    pub(crate) repeated: u8,
     /// The shortest and the longest delay in milliseconds. Messages can overtake each other.
     pub(crate) delay: (u64, u64),
 }

@@ -11,7 +11,7 @@ use super::{
 use crate::message::{GroupStatus, Payload};
 
 /// Percent of ticks at which a replica without a source connects to one.
-const CONNECT_PERCENT: u64 = 30;
+const CONNECT_PERCENT: u8 = 30;
 
 impl Simulation<'_> {
     /// Connects a replica that has no source. Ends the connection of a node that is in the raft group now.

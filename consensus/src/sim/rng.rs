@@ -1,34 +1,20 @@
-//! The random numbers of the simulation. A seed always gives the same ones.
+//! The random numbers of the simulation: the generator of all tests, with some more methods. A seed always gives the same numbers.
 
-use crate::raft_node::mix;
+#[path = "../../../tests/src/rng.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
+mod shared;
 
-/// SplitMix64, which gives the same numbers on every machine.
-#[derive(Clone)]
-pub(crate) struct Rng(u64);
+pub(crate) use shared::Rng;
 
 impl Rng {
-    pub(crate) fn new(seed: u64) -> Rng {
-        Rng(seed ^ 0x5851_f42d_4c95_7f2d)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        let random = mix(self.0);
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        random
-    }
-
-    /// A number below `limit`, which is not 0.
-    pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+    /// Starts with a seed of the simulation. Another constant would give other schedules for the known seeds.
+    pub(crate) fn for_simulation(seed: u64) -> Rng {
+        Rng::new(seed ^ 0x5851_f42d_4c95_7f2d)
     }
 
     /// A number from `low` to `high`, both included.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
-    }
-
-    pub(crate) fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
     }
 
     /// A random element, or `None` if there are none.
@@ -38,6 +24,6 @@ impl Rng {
 
     /// A second generator that does not change the numbers of this one.
     pub(crate) fn fork(&mut self) -> Rng {
-        Rng(self.next())
+        Rng::new(self.next_u64())
     }
 }

@@ -52,20 +52,20 @@ pub(crate) struct Schedule {
     pub(crate) fault_interval: u64,
     pub(crate) client_interval: u64,
     /// Percent of faults that are a change of the members or of the leader.
-    pub(crate) change_percent: u64,
+    pub(crate) change_percent: u8,
     pub(crate) conditions: LinkConditions,
     /// Milliseconds of a sync, and the longest time until a stopped member starts again.
     pub(crate) sync_time: u64,
     pub(crate) down_time: u64,
     /// Percent of starts during which the power fails again.
-    pub(crate) cut_at_start: u64,
+    pub(crate) cut_at_start: u8,
     /// The settings of every member, except its id and its directory.
     pub(crate) config: Config,
 }
 
 impl Schedule {
     pub(crate) fn random(seed: u64, bug: Option<InjectedBug>) -> Schedule {
-        let mut rng = Rng::new(seed ^ 0x00c0_ffee);
+        let mut rng = Rng::for_simulation(seed ^ 0x00c0_ffee);
         let voters = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 5, 5, 5]).unwrap_or(3);
         Schedule {
             seed,
@@ -102,7 +102,7 @@ impl Schedule {
 /// Removes the vote from the log of a member.
 pub(crate) fn remove_vote(image: &mut Image, dir: &Path) {
     clear_block_cache();
-    let disk = Disk::mount(dir, image, Rng::new(0));
+    let disk = Disk::mount(dir, image, Rng::for_simulation(0));
     let mut wal = Wal::open(dir, 16_384).expect("open the log again");
     if let Some(mut hard_state) = wal.get::<HardState>(Record::HardState).expect("read the hard state") {
         hard_state.vote = 0;

@@ -84,7 +84,7 @@ pub(crate) struct Simulation<'a> {
 
 impl<'a> Simulation<'a> {
     pub(crate) fn new(schedule: Schedule, folder: &'a Path, trace: bool) -> Simulation<'a> {
-        let mut rng = Rng::new(schedule.seed);
+        let mut rng = Rng::for_simulation(schedule.seed);
         let history = History::default();
         Simulation {
             now: 0,
