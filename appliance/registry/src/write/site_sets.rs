@@ -15,7 +15,7 @@ use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::error::ApiError;
 use crate::planner_source::StoreSource;
-use crate::registry::{Current, Registry};
+use crate::registry::Registry;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -63,8 +63,9 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
 
     let mut changes = Vec::new();
     for key in registry.reader().keys(&sets()).iter().filter_map(|key| ResourceKey::parse(key.as_str()?)) {
+        // The revision is read before the set, so a change between both reads causes a conflict.
         let Some(record) = registry.reader().get(&Key::from(key.path()))? else { continue };
-        let Current { resource: mut set, record } = Current::of(key.kind, record)?;
+        let Some(mut set) = source.get(&key)? else { continue };
         if source.on_trial().contains_key(&key) {
             continue;
         }
