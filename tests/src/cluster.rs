@@ -17,6 +17,8 @@ use crate::ctl::CommandOutput;
 use crate::netem::{Link, Network};
 use crate::netns::Host;
 use crate::node::Node;
+use crate::node_limit::Reservation;
+use crate::surroundings::{self, HEARTBEAT_VARIABLE};
 
 /// The time limit for forming a cluster, for elections and for catching up, on two busy cores.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,6 +44,7 @@ pub struct Cluster {
     /// The network.
     pub network: Network,
     arguments: Vec<String>,
+    default_timers: bool,
 }
 
 /// The options of a cluster.
@@ -51,6 +54,8 @@ pub struct Options {
     pub seed: u64,
     /// Whether the nodes enforce policy.
     pub enforce: bool,
+    /// Whether the nodes have the short election timers of production. Only a test about elections wants that.
+    pub default_timers: bool,
     /// More arguments for every `appliance run`.
     pub arguments: Vec<String>,
     /// Environment variables of all nodes.
@@ -67,6 +72,15 @@ impl Cluster {
     #[must_use]
     pub fn form(size: usize, seed: u64) -> Cluster {
         Cluster::form_with(size, Options { seed, ..Options::default() })
+    }
+
+    /// The same with the election timers of production, for a test in which leaders fail.
+    ///
+    /// # Panics
+    /// If the cluster does not form.
+    #[must_use]
+    pub fn form_for_elections(size: usize, seed: u64) -> Cluster {
+        Cluster::form_with(size, Options { seed, default_timers: true, ..Options::default() })
     }
 
     /// A cluster with options.
@@ -87,12 +101,21 @@ impl Cluster {
     /// Creates the hosts and the nodes, but does not start them.
     #[must_use]
     pub fn prepare(size: usize, options: Options) -> Cluster {
+        // The test must wait for the room of all nodes together, because it never waits once it has a node.
+        let _room = (!surroundings::is_as_in_production()).then(|| Reservation::wait_for(size));
+
         let network = Network::new(options.seed);
         let mut arguments = options.arguments;
         if !options.enforce {
             arguments.push("--no-enforce".to_owned());
         }
-        let mut cluster = Cluster { nodes: Vec::new(), hosts: Vec::new(), network, arguments };
+        let mut cluster = Cluster {
+            nodes: Vec::new(),
+            hosts: Vec::new(),
+            network,
+            arguments,
+            default_timers: options.default_timers,
+        };
         for _ in 0..size {
             let number = cluster.add_host();
             for (name, value) in &options.environment {
@@ -112,7 +135,13 @@ impl Cluster {
         let address = host.ipv4.to_string();
         let mut arguments = vec!["--advertise-address", &address];
         arguments.extend(self.arguments.iter().map(String::as_str));
-        self.nodes.push(Node::prepare(&host, &format!("h{}", number + 1), &arguments));
+
+        let mut node = Node::prepare(&host, &name(number), &arguments);
+        if self.default_timers {
+            node.unset_environment(HEARTBEAT_VARIABLE);
+        }
+
+        self.nodes.push(node);
         self.hosts.push(host);
         number
     }

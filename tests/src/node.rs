@@ -15,6 +15,8 @@ use crate::api::Api;
 use crate::ctl::{self, CommandOutput};
 use crate::eventually::{eventually, eventually_true};
 use crate::netns::{Host, Namespace};
+use crate::node_limit::Reservation;
+use crate::surroundings::{self, HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use crate::{prerequisites, units};
 
 /// The log line of a replica when it begins to follow a member. The id of the member is after it.
@@ -30,6 +32,7 @@ pub struct Node {
     binary: PathBuf,
     directory: TempDir,
     process: Option<Child>,
+    _room: Option<Reservation>,
 }
 
 impl Node {
@@ -59,20 +62,25 @@ impl Node {
     /// If the temporary directory cannot be created.
     #[must_use]
     pub fn prepare(host: &Host, name: &str, arguments: &[&str]) -> Node {
+        let is_test = !surroundings::is_as_in_production();
+        let room = is_test.then(|| Reservation::wait_for(1));
         prerequisites::check();
-        Node {
+
+        let mut node = Node {
             name: name.to_owned(),
             namespace: Arc::clone(&host.namespace),
             arguments: arguments.iter().map(ToString::to_string).collect(),
             environment: Vec::new(),
             wrapper: Vec::new(),
             binary: prerequisites::appliance(),
-            directory: tempfile::Builder::new()
-                .prefix("appliance-")
-                .tempdir()
-                .expect("a temporary directory"),
+            directory: surroundings::node_directory(),
             process: None,
+            _room: room,
+        };
+        if is_test {
+            node.set_environment(HEARTBEAT_VARIABLE, SLOW_HEARTBEAT);
         }
+        node
     }
 
     /// Sets an argument for the next start.

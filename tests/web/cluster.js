@@ -42,7 +42,9 @@ class Cluster {
     let join = [];
     for (const [name, address] of Object.entries(HOSTS)) {
       const folders = ['--data-dir', `${cluster.folder}/${name}`, '--run-dir', `${cluster.folder}/${name}-run`, '--config', '/dev/null'];
-      cluster.start(name, 'ip', ['netns', 'exec', name, APPLIANCE, 'run', ...folders, '--node-name', name, '--advertise-address', address, ...join]);
+      // With the default timers, the leader loses its office when Chromium takes the CPU.
+      const timers = ['--heartbeat-interval', '300ms'];
+      cluster.start(name, 'ip', ['netns', 'exec', name, APPLIANCE, 'run', ...folders, ...timers, '--node-name', name, '--advertise-address', address, ...join]);
       cluster.start(`${name} server`, 'ip', ['netns', 'exec', name, process.execPath, '-e', SERVER]);
       const token = await eventually('a token', () => cluster.run(['token', 'create']).stdout.match(/at1\.[^\s'"]+/)?.[0]);
       join = ['--join', `${HOSTS.web1}:6443`, '--token', token];

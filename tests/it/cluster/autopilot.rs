@@ -80,7 +80,10 @@ fn write(cluster: &Cluster, at: usize, set: &str) {
 fn lost_voter_is_replaced_by_a_learner() {
     let arguments =
         vec!["--replace-lost-voters-after".to_owned(), format!("{}s", LOST_VOTER_TIMEOUT.as_secs())];
-    let mut cluster = Cluster::form_with(3, Options { seed: seed(), arguments, ..Options::default() });
+    let mut cluster = Cluster::form_with(
+        3,
+        Options { seed: seed(), arguments, default_timers: true, ..Options::default() },
+    );
     let leader = cluster.wait_leader(&[0, 1, 2]);
     let [first, second] = cluster.others(&[leader])[..] else { panic!("two followers") };
 

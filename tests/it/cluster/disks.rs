@@ -27,7 +27,7 @@ fn leader_with_a_full_disk_is_replaced_and_recovers() {
 /// Fills the disk of one member under load, and frees the space later. Member 0 is the leader.
 fn fill_disk(number: usize) {
     let seed = seed();
-    let mut cluster = Cluster::prepare(3, Options { seed, ..Options::default() });
+    let mut cluster = Cluster::prepare(3, Options { seed, default_timers: true, ..Options::default() });
     let disk = Tmpfs::mount(cluster.nodes[number].data_dir(), 48);
     cluster.nodes[0].run();
     cluster.join(1, 0);
@@ -64,7 +64,7 @@ const SYNC_DELAY: Duration = Duration::from_secs(5);
 #[ignore = "long: make test-all runs it"]
 fn slow_disk_of_a_leader_causes_an_election_and_loses_nothing() {
     let seed = seed();
-    let cluster = Cluster::form(3, seed);
+    let cluster = Cluster::form_for_elections(3, seed);
     let slow_disk = |number: usize| SlowDisk::of(cluster.nodes[number].pid().expect("it runs"), SYNC_DELAY);
     let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
         let leader = cluster.wait_leader(&[0, 1, 2]);
@@ -198,7 +198,8 @@ fn damage_follower(cluster: &mut Cluster, damage: Damage, rng: &mut Rng) {
 fn member_with_damaged_files_is_repaired() {
     let seed = seed();
     let arguments = ["--checkpoint-entries", "100", "--retained-entries", "20"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::form_with(3, Options { seed, arguments, ..Options::default() });
+    let mut cluster =
+        Cluster::form_with(3, Options { seed, arguments, default_timers: true, ..Options::default() });
     let mut rng = Rng::new(seed);
     let plan = Plan { retries: true, pause: Duration::from_millis(2), ..Plan::of(seed, 3) };
     let recorded = record(&cluster.apis(), &plan, || {

@@ -18,7 +18,7 @@ fn pause(rng: &mut Rng) {
 #[test]
 fn repeated_kills_lose_no_acknowledged_write() {
     let seed = seed();
-    let mut cluster = Cluster::form(3, seed);
+    let mut cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     let plan = Plan { retries: true, ..Plan::of(seed, 3) };
     let recorded = record(&cluster.apis(), &plan, || {
@@ -49,7 +49,7 @@ fn repeated_kills_lose_no_acknowledged_write() {
 #[ignore = "long: make test-all runs it"]
 fn five_nodes_tolerate_two_failures() {
     let seed = seed();
-    let mut cluster = Cluster::form(5, seed);
+    let mut cluster = Cluster::form_for_elections(5, seed);
     let mut rng = Rng::new(seed);
     let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 5) }, || {
         for _ in 0..3 {
@@ -74,7 +74,7 @@ fn five_nodes_tolerate_two_failures() {
 #[test]
 fn nodes_killed_during_their_start_recover() {
     let seed = seed();
-    let mut cluster = Cluster::form(3, seed);
+    let mut cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     let recorded = record(&cluster.apis(), &Plan::of(seed, 3), || {
         for _ in 0..2 {
@@ -96,7 +96,8 @@ fn nodes_killed_during_their_start_recover() {
 fn rolling_restart_transfers_leadership_and_loses_nothing() {
     let seed = seed();
     let arguments = ["--log-level", "info,raft=debug"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::form_with(3, Options { seed, arguments, ..Options::default() });
+    let mut cluster =
+        Cluster::form_with(3, Options { seed, arguments, default_timers: true, ..Options::default() });
     let transfers_received = |cluster: &Cluster| -> usize {
         cluster.nodes.iter().map(|node| node.log().matches(TRANSFER_RECEIVED).count()).sum()
     };

@@ -15,7 +15,7 @@ const PARTITION_TIME: Duration = Duration::from_millis(3_500);
 #[test]
 fn partitions_lose_no_write_and_return_no_stale_read() {
     let seed = seed();
-    let cluster = Cluster::form(3, seed);
+    let cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     // Every node has two clients, also a disconnected one.
     let recorded = record(&cluster.apis(), &Plan::of(seed, 3), || {
@@ -45,7 +45,7 @@ fn partitions_lose_no_write_and_return_no_stale_read() {
 #[test]
 fn old_leader_without_a_majority_serves_no_requests() {
     let seed = seed();
-    let cluster = Cluster::form(3, seed);
+    let cluster = Cluster::form_for_elections(3, seed);
     let old = cluster.wait_leader(&[0, 1, 2]);
     let rest = cluster.others(&[old]);
     cluster.partition(&[old], &rest);
@@ -77,7 +77,7 @@ fn old_leader_without_a_majority_serves_no_requests() {
 #[test]
 fn paused_leader_returns_no_stale_read() {
     let seed = seed();
-    let cluster = Cluster::form(3, seed);
+    let cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
         for round in 0..4 {
@@ -98,7 +98,7 @@ fn paused_leader_returns_no_stale_read() {
 #[test]
 fn five_nodes_in_a_ring_elect_a_leader() {
     let seed = seed();
-    let cluster = Cluster::form(5, seed);
+    let cluster = Cluster::form_for_elections(5, seed);
     let recorded = record(&cluster.apis(), &Plan::of(seed, 5), || {
         // Each node is connected only to its two neighbours.
         for number in 0..5 {

@@ -61,7 +61,8 @@ fn inject_failure(cluster: &mut Cluster, rng: &mut Rng) -> String {
 fn run(nodes: usize) {
     let seed = seed();
     let arguments = vec!["--checkpoint-entries".to_owned(), "150".to_owned()];
-    let mut cluster = Cluster::form_with(nodes, Options { seed, arguments, ..Options::default() });
+    let mut cluster =
+        Cluster::form_with(nodes, Options { seed, arguments, default_timers: true, ..Options::default() });
     let mut rng = Rng::new(seed);
     let plan =
         Plan { retries: seed.is_multiple_of(2), pause: Duration::from_millis(4), ..Plan::of(seed, nodes) };

@@ -68,7 +68,7 @@ fn only_local_reads_work_without_a_quorum() {
 
 #[test]
 fn request_repeated_during_an_election_has_one_effect() {
-    let mut cluster = Cluster::form(3, seed());
+    let mut cluster = Cluster::form_for_elections(3, seed());
     for round in 0..3 {
         let leader = cluster.wait_leader(&cluster.running());
         let followers = cluster.others(&[leader]);

@@ -7,8 +7,10 @@ use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
+use appliance_tests::node_limit::Reservation;
 use appliance_tests::prerequisites;
 use appliance_tests::process::kill_tree;
+use appliance_tests::surroundings::{HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use tempfile::TempDir;
 
 /// The beginning of the line after the output of each command. The exit code follows.
@@ -32,6 +34,7 @@ pub(super) struct Machine {
     directory: TempDir,
     pub(super) has_node: bool,
     pub(super) has_ssh: bool,
+    _room: Reservation,
 }
 
 impl Machine {
@@ -49,13 +52,17 @@ impl Machine {
 
     /// Starts a shell and a web server on a host.
     pub(super) fn start(host: Host, name: &str) -> Machine {
+        let room = Reservation::wait_for(1);
+
         let mut command = host.namespace.command("timeout");
+        command.env(HEARTBEAT_VARIABLE, SLOW_HEARTBEAT);
         command.args([TIME_LIMIT, "unshare", "--uts", "bash", "--noprofile", "--norc"]);
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start a shell");
         let input = shell.stdin.take().expect("a piped standard input");
         let output = BufReader::new(shell.stdout.take().expect("a piped standard output"));
         let directory = TempDir::new().expect("a temporary directory");
-        let mut machine = Machine { host, shell, input, output, directory, has_node: false, has_ssh: false };
+        let mut machine =
+            Machine { host, shell, input, output, directory, has_node: false, has_ssh: false, _room: room };
         machine.set_up(name);
         machine
     }
