@@ -1,20 +1,14 @@
 //! Closes the hosts of a cluster by policy, and checks them with packets from a host outside of the cluster.
 
-use std::net::{IpAddr, UdpSocket};
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::net::IpAddr;
 use std::{fs, thread};
 
+use crate::closed_port::CLOSED;
 use crate::cluster::{Cluster, Options, name};
 use crate::eventually::{eventually, eventually_true};
 use crate::netns::Host;
 use crate::packets::{self, Listeners};
 use crate::rng::seed;
-use crate::stop_on_drop::StopOnDrop;
-
-/// A port that an endpoint without policy closes.
-pub const CLOSED: u16 = 8055;
 
 /// A failsafe port.
 pub const OPEN: u16 = 22;
@@ -37,46 +31,6 @@ pub fn endpoints(nodes: usize) -> String {
         )
     };
     (0..nodes).map(endpoint).collect()
-}
-
-/// The source ports of the datagrams. They are outside the range of the kernel, because conntrack still allows flows
-/// from before the host was closed.
-const SOURCE_PORTS: Range<u16> = 10_000..30_000;
-
-/// Sends datagrams at the closed port of every host while `f` runs, and counts the answers.
-pub fn answers_during(outsider: &Host, hosts: &[IpAddr], f: impl FnOnce()) -> (usize, usize) {
-    let (stop, sent, answered) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            outsider.namespace.inside(|| {
-                let since = Instant::now();
-                for (to, from) in hosts.iter().cycle().zip(SOURCE_PORTS.cycle()) {
-                    if stop.load(Ordering::Relaxed) {
-                        break;
-                    }
-                    // A new port for each datagram, so that each is a new flow and the policy applies.
-                    let Ok(socket) = UdpSocket::bind(("0.0.0.0", from)) else { continue };
-                    socket.set_read_timeout(Some(Duration::from_millis(3))).expect("a time limit");
-                    // Sending can fail during a partition, because the neighbour is unknown.
-                    sent.fetch_add(
-                        usize::from(socket.send_to(b"?", (*to, CLOSED)).is_ok()),
-                        Ordering::Relaxed,
-                    );
-                    if socket.recv(&mut [0; 8]).is_ok() {
-                        eprintln!(
-                            "{to} answered a datagram from port {from}, {:?} after the first",
-                            since.elapsed()
-                        );
-                        answered.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            });
-        });
-        let over = StopOnDrop(&stop);
-        f();
-        drop(over);
-    });
-    (sent.into_inner(), answered.into_inner())
 }
 
 /// A host outside the cluster, the addresses of the members, and the echo servers on the members.

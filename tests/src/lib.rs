@@ -2,7 +2,7 @@
 //!
 //! A test has a [`netns::Lan`] with hosts, runs a [`node::Node`] on some of them, applies manifests with [`ctl`], and
 //! checks which [`packets`] arrive. The tools never touch the firewall of the root namespace, and remove everything
-//! they create. The demo and the benchmarks use them too.
+//! they create. The benchmarks use them too.
 //!
 //! Tests do not sleep for a guessed time, but use [`eventually`]. They do not skip silently either: without root, `nft`
 //! or `ip`, [`prerequisites::check`] panics.
@@ -11,10 +11,12 @@ pub mod api;
 pub mod certificates;
 pub mod chaos;
 pub mod clocks;
+pub mod closed_port;
 pub mod cluster;
 pub mod containers;
 pub mod ctl;
 pub mod damage;
+pub mod delivery;
 pub mod dns;
 pub mod enforcement;
 pub mod eventually;

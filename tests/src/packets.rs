@@ -3,11 +3,11 @@
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::netns::{Host, Namespace};
+use crate::netns::Namespace;
 
 /// The time limit of an attempt. A local network answers in less than a millisecond. But a lost packet or a lost ARP
 /// request is repeated only after one second.
@@ -165,26 +165,4 @@ fn echo_udp(socket: UdpSocket, stop: Arc<AtomicBool>) {
             }
         }
     });
-}
-
-/// Sends datagrams to a closed port while `f` runs. Returns how many were sent, and how many were answered.
-pub fn answers_during(from: &Host, to: IpAddr, f: impl FnOnce()) -> (usize, usize) {
-    let (stop, sent, answered) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            from.namespace.inside(|| {
-                while !stop.load(Ordering::Relaxed) {
-                    // A new socket for each datagram, so that each is a new flow and the policy applies.
-                    let socket = std::net::UdpSocket::bind("0.0.0.0:0").expect("a socket");
-                    socket.set_read_timeout(Some(Duration::from_millis(3))).expect("a time limit");
-                    socket.send_to(b"?", (to, 8055)).expect("send");
-                    sent.fetch_add(1, Ordering::Relaxed);
-                    answered.fetch_add(usize::from(socket.recv(&mut [0; 8]).is_ok()), Ordering::Relaxed);
-                }
-            });
-        });
-        let _stop = crate::stop_on_drop::StopOnDrop(&stop);
-        f();
-    });
-    (sent.into_inner(), answered.into_inner())
 }

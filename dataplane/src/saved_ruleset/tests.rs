@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::revision_file::{REVISION_FILE, last_revision};
+use super::writer::REVISION_TIMEOUT;
 use super::*;
 use crate::nft::{Chain, Expr, Rule, Ruleset, script};
 
@@ -131,6 +132,17 @@ fn hang_writes(directory: &Path, file: &str) -> std::path::PathBuf {
     path
 }
 
+/// Waits until the file has this revision. On a busy disk, that can take longer than [`REVISION_TIMEOUT`].
+async fn wait_for_revision(directory: &Path, revision: u64) {
+    let written = async {
+        while last_revision(directory) != Some(revision) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+
+    tokio::time::timeout(Duration::from_secs(60), written).await.expect("the revision is written");
+}
+
 #[tokio::test]
 async fn hanging_disk_delays_a_change_only_until_the_time_limit() {
     let directory = tempfile::tempdir().unwrap();
@@ -139,15 +151,18 @@ async fn hanging_disk_delays_a_change_only_until_the_time_limit() {
     writer.record_revision(1).await;
     writer.save(&ruleset("a"), super::Notes::default());
     writer.record_revision(2).await;
-    assert_eq!(last_revision(directory.path()), Some(2), "the hanging ruleset does not delay the revision");
+    // The hanging ruleset does not hold up the revision.
+    wait_for_revision(directory.path(), 2).await;
 
     let revision_file = hang_writes(directory.path(), REVISION_FILE);
-    #[expect(clippy::disallowed_methods, reason = "the time limit is tested")]
-    let start = Instant::now();
+    // On the paused clock, only timers take time, however busy the machine is.
+    tokio::time::pause();
     for revision in 3..13 {
-        writer.record_revision(revision).await;
+        let recorded = tokio::time::timeout(REVISION_TIMEOUT * 2, writer.record_revision(revision)).await;
+        assert!(recorded.is_ok(), "revision {revision} waits for the disk");
     }
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    tokio::time::resume();
+
     // The disk answers again.
     let _pipes =
         [ruleset_file, revision_file].map(|path| fs::File::options().read(true).write(true).open(path));

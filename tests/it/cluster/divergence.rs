@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use appliance_tests::api::{Api, Response};
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::cluster::{API_PORT, Cluster, Options, name};
-use appliance_tests::enforcement::{CLOSED, OPEN, answers_during, endpoints};
+use appliance_tests::enforcement::{OPEN, endpoints};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::log_lines::{SNAPSHOT_RECEIVED, STOPPED};
 use appliance_tests::packets::{self, Listeners};
@@ -137,7 +138,7 @@ fn check_divergence(leader_diverges: bool) {
 
     let old_id = cluster.member_seen_by(0, DIVERGED).expect("a member")["id"].clone();
     let stop = AtomicBool::new(false);
-    let (sent, answered) = answers_during(&outsider, &[host], || {
+    assert_closed_during(&outsider, &[host], || {
         let answers = thread::scope(|scope| {
             let reader = scope.spawn(|| responses_after_stop(&cluster, &stop));
             let stop_reader = StopOnDrop(&stop);
@@ -147,8 +148,6 @@ fn check_divergence(leader_diverges: bool) {
         });
         check_responses(&answers);
     });
-    assert!(sent > 100, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "the host opened, for {answered} of {sent} datagrams");
 
     cluster.wait_healthy();
     for number in 0..3 {

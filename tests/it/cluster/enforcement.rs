@@ -5,11 +5,11 @@ use std::fs;
 use std::net::IpAddr;
 
 use appliance_tests::api::Api;
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::cluster::{Cluster, Options, TIMEOUT, name};
 use appliance_tests::damage::{flip_bits, listed};
 use appliance_tests::enforcement::{
-    CLOSED, NO_FAILSAFES, OPEN, answers_during, close_hosts, endpoints, enforcing_cluster, none_reached,
-    outside_host, reached,
+    NO_FAILSAFES, OPEN, close_hosts, endpoints, enforcing_cluster, none_reached, outside_host, reached,
 };
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::kubectl::kubectl_at;
@@ -130,7 +130,7 @@ fn hosts_load_their_last_policy_without_quorum_or_intact_data() {
         let _ = eventually("the ruleset to be restored", closed, |reached| none_reached(reached));
     }
 
-    let (sent, answered) = answers_during(&outsider, &hosts, || {
+    assert_closed_during(&outsider, &hosts, || {
         check_members_without_quorum(&cluster, [1, 0, 2]);
         cluster.network.heal();
         // The two other members are a quorum, so member 2 can get a copy and a new id.
@@ -139,8 +139,6 @@ fn hosts_load_their_last_policy_without_quorum_or_intact_data() {
         cluster.wait_healthy();
     });
     assert!(cluster.nodes[2].log().split_off(before).contains("joins again as"));
-    assert!(sent > 100, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "a host opened, for {answered} of {sent} datagrams");
     let _ = cluster.ctl(1, &["delete", "hep", "h1-eth0", "h3-eth0"]).success();
     for number in [0, 2] {
         eventually_true("the deletion to be enforced", || {

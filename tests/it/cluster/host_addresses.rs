@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use appliance_tests::closed_port::CLOSED;
 use appliance_tests::cluster::{Cluster, Options, name};
-use appliance_tests::enforcement::{CLOSED, OPEN};
+use appliance_tests::enforcement::OPEN;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 
+use appliance_tests::closed_port::assert_closed_during;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -153,18 +154,17 @@ fn join_that_would_lose_objects_is_refused_and_its_advice_keeps_the_host_closed(
     let _ = node.ctl(&["datastore", "migrate", "lock"]).success();
     let exported = node.ctl(&["datastore", "migrate", "export"]).success();
     let _ = two.other.ctl_with(&["create", "--skip-exists", "-f", "-"], &exported).success();
-    let (sent, answered) = packets::answers_during(&two.testbed.x, IpAddr::V4(two.testbed.h1.ipv4), || {
+    assert_closed_during(&two.testbed.x, &[IpAddr::V4(two.testbed.h1.ipv4)], || {
         let joined = two.join(&["--discard"]).success();
         assert!(!joined.contains("accepts all traffic"), "{joined}");
     });
-    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
 }
 
 #[test]
 fn host_that_leaves_closed_stays_closed_and_can_join_again() {
     let mut two = TwoClusters::joined();
     assert!(two.testbed.node.ctl_on_host(&["leave"]).failure().contains("--closed or --open"));
-    let (sent, answered) = packets::answers_during(&two.testbed.x, IpAddr::V4(two.testbed.h1.ipv4), || {
+    assert_closed_during(&two.testbed.x, &[IpAddr::V4(two.testbed.h1.ipv4)], || {
         let left = two.testbed.node.ctl_on_host(&["leave", "--closed"]);
         assert!(left.code == 0 && left.err.is_empty(), "{left:?}");
         two.testbed.node.stop();
@@ -173,7 +173,6 @@ fn host_that_leaves_closed_stays_closed_and_can_join_again() {
         let state = || two.testbed.node.ctl(&["status", "-o", "yaml"]).out;
         eventually("its own copy to be enforced", state, |status| status.contains(": Protected"));
     });
-    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
     two.assert_nothing_is_left_of_h1();
     assert!(two.join(&[]).failure().contains("After the join it accepts all traffic"));
     let _ = two.join(&["--discard"]).success();
@@ -225,11 +224,9 @@ fn replica_leaves_closed_and_the_only_voter_cannot() {
     let endpoint = object("HostEndpoint", "name: e", "node: h2, interfaceName: eth0");
     let _ = cluster.nodes[0].ctl_with(&["apply", "-f", "-", "--wait"], &endpoint).success();
     assert!(cluster.nodes[0].ctl_on_host(&["leave", "--open"]).failure().contains("the only voter"));
-    let (sent, answered) =
-        packets::answers_during(&cluster.hosts[0], IpAddr::V4(cluster.hosts[1].ipv4), || {
-            let _ = cluster.nodes[1].ctl_on_host(&["leave", "--closed"]).success();
-        });
-    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
+    assert_closed_during(&cluster.hosts[0], &[IpAddr::V4(cluster.hosts[1].ipv4)], || {
+        let _ = cluster.nodes[1].ctl_on_host(&["leave", "--closed"]).success();
+    });
     assert!(!cluster.ctl(0, &["get", "hostendpoints"]).success().contains("h2"));
 }
 

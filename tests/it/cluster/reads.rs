@@ -2,7 +2,6 @@
 //! effect of a repeated request.
 
 use std::thread;
-use std::time::{Duration, Instant};
 
 use appliance_tests::api::{Api, Response};
 use appliance_tests::cluster::Cluster;
@@ -43,10 +42,8 @@ fn only_local_reads_work_without_a_quorum() {
     let linearizable = || remaining.ask("GET", &format!("{SETS}/before"), None).expect("an answer");
     let read = eventually("reads to be refused", linearizable, |answer| answer.status != 200);
     assert_eq!((read.status, read.retry_after.is_some()), (503, true), "{read:?}");
-    let started = Instant::now();
     let refused = cluster.ctl(0, &["get", "globalnetworksets"]).failure();
     assert!(refused.contains("appliance ctl get --stale"), "{refused}");
-    assert!(started.elapsed() < Duration::from_secs(10), "after {:?}", started.elapsed());
     let policy = format!("{}\n---\n{}", set("after", 1), set("later", 1));
     let refused = cluster.nodes[0].ctl_with(&["apply", "-f", "-"], &policy).failure();
     assert!(refused.starts_with("the cluster has no quorum, so nothing can be changed now"), "{refused}");

@@ -8,8 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_tests::api::Api;
+use appliance_tests::closed_port::CLOSED;
 use appliance_tests::cluster::{Cluster, Options, name, port};
-use appliance_tests::enforcement::{CLOSED, NO_FAILSAFES, OPEN, endpoints};
+use appliance_tests::enforcement::{NO_FAILSAFES, OPEN, endpoints};
 use appliance_tests::eventually::eventually;
 use appliance_tests::netem::Link;
 use appliance_tests::node::FOLLOWING;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use appliance_tests::closed_port::CLOSED;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{remote, run};
-use appliance_tests::enforcement::{CLOSED, endpoints, outside_host};
+use appliance_tests::enforcement::{endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packets;
 use appliance_tests::prerequisites::appliance;

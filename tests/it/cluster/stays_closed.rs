@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 use std::{fs, thread};
 
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::cluster::{Cluster, Options, name};
-use appliance_tests::enforcement::{CLOSED, NO_FAILSAFES, OPEN, answers_during, endpoints, outside_host};
+use appliance_tests::enforcement::{NO_FAILSAFES, OPEN, endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
@@ -20,7 +21,7 @@ fn hosts_stay_closed_during_cluster_failures() {
     for host in &hosts {
         eventually_true("every host to be closed", || !packets::udp(&outsider.namespace, *host, CLOSED));
     }
-    let (sent, answered) = answers_during(&outsider, &hosts, || {
+    assert_closed_during(&outsider, &hosts, || {
         let leader = cluster.wait_leader(&[0, 1, 2]);
         cluster.restart(leader);
         cluster.wait_healthy();
@@ -41,8 +42,6 @@ fn hosts_stay_closed_during_cluster_failures() {
         cluster.restart(2);
         thread::sleep(Duration::from_secs(1));
     });
-    assert!(sent > 300, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "of {sent} datagrams");
     // The members still enforce changes.
     let _ = cluster.ctl(0, &["delete", "hep", "h1-eth0"]).success();
     eventually_true("the first host to open", || packets::udp(&outsider.namespace, hosts[0], CLOSED));

@@ -1,5 +1,6 @@
 //! `status`, its list of ports, `cluster check`, the metrics and the data of the web page agree with each other and with packets.
 
+use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{program, run};
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -193,7 +194,8 @@ fn expired_trial_of_protect_is_shown_until_the_next_protect() {
 #[test]
 fn policy_test_that_fails_after_an_expiry_or_skipped_tests_is_a_finding() {
     const FAILS: &str = "PolicyTest(closed) case 1 fails";
-    let testbed = protected();
+    let mut testbed = protected();
+    let clock = testbed.node.adjustable_clock();
     let node = &testbed.node;
     node.apply(
         "{apiVersion: appliance/v1, kind: PolicyTest, metadata: {name: closed}, spec: {cases: [\
@@ -202,8 +204,10 @@ fn policy_test_that_fails_after_an_expiry_or_skipped_tests_is_a_finding() {
     change(node, "allow 8055/tcp --skip-tests urgent");
     wait_for_check(node, FAILS);
     assert!(metrics(node).contains("\nappliance_policy_tests_failing 1"));
-    change(node, "deny 8055/tcp --from 172.17.0.9 --for 15s");
+    change(node, "deny 8055/tcp --from 172.17.0.9 --for 1h");
     wait_for_check(node, NO_PROBLEMS);
+
+    set_clock_offset(&clock, 3_660);
     wait_for_check(node, FAILS);
 }
 

@@ -7,6 +7,7 @@ mod exposure;
 mod fail2ban;
 mod fleet;
 mod host_state;
+mod hour;
 mod interfaces;
 mod list_server;
 mod list_urls;

@@ -8,6 +8,7 @@ use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
 use appliance_tests::testbed::{BARE, Testbed, policy};
 
+use super::hour::Hour;
 use super::{assert_has, change, ctl, objects, protected};
 
 #[test]
@@ -97,21 +98,15 @@ fn limit_counts_each_source_also_for_ssh_but_not_for_the_cluster() {
 fn rules_and_blocks_end_without_the_node_and_do_not_begin_again() {
     let mut testbed = protected();
     change(&testbed.node, "allow 8056");
-    let commands = ["allow 8055 --for 12s", "deny 8056 --for 12s", "block 172.17.0.3 --for 12s"];
-    commands.iter().for_each(|command| drop(change(&testbed.node, command)));
+    let hour = Hour::begin(&mut testbed);
+    for command in ["allow 8055 --for 1h", "deny 8056 --for 1h", "block 172.17.0.3 --for 1h"] {
+        change(&testbed.node, command);
+    }
     TestHosts::of(&testbed).check("in force", "x → h1:8055 ✔, x → h1:8056 ✘, h2 → h1:22 ✘");
-    let saved = testbed.node.data_dir().join("dataplane/ruleset.nft");
-    eventually_true("the saved block", || {
-        std::fs::read_to_string(&saved).is_ok_and(|text| text.contains("172.17.0.3"))
-    });
-    testbed.node.kill();
-    eventually_true("the end of the block", || testbed.h2_reaches(22));
-    let ended = "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:22 ✔, x → h1:8057 ✘";
-    TestHosts::of(&testbed).check("ended", ended);
 
-    // As at boot.
-    assert_eq!(testbed.h1.namespace.shell(&format!("nft flush ruleset && nft -f {}", saved.display())), "");
-    TestHosts::of(&testbed).check("loaded again", ended);
+    hour.pass_without_the_node(&mut testbed, "172.17.0.3");
+    TestHosts::of(&testbed).check("ended", "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:22 ✔, x → h1:8057 ✘");
+
     testbed.node.run();
     let objects = || objects(&testbed.node) + &ctl(&testbed.node, "get gns").success();
     eventually_true("the objects to be deleted", || {
@@ -123,15 +118,17 @@ fn rules_and_blocks_end_without_the_node_and_do_not_begin_again() {
 #[test]
 fn earlier_limit_returns_without_the_node() {
     let mut testbed = protected();
+    let hour = Hour::begin(&mut testbed);
     change(&testbed.node, "allow ssh,8055/tcp --limit 1/h");
     let rules = |testbed: &Testbed| {
         ctl(&testbed.node, "get gnp -o yaml").success().matches("appliance/limit").count()
     };
     assert_has(&change(&testbed.node, "allow ssh --for 1h"), &["Already allowed", "at most 1/1h"]);
-    assert_has(&change(&testbed.node, "allow ssh,8055/tcp --limit 100/s --for 12s"), &["then at most 1/1h"]);
+    assert_has(&change(&testbed.node, "allow ssh,8055/tcp --limit 100/s --for 1h"), &["then at most 1/1h"]);
     assert!([22, 22, 22, 8055, 8055, 8055].into_iter().all(|port| testbed.reaches(port)));
     assert_eq!(rules(&testbed), 4);
-    testbed.node.kill();
+
+    hour.pass_without_the_node(&mut testbed, "meta time");
     eventually_true("the earlier limit", || !testbed.reaches(22) && !testbed.reaches(8055));
     assert!(testbed.h2_reaches(8055), "the rule has not ended");
     testbed.node.run();

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::thread::sleep;
-use std::time::Duration;
 
+use appliance_tests::delivery::until_delivered;
 use appliance_tests::netns::Host;
 use appliance_tests::router::Routed;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -15,9 +14,6 @@ pub(super) const PORTS: [u16; 4] = [22, 7001, 7002, 7003];
 
 /// Further addresses of the neighbour at eth0.
 const ALIASES: [&str; 2] = ["172.17.5.7", "172.17.5.200"];
-
-/// The kernel delivers most packets within the call that sends them.
-const DELIVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Service {
@@ -53,15 +49,9 @@ impl Prober {
 
     /// The probes that pass, and those that do not.
     pub(super) fn send(&self, hosts: &Routed) -> (BTreeSet<Probe>, BTreeSet<Probe>) {
-        let mut sent = Vec::new();
-        for (host, from, to) in pairs(hosts) {
-            let ports =
-                PORTS.map(Service::Tcp).into_iter().chain(PORTS[1..].iter().copied().map(Service::Udp));
-            host.namespace.inside(|| {
-                sent.extend(ports.chain([Service::Ping]).map(|service| start((from, to, service))))
-            });
-        }
-        sleep(DELIVERY);
+        let pairs = pairs(hosts);
+        let sent = until_delivered(&hosts.p0.namespace, || start_all(&pairs));
+
         let (mut received, mut buffer) = (BTreeSet::new(), [0; 200]);
         for socket in &self.udp {
             while let Ok(length) = socket.recv(&mut buffer) {
@@ -108,6 +98,18 @@ fn pairs(Routed { r1, p0, p1, .. }: &Routed) -> Vec<(&Host, IpAddr, IpAddr)> {
         }
     }
     pairs
+}
+
+fn start_all(pairs: &[(&Host, IpAddr, IpAddr)]) -> Vec<(Probe, Socket)> {
+    let tcp = PORTS.map(Service::Tcp);
+    let udp = PORTS[1..].iter().copied().map(Service::Udp);
+    let services: Vec<Service> = tcp.into_iter().chain(udp).chain([Service::Ping]).collect();
+
+    let mut sent = Vec::new();
+    for (host, from, to) in pairs {
+        host.namespace.inside(|| sent.extend(services.iter().map(|service| start((*from, *to, *service)))));
+    }
+    sent
 }
 
 fn start(probe @ (from, to, service): Probe) -> (Probe, Socket) {

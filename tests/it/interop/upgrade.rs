@@ -9,9 +9,10 @@ use std::{fs, thread};
 
 use appliance_cluster::records::feature_level;
 use appliance_tests::api::Api;
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::remote;
-use appliance_tests::enforcement::{CLOSED, answers_during, endpoints, outside_host};
+use appliance_tests::enforcement::{endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
@@ -115,7 +116,7 @@ fn upgrade_from(old: &Path) {
     let kubeconfigs = old_kubeconfigs(&cluster, old);
     let (stop, apis) = (AtomicBool::new(false), cluster.apis());
     let mut expected = BTreeSet::new();
-    let (sent, answered) = answers_during(&outsider, &hosts, || {
+    assert_closed_during(&outsider, &hosts, || {
         thread::scope(|scope| {
             let writer = scope.spawn(|| write_until(&stop, &apis));
             let writing = StopOnDrop(&stop);
@@ -154,8 +155,6 @@ fn upgrade_from(old: &Path) {
             expected.extend(writer.join().expect("the writer"));
         });
     });
-    assert!(sent > 300, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "of {sent} datagrams");
     cluster.wait_feature_level(feature_level::supported());
     assert_kubeconfigs_work(&cluster, &kubeconfigs);
     cluster.wait_same_history();
@@ -215,15 +214,13 @@ fn surplus_learners_become_replicas_after_an_upgrade() {
     close(&cluster, &outsider, &hosts);
     let identities: Vec<_> = all.iter().map(|number| identity(&cluster, *number)).collect();
 
-    let (sent, answered) = answers_during(&outsider, &hosts, || {
+    assert_closed_during(&outsider, &hosts, || {
         for number in &all {
             assert_eq!(with_role(&cluster, "replica"), [0; 0], "{number} is not upgraded");
             restart_as(&mut cluster, *number, &appliance());
         }
         wait_group(&cluster, GROUP);
     });
-    assert!(sent > 300, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "of {sent} datagrams");
     for number in &all {
         assert_eq!(identity(&cluster, *number), identities[*number], "{}", name(*number));
     }
@@ -294,11 +291,10 @@ fn change_policy_without_third_host(
     let _ = cluster.eventually("the level to rise", || cluster.ctl(0, &raise), |output| output.code == 0);
     then(cluster);
     let _ = cluster.ctl(1, &["delete", "hep", "h3-eth0"]).success();
-    let (sent, answered) = answers_during(outsider, &[host], || {
+    assert_closed_during(outsider, &[host], || {
         cluster.nodes[2].spawn();
         thread::sleep(TIME_WITHOUT_LEADER);
     });
-    assert_eq!(answered, 0, "of {sent} datagrams");
     let status = cluster.ctl(0, &["cluster", "status"]).out;
     assert!(status.contains("h3 needs an upgrade"), "{status}");
 }

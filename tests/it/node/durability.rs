@@ -13,10 +13,10 @@ use std::time::Duration;
 use appliance_consensus::{Config, Origin};
 use appliance_storage::{Author, Command as StoreCommand, Op, StoreOptions};
 use appliance_tests::api::Api;
+use appliance_tests::closed_port::assert_closed_during;
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::{Node, assert_start_fails};
-use appliance_tests::packets::answers_during;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{SETS, name, revision};
 use appliance_tests::stop_on_drop::StopOnDrop;
@@ -209,7 +209,7 @@ fn damaged_database_is_rebuilt_while_the_host_stays_closed() {
     let mut node = std::mem::replace(&mut testbed.node, spare);
     let api = Api::new(node.socket());
     let mut sets = create_sets(&api, "young-", 20);
-    let (sent, answered) = answers_during(&testbed.x, testbed.h1.ipv4.into(), || {
+    assert_closed_during(&testbed.x, &[testbed.h1.ipv4.into()], || {
         node.stop();
         compact_log(&node);
         node.run();
@@ -233,8 +233,6 @@ fn damaged_database_is_rebuilt_while_the_host_stays_closed() {
         }
         node.wait_enforced();
     });
-    assert!(sent > 100, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "of {sent} datagrams");
     node.kill();
     assert!(!testbed.reaches(8055) && testbed.reaches(22), "the policy stays without the node");
 }

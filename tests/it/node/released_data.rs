@@ -8,9 +8,10 @@ use std::time::UNIX_EPOCH;
 
 use appliance_cluster::records::feature_level;
 use appliance_tests::clocks::{clock_environment, set_clock_offset};
+use appliance_tests::closed_port::CLOSED;
 use appliance_tests::cluster::{API_PORT, Cluster, Options, name};
 use appliance_tests::ctl::{CommandOutput, run};
-use appliance_tests::enforcement::{CLOSED, OPEN};
+use appliance_tests::enforcement::OPEN;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::node::assert_start_fails;

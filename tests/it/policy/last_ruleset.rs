@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::cluster::PEER_PORT;
 use appliance_tests::ctl::run;
 use appliance_tests::enforcement::{
-    CLOSED, OPEN, answers_during, close_hosts, enforcing_cluster, none_reached, outside_host, reached,
+    OPEN, close_hosts, enforcing_cluster, none_reached, outside_host, reached,
 };
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Lan;
@@ -20,9 +21,6 @@ use appliance_tests::units;
 
 /// The log line of a removed member that never received a copy of the data.
 const NO_COPY_OF_THE_DATA: &str = "this member was removed, and its copy of the policy (revision 1)";
-
-/// Minimum number of datagrams for a valid test. Each is a new flow.
-const SENT_MIN: usize = 50;
 
 /// Whether the saved ruleset of a node contains an endpoint.
 fn is_ruleset_saved(node: &Node) -> bool {
@@ -108,7 +106,7 @@ fn member_removed_during_a_reseed_keeps_its_host_closed() {
     fs::remove_dir_all(cluster.nodes[2].data_dir().join("wal")).expect("lose the log");
     // The member can connect to the API of the others, but not to their peer port, so it gets no copy.
     cluster.cut_port(2, PEER_PORT);
-    let (sent, answered) = answers_during(&outsider, &hosts[2..], || {
+    assert_closed_during(&outsider, &hosts[2..], || {
         cluster.nodes[2].spawn();
         let _ = cluster.nodes[2].logged("joins again as");
         let member = || cluster.member_seen_by(0, 2);
@@ -128,8 +126,6 @@ fn member_removed_during_a_reseed_keeps_its_host_closed() {
             });
         }
     });
-    assert!(sent > SENT_MIN, "only {sent} datagrams were sent: too few for this test");
-    assert_eq!(answered, 0, "the host opened, for {answered} of {sent} datagrams");
     assert_eq!(cluster.hosts[2].namespace.shell("nft flush ruleset"), "");
     let closed = || reached(&outsider, &hosts[2..], CLOSED);
     let _ = eventually("the ruleset to be restored", closed, |reached| none_reached(reached));
@@ -159,12 +155,10 @@ fn host_keeps_its_last_policy_until_it_joins_again() {
     assert!(units::boot(&cluster.hosts[0].namespace, &data_dir), "the boot unit");
     assert_eq!(reached(&outsider, &hosts[..1], CLOSED), [false], "closed after a reboot");
 
-    let (sent, answered) = answers_during(&outsider, &hosts[..1], || {
+    assert_closed_during(&outsider, &hosts[..1], || {
         cluster.join(0, 2);
         cluster.restart(0);
         cluster.wait_healthy();
     });
-    assert!(sent > SENT_MIN, "only {sent} datagrams were sent: too few for this test");
-    assert_eq!(answered, 0, "the host opened, for {answered} of {sent} datagrams");
     assert_eq!(reached(&outsider, &hosts[..1], OPEN), [true]);
 }

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use appliance_tests::packets::{self, answers_during};
+use appliance_tests::closed_port::assert_closed_during;
+use appliance_tests::packets;
 use appliance_tests::router::{Routed, endpoint};
 use appliance_tests::testbed::{object, policy};
 
@@ -117,7 +118,7 @@ fn forwarded_traffic_stays_blocked_during_changes_and_restarts() {
     testbed.node.apply(&[endpoint("eth0", "h1", ""), eth1.clone(), change(0)].concat());
     let to = IpAddr::V4(testbed.p1.ipv4);
     assert!(!packets::udp(&testbed.p0.namespace, to, 8055));
-    let (sent, answered) = answers_during(&testbed.p0, to, || {
+    assert_closed_during(&testbed.p0, &[to], || {
         for round in 1..15 {
             testbed.node.apply(&change(round));
             testbed.node.delete("hep", "r-eth1");
@@ -127,7 +128,6 @@ fn forwarded_traffic_stays_blocked_during_changes_and_restarts() {
         testbed.node.run();
         testbed.node.wait_enforced();
     });
-    assert!(sent > 100 && answered == 0, "{answered} of {sent} datagrams got through");
     (0..3).for_each(|number| testbed.node.delete("gnp", &format!("p{number}")));
     assert!(
         packets::udp(&testbed.p0.namespace, to, 8055),

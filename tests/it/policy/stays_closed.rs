@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use appliance_tests::closed_port::assert_closed_during;
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::packets::{self, answers_during};
+use appliance_tests::packets::{self};
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 /// Time limit for the repair of the ruleset.
@@ -18,7 +19,7 @@ fn host_stays_closed_while_the_node_restarts() {
         &mut testbed.node,
         appliance_tests::node::Node::prepare(&testbed.h2, "unused", &[]),
     );
-    let (sent, answered) = answers_during(&testbed.x, testbed.h1.ipv4.into(), || {
+    assert_closed_during(&testbed.x, &[testbed.h1.ipv4.into()], || {
         for _ in 0..6 {
             node.kill();
             node.run();
@@ -27,8 +28,6 @@ fn host_stays_closed_while_the_node_restarts() {
         node.run();
         node.wait_enforced();
     });
-    assert!(sent > 30, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "answers during the restarts: of {sent} datagrams");
     node.stop();
     assert!(!testbed.reaches(8055) && testbed.reaches(22), "the policy stays without the node");
     node.run();
@@ -125,9 +124,8 @@ fn host_stays_closed_during_policy_changes() {
             ),
         )
     };
-    let (sent, answered) = answers_during(&testbed.x, testbed.h1.ipv4.into(), || {
+    assert_closed_during(&testbed.x, &[testbed.h1.ipv4.into()], || {
         (0..20).for_each(|round| testbed.node.apply(&change(round)))
     });
-    assert!(sent > 100 && answered == 0, "{answered} of {sent} datagrams got through");
     assert!(testbed.h2_reaches(8055), "h2 is allowed, so the policies were enforced");
 }

@@ -4,9 +4,10 @@
 use std::io::{Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use appliance_tests::closed_port::CLOSED;
 use appliance_tests::cluster::{PEER_PORT, name, port};
 use appliance_tests::ctl::{CommandOutput, run};
-use appliance_tests::enforcement::{CLOSED, OPEN, endpoints, reached};
+use appliance_tests::enforcement::{OPEN, endpoints, reached};
 use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::Listeners;
