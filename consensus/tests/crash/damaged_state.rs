@@ -16,9 +16,6 @@ use crate::{
     writer,
 };
 
-/// How often each kind of damage is tested.
-const ROUNDS: u64 = 4;
-
 /// Answers before the writer is stopped. This is enough for several checkpoints and compactions of the log.
 const ACKS_PER_ROUND: usize = 700;
 
@@ -34,15 +31,25 @@ enum Damage {
 }
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn damaged_database_is_repaired_from_snapshot_and_log() {
+    damage_and_repair(1);
+}
+
+#[test]
+#[ignore = "long: make test-all runs it"]
+fn repaired_database_can_be_damaged_and_repaired_again() {
+    damage_and_repair(4);
+}
+
+/// Each kind of damage hits its database this many times.
+fn damage_and_repair(rounds: u64) {
     let mut rng = Rng::new("damaged state");
     let mut repaired = 0;
     for damage in [Damage::Flip, Damage::Truncate, Damage::Garbage, Damage::Remove] {
         let folder = Folder::new();
         let (data, acks) = (folder.path().join("data"), folder.path().join("acks"));
         let seen = folder.path().join("seen");
-        for round in 1..=ROUNDS {
+        for round in 1..=rounds {
             write_some(&data, &acks);
             check_exports(&data.join("store"))
                 .unwrap_or_else(|error| panic!("{damage:?}, before the damage of round {round}: {error}"));

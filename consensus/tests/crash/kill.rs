@@ -14,9 +14,6 @@ use crate::{
 /// Members that are killed in parallel. They share the disk and the processor, which varies the timing.
 const MEMBERS: u64 = 4;
 
-/// Starts of each member.
-const STARTS: u64 = 90;
-
 /// The longest time until a kill. After a short time the member is still starting.
 const RUN_MS: u64 = 250;
 
@@ -31,26 +28,36 @@ const WRITES_MIN: usize = 25;
 const VERIFY_EVERY: u64 = 3;
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn killed_member_loses_no_acknowledged_write() {
+    kill_members(12);
+}
+
+#[test]
+#[ignore = "long: make test-all runs it"]
+fn member_loses_no_acknowledged_write_in_many_kills() {
+    kill_members(90);
+}
+
+/// Starts and kills each member this many times.
+fn kill_members(starts: u64) {
     let mut rng = Rng::new("kill");
     let members: Vec<_> = (0..MEMBERS)
         .map(|_| {
             let seed = rng.below(u64::MAX);
-            thread::spawn(move || start_and_kill(Rng::from(seed)))
+            thread::spawn(move || start_and_kill(Rng::from(seed), starts))
         })
         .collect();
     let written: usize = members.into_iter().map(|member| member.join().expect("a member")).sum();
-    eprintln!("kill: {} kills, {written} acknowledged transactions, none lost", MEMBERS * STARTS);
-    let due = MEMBERS * (STARTS / WRITES_EVERY) * WRITES_MIN as u64;
+    eprintln!("kill: {} kills, {written} acknowledged transactions, none lost", MEMBERS * starts);
+    let due = MEMBERS * (starts / WRITES_EVERY) * WRITES_MIN as u64;
     assert!(written as u64 >= due, "only {written} transactions were acknowledged, not {due}");
 }
 
-fn start_and_kill(mut rng: Rng) -> usize {
+fn start_and_kill(mut rng: Rng, starts: u64) -> usize {
     let folder = Folder::new();
     let (data, acks) = (folder.path().join("data"), folder.path().join("acks"));
     let (seen, store) = (folder.path().join("seen"), data.join("store"));
-    for start in 1..=STARTS {
+    for start in 1..=starts {
         let (acks_before, quarantined_before) = (acks::count(&acks), quarantined(&store));
         let mut writer = writer::spawn(&data, &acks);
         if start % WRITES_EVERY == 0 {

@@ -13,8 +13,8 @@ use crate::{
 };
 use rustix::process::{Signal, kill_process};
 
-/// The number of power failures.
-const CUTS: usize = 36;
+/// The writer must answer so many writes between two failures. On a slow machine, it would otherwise never answer one.
+const WRITES_MIN: usize = 15;
 
 /// One of this many failures is followed by another one during the recovery.
 const AGAIN_EVERY: usize = 4;
@@ -25,8 +25,17 @@ const PAUSE_MS: u64 = 400;
 const IMAGE_BYTES: u64 = 384 * 1_024 * 1_024;
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn power_failure_loses_no_acknowledged_write() {
+    cut_power(2 * AGAIN_EVERY);
+}
+
+#[test]
+#[ignore = "long: make test-all runs it"]
+fn many_power_failures_lose_no_acknowledged_write() {
+    cut_power(36);
+}
+
+fn cut_power(cuts: usize) {
     if !available("power cut") {
         return;
     }
@@ -39,7 +48,8 @@ fn power_failure_loses_no_acknowledged_write() {
     let disk = Mounted::new(&image, &mount);
     let mut writer = writer::spawn(&disk.path().join("data"), &acks);
     let seen = folder.path().join("seen");
-    for cut in 1..=CUTS {
+    for cut in 1..=cuts {
+        writer.wait_for_acks(&acks, acks::count(&acks) + WRITES_MIN);
         thread::sleep(Duration::from_millis(20 + rng.below(PAUSE_MS)));
         writer.assert_running(&acks);
         freeze(&writer);
@@ -60,8 +70,7 @@ fn power_failure_loses_no_acknowledged_write() {
     }
     writer.kill();
     let written = acks::count(&acks);
-    eprintln!("power cut: {CUTS} cuts, {written} acknowledged transactions, none lost");
-    assert!(written > 500, "only {written} transactions were acknowledged: the writer hardly ran");
+    eprintln!("power cut: {cuts} cuts, {written} acknowledged transactions, none lost");
 }
 
 /// Starts another writer on a second copy, simulates a power failure soon after, and replaces the first copy by the

@@ -4,13 +4,19 @@
 use std::thread;
 use std::time::Duration;
 
-use appliance_tests::chaos::{Findings, Plan, Recorded, record};
+use appliance_tests::chaos::{Findings, Plan, Recorded, record, record_requests};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::history::revisions::ViolationKind;
 use appliance_tests::history::watches::WatchErrorKind;
+use appliance_tests::netem::Link;
 use appliance_tests::rng::{Rng, seed};
 
-const LOAD: Duration = Duration::from_secs(4);
+/// The size of a load. A fault that strikes once in 40 times then has many chances to show, on a machine of any speed.
+const REQUESTS: usize = 1_200;
+
+/// A follower learns of a commit this much later than the leader. Without that lag, a stale read would usually overlap with the
+/// write that it misses, and some order of both would explain it.
+const LINK_DELAY: Duration = Duration::from_millis(25);
 
 /// Records the history of a load on a cluster. The last node has this fault, if there is one.
 fn recorded_with(fault: Option<&str>, nodes: usize) -> Recorded {
@@ -23,9 +29,13 @@ fn recorded_with(fault: Option<&str>, nodes: usize) -> Recorded {
         let _ = cluster.nodes[last].logged("test build with an injected fault");
         cluster.wait_healthy();
     }
-    record(&cluster.apis(), &Plan { pause: Duration::from_millis(2), ..Plan::of(seed, nodes) }, || {
-        thread::sleep(LOAD);
-    })
+    if nodes > 1 {
+        cluster.make_leader(0);
+        cluster.links(Link { delay: LINK_DELAY, ..Link::default() });
+    }
+
+    let plan = Plan { pause: Duration::from_millis(2), ..Plan::of(seed, nodes) };
+    record_requests(&cluster.apis(), &plan, REQUESTS)
 }
 
 fn findings_with(fault: &str, nodes: usize) -> Findings {
@@ -39,42 +49,34 @@ fn healthy_cluster_passes_every_check() {
     recorded_with(None, 3).assert_valid();
 }
 
-/// On a busy machine, a load can be too small to show the fault. And if a read overlaps with the write that it misses, some order of
-/// both explains it.
-const LOADS_MAX: usize = 5;
-
-/// The findings of the first load in which the fault is detected.
-fn detected(fault: &str, nodes: usize, is_detected: impl Fn(&Findings) -> bool) -> Findings {
-    let mut loads = (0..LOADS_MAX).map(|_| findings_with(fault, nodes));
-    loads.find(is_detected).unwrap_or_else(|| panic!("{fault} was not detected"))
-}
-
 fn is_unexplained(findings: &Findings) -> bool {
     findings.by_search.as_ref().is_some_and(|found| found.starts_with("no order explains"))
 }
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_stale_read() {
-    let findings = detected("stale-read", 3, is_unexplained);
+    let findings = findings_with("stale-read", 3);
+
+    assert!(is_unexplained(&findings));
     assert!(findings.by_revision.iter().any(|violation| violation.kind == ViolationKind::Stale));
     assert_eq!(findings.by_watches, []);
 }
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_lost_write() {
-    let findings = detected("lost-write", 1, is_unexplained);
+    let findings = findings_with("lost-write", 1);
+
+    assert!(is_unexplained(&findings));
     assert!(findings.by_revision.iter().any(|violation| violation.kind == ViolationKind::LostWrite));
     assert_eq!(findings.by_watches, []);
 }
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_skipped_watch_event() {
-    let has_gap =
-        |findings: &Findings| findings.by_watches.iter().any(|error| error.kind == WatchErrorKind::Skipped);
-    assert_eq!(detected("skipped-event", 3, has_gap).by_search, None, "reads and writes are correct");
+    let findings = findings_with("skipped-event", 3);
+
+    assert!(findings.by_watches.iter().any(|error| error.kind == WatchErrorKind::Skipped));
+    assert_eq!(findings.by_search, None, "reads and writes are correct");
 }
 
 /// `images/package` checks the release binary itself.

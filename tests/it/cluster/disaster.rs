@@ -371,7 +371,6 @@ fn wait_followed(cluster: &Cluster, number: usize, new: &str) {
 }
 
 #[test]
-#[ignore = "long: make test-all runs it"]
 fn recover_continues_with_one_member_and_accepts_new_ones() {
     let cluster = &mut Cluster::form(3, seed());
     let api = Api::new(cluster.nodes[2].socket());

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::api::Api;
+use crate::eventually::within;
 use crate::history::operation::{Call, Operation, Outcome, Version};
 use crate::history::watches::{Received, Watched};
 use crate::sets::{SETS, revision};
@@ -36,6 +37,9 @@ const WATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The time limit for the last write, and for all watchers to receive it.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time limit for a given number of requests.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The time between attempts while a node does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
@@ -82,6 +86,21 @@ impl Plan {
 /// # Panics
 /// If `f` panics, or the nodes do not serve again.
 pub fn record(nodes: &[Api], plan: &Plan, f: impl FnOnce()) -> Recorded {
+    record_during(nodes, plan, |_| f())
+}
+
+/// Runs clients and watchers without failures, until the clients have made this number of requests.
+///
+/// # Panics
+/// If the nodes do not serve.
+pub fn record_requests(nodes: &[Api], plan: &Plan, requests: usize) -> Recorded {
+    record_during(nodes, plan, |run| {
+        let recorded = || run.operations.lock().expect("the lock").len();
+        within(LOAD_TIMEOUT, "the requests of the clients", recorded, |recorded| *recorded >= requests);
+    })
+}
+
+fn record_during(nodes: &[Api], plan: &Plan, f: impl FnOnce(&Run<'_>)) -> Recorded {
     let run = Run::new(nodes, plan);
     let (from, initial) = run.initial_state();
     thread::scope(|scope| {
@@ -98,7 +117,7 @@ pub fn record(nodes: &[Api], plan: &Plan, f: impl FnOnce()) -> Recorded {
             })
             .collect();
         let stop_on_panic = StopOnPanic(&run);
-        f();
+        f(&run);
         run.stop.store(true, Ordering::SeqCst);
         for client in clients {
             client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
