@@ -15,38 +15,23 @@ export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
 .PHONY: help run build package image release quick test test-all test-long test-interop test-older-releases test-fuzz test-fuzz-long test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check check-oldest-rust demo bench bench-fleet deny clean
-.PHONY: setup setup-test setup-test-all setup-bench
+.PHONY: build-local setup setup-test setup-test-all setup-bench
 
 help:
-	@echo 'make run       build, and start one node on this host (data in $(RUN_DIR))'
-	@echo 'make package   the Debian package, the RPM and a tarball, in dist/ (ARCH=arm64 for ARM)'
-	@echo 'make image     also the container image'
-	@echo 'make release   all of these for both architectures, if TAG=vX.Y.Z fits the commit'
-	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
-	@echo 'make test      also kernel and end-to-end tests with real packets'
-	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
-	@echo 'make test-long       the long tests of failures and sizes, and the long simulations (part of test-all, but not of CI)'
-	@echo 'make test-interop    the other clients, and the newest release (part of test-all)'
-	@echo 'make test-older-releases  rolling upgrades from the older releases (part of test-all, but not of CI)'
-	@echo 'make test-fuzz       each fuzz target with a fixed seed (part of test-all)'
-	@echo 'make test-fuzz-long  each fuzz target for ten minutes, with a new seed'
-	@echo 'make test-random     make test and make test-long with new seeds'
-	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
-	@echo 'make test-boot       install, reboot, upgrade and remove both packages, and run the image, in virtual machines'
-	@echo 'make test-nmap       nmap checks status beside Docker and WireGuard, in a virtual machine (part of test-boot)'
-	@echo 'make test-web        the web page in Chromium (part of test-all)'
-	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
-	@echo 'make test-ansible    the Ansible collection, over SSH against three hosts (part of test-all)'
-	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
-	@echo 'make bench     compare the speed with ufw, firewalld, etcd, kubectl and nft (release build, about an hour; ONLY=peers for one part)'
-	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes, BASELINE=COMMIT to compare)'
-	@echo 'make check     formatting, linters, types and documentation, warnings denied'
-	@echo 'make check-oldest-rust  compile everything with the oldest Rust that the README names (needs rustup)'
-	@echo 'make deny      check advisories, licences and banned dependencies'
+	@echo 'make run      build, and start one node on this host, with its data in $(RUN_DIR)'
+	@echo 'make demo     show which packets pass before and after a policy, between two network namespaces'
+	@echo 'make test     run the unit tests, and the end-to-end tests with real packets'
+	@echo 'make package  build the Debian package, the RPM and a tarball in dist/ (ARCH=arm64 for ARM)'
+	@echo 'make bench    compare the speed with ufw, firewalld, etcd, kubectl and nft (about an hour)'
+	@echo 'make clean    delete everything that was built'
+	@echo 'CONTRIBUTING.md lists the targets for developers.'
+
+# The binary of `make run` and `make demo`.
+build-local: setup
+	cargo build --profile local
 
 # The node would warn that the seed of the tests is not a setting.
-run: setup
-	cargo build --profile local
+run: build-local
 	@mkdir -p $(RUN_DIR)
 	@env -u APPLIANCE_SEED sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
 
@@ -130,9 +115,8 @@ test-nmap:
 	$(MAKE) package ARCH=amd64
 	$(ROOT) tests/boot/nmap
 
-demo: setup-test
-	cargo build --release -p appliance -p appliance-bench --bin appliance --bin demo
-	$(ROOT) target/release/demo
+demo: build-local
+	$(ROOT) tests/demo target/local/appliance
 
 bench: setup-bench
 	$(BUILD_BENCH)
@@ -158,7 +142,7 @@ check:
 	cargo fmt --all --check
 	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py
-	shellcheck -x .ci/run tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x .ci/run .ci/cache tests/demo tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
 	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
 	shellcheck -x .github/prepare
