@@ -11,7 +11,7 @@ use std::{
 use crate::{
     acks,
     folder::{Folder, check_exports, quarantined},
-    rng::Rng,
+    rng::{Rng, seed},
     verify::verify,
     writer,
 };
@@ -43,7 +43,7 @@ fn repaired_database_can_be_damaged_and_repaired_again() {
 
 /// Each kind of damage hits its database this many times.
 fn damage_and_repair(rounds: u64) {
-    let mut rng = Rng::new("damaged state");
+    let mut rng = Rng::new(seed());
     let mut repaired = 0;
     for damage in [Damage::Flip, Damage::Truncate, Damage::Garbage, Damage::Remove] {
         let folder = Folder::new();

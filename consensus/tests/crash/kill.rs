@@ -6,7 +6,7 @@ use std::{thread, time::Duration};
 use crate::{
     acks,
     folder::{Folder, check_exports, quarantined},
-    rng::Rng,
+    rng::{Rng, seed},
     verify::verify,
     writer,
 };
@@ -40,11 +40,11 @@ fn member_loses_no_acknowledged_write_in_many_kills() {
 
 /// Starts and kills each member this many times.
 fn kill_members(starts: u64) {
-    let mut rng = Rng::new("kill");
+    let mut rng = Rng::new(seed());
     let members: Vec<_> = (0..MEMBERS)
         .map(|_| {
             let seed = rng.below(u64::MAX);
-            thread::spawn(move || start_and_kill(Rng::from(seed), starts))
+            thread::spawn(move || start_and_kill(Rng::new(seed), starts))
         })
         .collect();
     let written: usize = members.into_iter().map(|member| member.join().expect("a member")).sum();

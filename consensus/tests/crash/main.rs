@@ -13,6 +13,8 @@ mod folder;
 mod kill;
 mod loop_device;
 mod power_cut;
+#[path = "../../../tests/src/rng.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
 mod rng;
 mod verify;
 mod writer;

@@ -7,7 +7,7 @@ use crate::{
     acks,
     folder::Folder,
     loop_device::{Mounted, available, copy_image, make_image},
-    rng::Rng,
+    rng::{Rng, seed},
     verify::verify,
     writer::{self, Writer},
 };
@@ -39,7 +39,7 @@ fn cut_power(cuts: usize) {
     if !available("power cut") {
         return;
     }
-    let mut rng = Rng::new("power cut");
+    let mut rng = Rng::new(seed());
     let folder = Folder::new();
     let [image, copy, second_copy] = ["image", "copy", "second-copy"].map(|name| folder.path().join(name));
     let (mount, copy_mount) = (folder.path().join("mount"), folder.path().join("copy_mount"));
