@@ -73,7 +73,7 @@ impl Node {
             environment: Vec::new(),
             wrapper: Vec::new(),
             binary: prerequisites::appliance(),
-            directory: surroundings::node_directory(),
+            directory: TempDir::with_prefix("appliance-").expect("a temporary directory"),
             process: None,
             _room: room,
         };
