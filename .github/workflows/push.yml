@@ -28,6 +28,11 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: .github/prepare
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/appliance-ci
+          key: ci-${{ hashFiles('Cargo.lock', 'tests/setup', 'tests/data/releases/commits', 'tests/clients/**') }}
+          restore-keys: ci-
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
