@@ -192,11 +192,7 @@ impl Installation {
         for kind in KINDS {
             for object in self.list(kind)["items"].as_array().expect("a list") {
                 let metadata = &object["metadata"];
-                // The release lacks this label, which is written only when no member of its version is left.
-                let mut labels = metadata["labels"].as_object().cloned().unwrap_or_default();
-                labels.remove("appliance/guests");
-                let content =
-                    json!({"labels": labels, "annotations": metadata["annotations"], "spec": object["spec"]});
+                let content = json!({"labels": metadata["labels"], "annotations": metadata["annotations"], "spec": object["spec"]});
                 objects.insert(format!("{kind}/{}", metadata["name"].as_str().expect("a name")), content);
             }
         }
