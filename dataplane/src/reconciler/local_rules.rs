@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use appliance_resources::AnyResource;
-use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::host::state::{Gap, GapKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -38,11 +36,12 @@ impl LocalRules {
         let earlier = std::mem::replace(&mut self.known, self.wanted.borrow_and_update().clone());
         self.is_changed |= earlier != self.known;
         let deleted = earlier.into_keys().filter(|key| !self.known.contains_key(key)).map(Update::Deleted);
-        deleted.chain(self.known.values().map(|local| Update::Set(Box::new(with_timer(local))))).collect()
+        let objects = self.known.values().map(|local| timers::with_timer(local.object.clone(), local.timer));
+        deleted.chain(objects.map(|object| Update::Set(Box::new(object)))).collect()
     }
 
-    pub(super) fn timers(&self) -> BTreeSet<Time> {
-        self.known.values().map(timer).collect()
+    pub(super) fn timers(&self) -> BTreeSet<u16> {
+        self.known.values().map(|local| local.timer).collect()
     }
 
     /// Fills the sets that are new, or whose end has changed. A trial has its own copies of them.
@@ -53,7 +52,7 @@ impl LocalRules {
     ) -> Result<(), NftError> {
         for local in self.known.values() {
             for prefix in ["", trial_rules::PREFIX] {
-                let set = format!("{prefix}{}", timers::set(timer(local)));
+                let set = format!("{prefix}{}", timers::set(local.timer));
                 let is_running = enforcer.was_filled(&set) && self.filled.get(&set) == Some(&local.ends);
                 if ruleset.sets.contains_key(&set) && !is_running {
                     let left = local.ends.saturating_duration_since(Instant::now()).max(TIMEOUT_MIN);
@@ -75,24 +74,4 @@ impl LocalRules {
         };
         self.known.values().filter_map(gap).collect()
     }
-}
-
-fn timer(local: &LocalObject) -> Time {
-    Time(local.timer.into())
-}
-
-fn with_timer(local: &LocalObject) -> AnyResource {
-    let (mut object, end) = (local.object.clone(), timer(local).to_string());
-    match &mut object {
-        AnyResource::GlobalNetworkPolicy(policy) => {
-            for rule in policy.spec.ingress.iter_mut().chain(&mut policy.spec.egress) {
-                rule.metadata.get_or_insert_default().annotations.insert(EXPIRES.to_owned(), end.clone());
-            }
-        }
-        AnyResource::GlobalNetworkSet(block) => {
-            block.metadata.annotations.insert(EXPIRES.to_owned(), end);
-        }
-        _ => {}
-    }
-    object
 }

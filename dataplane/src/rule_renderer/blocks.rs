@@ -10,7 +10,8 @@ use appliance_resources::packet::stage::Stage;
 use crate::nft::{Chain, Expr, Family, Interim, Op, Rule, Side};
 use crate::policy::desired::Blocked;
 use crate::rule_renderer::base_chains::{accept_ipv6, hook};
-use crate::rule_renderer::{Table, failsafe_chains, names, purposes, timers};
+use crate::rule_renderer::timers::End;
+use crate::rule_renderer::{Table, failsafe_chains, names, purposes};
 
 /// The name of the base chain.
 pub(crate) const CHAIN: &str = "blocks";
@@ -31,11 +32,9 @@ pub(super) fn render(table: &mut Table<'_>) {
         let (rules, before, verdict) = match blocked {
             Blocked::Always => (&mut base, None, Expr::goto(BLOCKED)),
             Blocked::Timed => (&mut base, None, Expr::jump(TIMED)),
-            Blocked::Until(end) => (
-                &mut timed,
-                timers::is_running(table, *end).or(Some(Expr::Before(*end))),
-                Expr::goto(BLOCKED),
-            ),
+            Blocked::Until(end) => {
+                (&mut timed, Some(End::decode(table, *end).not_reached()), Expr::goto(BLOCKED))
+            }
         };
         for family in Family::ALL {
             let set = names::ip_set(id, *kinds.get(family));

@@ -53,7 +53,6 @@ pub(crate) mod trial_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::expiry::Time;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::stage::{OnDeny, Stage};
 
@@ -79,8 +78,8 @@ pub struct RenderOptions {
     pub samples: bool,
     /// Whether the kernel has labels for connections.
     pub labels: bool,
-    /// The ends of rules and blocks that stand for the timers of local rules.
-    pub timers: BTreeSet<Time>,
+    /// The numbers of the timers of local rules.
+    pub timers: BTreeSet<u16>,
     /// How long lists are divided.
     pub parts: PartSizes,
 }

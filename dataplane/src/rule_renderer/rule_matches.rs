@@ -14,7 +14,8 @@ use crate::nft::{Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetK
 use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
-use crate::rule_renderer::{Table, names, timers};
+use crate::rule_renderer::timers::End;
+use crate::rule_renderer::{Table, names};
 
 /// More networks get a set. The kernel refuses rules with more than 128 expressions, and the comparison with a prefix needs three.
 const COMPARED_SOURCES_MAX: usize = 16;
@@ -184,17 +185,19 @@ fn at_interfaces(alternatives: Vec<Vec<Expr>>, side: Side, patterns: &[String]) 
 
 /// The match of a local rule. After it, nft 1.1 refuses addresses and rejections, unless a match of the family follows.
 fn timer(table: &Table<'_>, rule: &PolicyRule) -> Option<Expr> {
-    timers::is_running(table, rule.options.expires?)
+    match End::decode(table, rule.options.expires?) {
+        End::At(_) => None,
+        timer @ End::Timer(_) => Some(timer.not_reached()),
+    }
 }
 
 /// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.
 fn lifetime(table: &Table<'_>, rule: &PolicyRule) -> Vec<Expr> {
-    let Some(end) = rule.options.expires else { return Vec::new() };
-    if timer(table, rule).is_some() {
-        return Vec::new();
-    }
+    let end = rule.options.expires.map(|end| End::decode(table, end));
+    let Some(end @ End::At(_)) = end else { return Vec::new() };
+
     let start = (rule.action != Action::Deny).then(|| Expr::NotBefore(EARLIEST.into()));
-    start.into_iter().chain([Expr::Before(end)]).collect()
+    start.into_iter().chain([end.not_reached()]).collect()
 }
 
 fn icmp_matches(icmp: Option<IcmpMatch>, not_icmp: Option<IcmpMatch>, family: Family) -> Vec<Expr> {

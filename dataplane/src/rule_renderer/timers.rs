@@ -1,25 +1,67 @@
 //! The timers of local rules. Such a rule applies while a set has members, which the kernel removes without a clock or a process.
+//! The saved ruleset has no members of timed sets, so a reboot ends these rules.
 //!
-//! The calculation treats it as any rule with an end. That end is the number of the timer, as a time in 1970. The saved ruleset has
-//! no members of timed sets, so a reboot ends these rules.
+//! The calculation reads the end of a rule or a block from an annotation, which holds a time. So [`with_timer`] writes timer `n`
+//! as `n` seconds after 1970, and [`End::decode`] reads it back. No other file knows this encoding.
 
-use appliance_resources::expiry::Time;
+use appliance_resources::AnyResource;
+use appliance_resources::expiry::{EXPIRES, Time};
 
 use crate::nft::{Expr, Set, SetKind};
 use crate::rule_renderer::Table;
 
-/// The name of the set.
-pub(crate) fn set(timer: Time) -> String {
-    format!("timer_{}", timer.0)
+/// When a rule or a block stops applying.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// At this time of day.
+    At(Time),
+    /// When the set of this timer becomes empty.
+    Timer(u16),
 }
 
+impl End {
+    /// Reads the end that the calculation has found for a rule or a block.
+    pub(super) fn decode(table: &Table<'_>, end: Time) -> End {
+        match u16::try_from(end.0) {
+            Ok(timer) if table.options.timers.contains(&timer) => End::Timer(timer),
+            _ => End::At(end),
+        }
+    }
+
+    /// The match for the packets before this end.
+    pub(super) fn not_reached(self) -> Expr {
+        match self {
+            End::At(time) => Expr::Before(time),
+            End::Timer(timer) => Expr::NfProtoSet { set: set(timer) },
+        }
+    }
+}
+
+/// A local policy or block as the calculation gets it: with a timer as its end.
+pub(crate) fn with_timer(mut object: AnyResource, timer: u16) -> AnyResource {
+    let end = Time(timer.into()).to_string();
+    match &mut object {
+        AnyResource::GlobalNetworkPolicy(policy) => {
+            for rule in policy.spec.ingress.iter_mut().chain(&mut policy.spec.egress) {
+                rule.metadata.get_or_insert_default().annotations.insert(EXPIRES.to_owned(), end.clone());
+            }
+        }
+        AnyResource::GlobalNetworkSet(block) => {
+            block.metadata.annotations.insert(EXPIRES.to_owned(), end);
+        }
+        _ => {}
+    }
+    object
+}
+
+/// The name of the set of a timer.
+pub(crate) fn set(timer: u16) -> String {
+    format!("timer_{timer}")
+}
+
+/// Adds the sets of all timers.
 pub(super) fn render(table: &mut Table<'_>) {
     for timer in &table.options.timers {
         table.add_set(set(*timer), Set::timed(SetKind::Families));
     }
-}
-
-/// The match for a rule with this end, if it stands for a timer.
-pub(super) fn is_running(table: &Table<'_>, end: Time) -> Option<Expr> {
-    table.options.timers.contains(&end).then(|| Expr::NfProtoSet { set: set(end) })
 }
