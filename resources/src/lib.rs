@@ -14,6 +14,7 @@
 //! * [`AnyResource::set_defaults`] sets omitted fields, and [`AnyResource::validate`] reports each wrong value as a
 //!   [`FieldError`].
 //! * [`ReportedAddresses`] adds the addresses that hosts report to their HostEndpoints.
+//! * [`address`] has the IP versions, and sets of addresses as ranges of numbers.
 //! * [`host`] and [`network`] describe what a node knows about its host.
 //! * [`packet`] has the terms that the dataplane shares with the crate `appliance-analysis`.
 //! * [`protection`], [`blocks`] and [`rule::options`] are the labels and annotations that have an effect here, but not in Calico.
@@ -29,6 +30,7 @@
 //! To add a field, change the type in `kinds`, and add cases to `testdata/validate`. Do not add a default for existing
 //! objects: every `kubectl apply` would then show a change.
 
+pub mod address;
 mod as_number;
 pub mod blocks;
 pub mod command;

@@ -9,7 +9,8 @@ use appliance_host::listeners::tunnels::Tunnels;
 use appliance_host::listeners::{ipsec, socket_options};
 use appliance_host::sockets::listeners;
 pub use appliance_host::sockets::listeners::ports;
-use appliance_resources::host::listener::{Listener, any_address};
+use appliance_resources::address::Family;
+use appliance_resources::host::listener::Listener;
 use appliance_resources::packet::{TCP, UDP};
 
 /// All listeners, sorted by port. Without sock_diag, a socket counts for all interfaces, and one at `::` for IPv4 too.
@@ -39,7 +40,7 @@ pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {
         }
         let is_raw = listener.port == 0;
         if listener.address == Ipv6Addr::UNSPECIFIED && !options.is_ipv6_only && !is_raw {
-            all.insert(Listener { address: any_address(true), ..listener.clone() });
+            all.insert(Listener { address: Family::V4.unspecified(), ..listener.clone() });
         }
         all.insert(listener);
     }

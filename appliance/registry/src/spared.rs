@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use appliance_cluster::records::{self, ADDRESSES, MEMBERS, MemberRecord, reported_addresses};
 use appliance_planner::nets::NetSet;
+use appliance_resources::address::Family;
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
 use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader};
@@ -42,8 +43,10 @@ pub(crate) fn members(reader: &Reader) -> Result<BTreeMap<IpAddr, Owner>, Fatal>
                     .entry(*address)
                     .or_insert_with(|| Owner { name: member.name.clone(), is_current: false });
             }
-            for is_ipv4 in [true, false] {
-                if let Some(newest) = member.seen.iter().find(|address| address.is_ipv4() == is_ipv4) {
+            for family in Family::ALL {
+                if let Some(newest) =
+                    member.seen.iter().find(|address| Family::of_address(**address) == family)
+                {
                     owners.insert(*newest, current(&member.name));
                 }
             }

@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::nf_tables::{NfTables, OWN_TABLE};
 use crate::routes::Routes;
 
 /// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.
-const LEGACY_TABLES: [(&str, bool); 2] =
-    [("/proc/thread-self/net/ip_tables_names", true), ("/proc/thread-self/net/ip6_tables_names", false)];
+const LEGACY_TABLES: [(&str, Family); 2] = [
+    ("/proc/thread-self/net/ip_tables_names", Family::V4),
+    ("/proc/thread-self/net/ip6_tables_names", Family::V6),
+];
 
 /// Reads the rules in the network namespace of the thread that opens it.
 pub struct NatReader {
@@ -46,9 +49,9 @@ impl NatReader {
             }
         }
         rules.extend(LEGACY_TABLES.into_iter().filter(|(path, _)| has_table(path, "nat")).map(
-            |(_, is_ipv4)| NatRule {
+            |(_, family)| NatRule {
                 table: "nat of iptables-legacy".to_owned(),
-                conditions: vec![NatCondition::Ipv4(is_ipv4)],
+                conditions: vec![NatCondition::Family(family)],
                 unless: Vec::new(),
                 target: None,
             },

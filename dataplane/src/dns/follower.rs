@@ -140,7 +140,7 @@ impl Follower {
         let before = addresses.clone();
         let mut failure = None;
         for (family, result) in results {
-            let is_of_family = |address: &IpAddr| Family::of(&(*address).into()) == family;
+            let is_of_family = |address: &IpAddr| Family::of_address(*address) == family;
             match result {
                 Ok(answer) => {
                     addresses.retain(|address| !is_of_family(address));

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use appliance_host::network::resolvers;
@@ -61,7 +61,7 @@ async fn one_family(servers: &[SocketAddr], name: &str, family: Family) -> Resul
         let why = match timeout(SERVER_TIMEOUT, ask(*server, name, family)).await {
             Ok(Ok(Response { outcome: Outcome::Answer, addresses, ttl, .. })) => {
                 let addresses =
-                    addresses.into_iter().filter(|address| Family::of(&(*address).into()) == family);
+                    addresses.into_iter().filter(|address| Family::of_address(*address) == family);
                 return Ok(Answer { addresses: addresses.collect(), ttl: Duration::from_secs(ttl.into()) });
             }
             Ok(Ok(Response { outcome: Outcome::Refused, .. })) => "refuses the query".to_owned(),
@@ -81,8 +81,7 @@ async fn ask(server: SocketAddr, name: &str, family: Family) -> io::Result<Respo
     let parse =
         |bytes: &[u8]| Response::parse(bytes).filter(|response| response.id == id && response.name == name);
 
-    let any: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any = Family::of_address(server.ip()).unspecified();
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     socket.send(&query).await?;

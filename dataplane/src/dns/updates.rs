@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 
 use crate::nft::Family;
+use crate::nft::family::nfproto_number;
 
 /// The `SO_PRIORITY` of the datagrams.
 pub(super) const PRIORITY: u32 = 0x6170_0020;
@@ -35,7 +36,7 @@ pub(super) enum Update {
 pub(super) fn key(list: u64, family: Family, adds: bool) -> [u8; 8] {
     let mut key = list.to_le_bytes();
     key[0] = (list % GROUPS) as u8;
-    key[1] = 2 * family.number() + u8::from(adds);
+    key[1] = 2 * nfproto_number(family) + u8::from(adds);
     key
 }
 
@@ -62,7 +63,7 @@ impl Updates {
         for update in updates {
             let (Update::Add { list, address } | Update::Remove { list, address }) = *update;
             let adds = matches!(update, Update::Add { .. });
-            self.send(key(list, Family::of(&address.into()), adds), address);
+            self.send(key(list, Family::of_address(address), adds), address);
         }
     }
 

@@ -61,7 +61,7 @@ pub fn add_rules(ruleset: &mut Ruleset, flows: &[Flow]) {
 }
 
 fn start_if(flow: &Flow) -> Vec<Expr> {
-    let (op, family) = (Op::Eq, Family::of(&flow.source.ip().into()));
+    let (op, family) = (Op::Eq, Family::of_address(flow.source.ip()));
     let mut exprs = vec![Expr::NfProto(family), Expr::L4Proto { op, protocol: flow.protocol }];
     for (side, end) in [(Side::Source, flow.source), (Side::Destination, flow.destination)] {
         exprs.push(Expr::Address { side, op, net: end.ip().into() });

@@ -7,9 +7,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::address::Family;
 use ipnet::IpNet;
 
-use crate::nft::family::Family;
+use crate::nft::family::nfproto_name;
 
 /// A larger chunk is split in two. A change copies one chunk and, for 100,000 members, about 400 pointers.
 const CHUNK_MAX: usize = 512;
@@ -65,7 +66,7 @@ impl fmt::Display for Element {
             Element::Net(net) => write!(f, "{net}"),
             Element::AddressPort { address, protocol, port } => write!(f, "{address} . {protocol} . {port}"),
             Element::ProtocolPort { protocol, port } => write!(f, "{protocol} . {port}"),
-            Element::Family(family) => f.write_str(family.nfproto()),
+            Element::Family(family) => f.write_str(nfproto_name(*family)),
         }
     }
 }

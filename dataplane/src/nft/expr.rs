@@ -7,12 +7,11 @@
 //! active, so use a named set of kind `SetKind::Nets` instead. The family of the table is `inet`, so a rule that
 //! matches addresses starts with [`Expr::NfProto`].
 
+use appliance_resources::address::Family;
 use appliance_resources::expiry::Time;
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::Limit;
 use ipnet::IpNet;
-
-use crate::nft::family::Family;
 
 /// The kernel's limit for a log prefix, without the terminating zero.
 const LOG_PREFIX_BYTES: usize = 127;

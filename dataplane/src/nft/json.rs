@@ -8,6 +8,7 @@ use nftables::schema::{Chain, FlushObject, NfCmd, NfListObject, Table};
 use nftables::types::{NfChainPolicy, NfChainType, NfFamily, NfHook};
 use serde_json::{Value, json};
 
+use crate::nft::family::nfproto_name;
 use crate::nft::rule_text::escape_interface;
 use crate::nft::ruleset::{Element, Hook, SetKind};
 use crate::nft::script::{set_flags, set_types, whole_seconds};
@@ -142,7 +143,7 @@ fn member(kind: SetKind, element: &Element) -> Value {
         Element::Net(net) => json!(net.addr()),
         Element::AddressPort { address, protocol, port } => json!({ "concat": [address, protocol, port] }),
         Element::ProtocolPort { protocol, port } => json!({ "concat": [protocol, port] }),
-        Element::Family(family) => json!(family.nfproto()),
+        Element::Family(family) => json!(nfproto_name(*family)),
     }
 }
 

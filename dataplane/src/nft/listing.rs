@@ -12,6 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
+use crate::nft::family::{nfproto_name, nfproto_number};
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::ruleset::{
     DEFAULT_DYNAMIC_SIZE, DNS, Element, Elements, Family, Hook, HookPoint, Set, SetKind, Verdict, VerdictMap,
@@ -216,7 +217,8 @@ fn list<'a>(fields: &'a Map<String, Value>, field: &str) -> Vec<&'a Value> {
 fn element(kind: SetKind, member: &Member) -> Option<Element> {
     match (kind, member) {
         (SetKind::Families, Member::Other(member)) => {
-            let is_family = |family: &Family| **member == family.nfproto() || **member == family.number();
+            let is_family =
+                |family: &Family| **member == nfproto_name(*family) || **member == nfproto_number(*family);
             Family::ALL.into_iter().find(is_family).map(Element::Family)
         }
         (SetKind::Addresses(_) | SetKind::Nets(_), Member::Address(address)) => {

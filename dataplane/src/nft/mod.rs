@@ -12,7 +12,7 @@ pub mod elements;
 mod expr;
 #[cfg(test)]
 pub(crate) mod fake;
-pub mod family;
+pub(crate) mod family;
 pub mod features;
 pub(crate) mod filters;
 pub mod fingerprint;

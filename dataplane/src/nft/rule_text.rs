@@ -4,6 +4,7 @@
 
 use appliance_resources::rule::options::Limit;
 
+use crate::nft::family::nfproto_name;
 use crate::nft::ruleset::{
     CtState, DNS_QUEUE, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEEN_REPLY,
     SEVERED, SEVERED_MASK, SetUpdate, Side, Verdict,
@@ -20,7 +21,7 @@ fn expr(expr: &Expr) -> String {
         Expr::HasInterface(Side::Source) => "meta iif != 0".to_owned(),
         Expr::HasInterface(Side::Destination) => "meta oif != 0".to_owned(),
         Expr::Dispatch { side, map } => format!("{} vmap @{map}", interface_key(*side)),
-        Expr::NfProto(family) => format!("meta nfproto {}", family.nfproto()),
+        Expr::NfProto(family) => format!("meta nfproto {}", nfproto_name(*family)),
         Expr::NfProtoSet { set } => format!("meta nfproto @{set}"),
         Expr::L4Proto { op, protocol } => format!("meta l4proto{}{protocol}", operator(*op)),
         Expr::Address { side, op, net } => {

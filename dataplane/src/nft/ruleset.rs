@@ -19,13 +19,13 @@ pub(crate) const SEVERED_MASK: u32 = SEVERED | 0x1000;
 /// The bit in the status of a connection that has had a packet in each direction: `IPS_SEEN_REPLY`.
 pub(crate) const SEEN_REPLY: u32 = 0x2;
 
+pub use appliance_resources::address::{ByFamily, Family};
 pub use appliance_resources::packet::stage::HookPoint;
 
 pub use crate::nft::elements::{Delta, Element, Elements};
 pub use crate::nft::expr::{
     CtState, Expr, LogPrefix, Op, Per, PortRange, RateLimit, SetUpdate, Side, Verdict,
 };
-pub use crate::nft::family::{ByFamily, Family};
 
 /// The addresses that one limit remembers in each family, with about 3 MB. Further addresses are not limited.
 pub(crate) const SOURCES_MAX: usize = 16_384;

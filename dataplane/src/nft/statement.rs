@@ -21,6 +21,7 @@ use nftables::stmt::{self, Operator, Statement};
 use nftables::types::RejectCode;
 use serde_json::{Value, json};
 
+use crate::nft::family::nfproto_name;
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
 use crate::nft::ruleset::{
     DNS_QUEUE, Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEEN_REPLY, SEVERED,
@@ -68,7 +69,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             key: interface_key(*side),
             data: text(format_args!("@{map}")),
         }),
-        Expr::NfProto(family) => compare(meta(MetaKey::Nfproto), Op::Eq, text(family.nfproto())),
+        Expr::NfProto(family) => compare(meta(MetaKey::Nfproto), Op::Eq, text(nfproto_name(*family))),
         Expr::NfProtoSet { set } => compare(meta(MetaKey::Nfproto), Op::Eq, set_name(set)),
         Expr::L4Proto { op, protocol } => compare(meta(MetaKey::L4proto), *op, number(*protocol)),
         Expr::Address { side, op, net } => {

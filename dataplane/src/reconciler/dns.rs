@@ -178,7 +178,7 @@ impl Dns {
                     .iter()
                     .filter_map(|name| self.follower.addresses().get(name))
                     .flatten();
-                let of_family = addresses.filter(|address| Family::of(&(**address).into()) == family);
+                let of_family = addresses.filter(|address| Family::of_address(**address) == family);
                 set.elements = of_family.copied().map(Element::address).collect();
             }
         }

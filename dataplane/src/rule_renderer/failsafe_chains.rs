@@ -153,13 +153,12 @@ fn link_protocols(table: &Table<'_>) -> Vec<Rule> {
 }
 
 fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule> {
-    let family = if packets.is_ipv4 { Family::V4 } else { Family::V6 };
-    let mut exprs = vec![Expr::NfProto(family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
+    let mut exprs = vec![Expr::NfProto(packets.family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
     exprs.extend(packets.source.map(|source| Expr::port(Side::Source, source)));
     exprs.extend([Expr::port(Side::Destination, packets.destination), Expr::accept()]);
     let is_needed = table.options.always_open.neighbour_discovery
         && packets.is_ingress == (direction == PolicyType::Ingress)
-        && (packets.is_ipv4 || table.structure.settings.ipv6);
+        && (packets.family == Family::V4 || table.structure.settings.ipv6);
     is_needed.then(|| Rule::new("DHCP", exprs))
 }
 

@@ -86,7 +86,7 @@ impl RuleImpact {
                 impact.incomplete.insert(endpoint);
                 return;
             }
-            let version = Some(if packets.is_ipv4 { 4 } else { 6 });
+            let version = Some(packets.family.version());
             let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
             *known = known.filter(|_| *known == version);
         };
@@ -123,7 +123,8 @@ impl RuleImpact {
 impl VerdictChange {
     /// The change without its endpoint and its IP version.
     fn new(changed: &ChangedVerdict, area: &Area) -> VerdictChange {
-        let addresses = |first, last| networks(area.address(first), area.address(last), last - first);
+        let addresses =
+            |first, last| networks(area.family.address(first), area.family.address(last), last - first);
         VerdictChange {
             verdict: changed.verdict,
             endpoints: BTreeSet::new(),

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::address::Family;
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, Kind, Rule};
@@ -47,7 +48,7 @@ impl StandIns {
 
     /// The names at one end of these packets. There are none if that end also has addresses without a name.
     pub(crate) fn names_in(&self, packets: &Area, end: Dimension) -> Vec<String> {
-        let unnamed = unnamed(packets.is_ipv4);
+        let unnamed = unnamed(packets.family);
         if packets.contains(end, unnamed) {
             return Vec::new();
         }
@@ -63,14 +64,11 @@ impl StandIns {
         let patterns = rule.source.domains.iter().chain(&rule.destination.domains);
         let positions: BTreeSet<usize> =
             patterns.flat_map(|pattern| self.matched_by(&domain::canonical(pattern))).collect();
-        let only_ipv4 =
-            rule.ip_version.map(|version| version == 4).or_else(|| evaluator::implied_family(rule));
+        let only_family = evaluator::only_family(rule);
         let mut rules = Vec::new();
-        for is_ipv4 in
-            [true, false].into_iter().filter(|is_ipv4| only_ipv4.is_none_or(|only| only == *is_ipv4))
+        for family in Family::ALL.into_iter().filter(|family| only_family.is_none_or(|only| only == *family))
         {
-            let address =
-                |position: &usize| evaluator::address(unnamed(is_ipv4) + 1 + *position as u128, is_ipv4);
+            let address = |position: &usize| family.address(unnamed(family) + 1 + *position as u128);
             let nets: Vec<IpNet> = positions.iter().map(address).map(IpNet::from).collect();
             for nets in IpNet::aggregate(&nets).chunks(NETS_MAX) {
                 let mut rule = rule.clone();
@@ -94,8 +92,8 @@ impl StandIns {
     }
 }
 
-fn unnamed(is_ipv4: bool) -> u128 {
-    if is_ipv4 { UNNAMED_V4.into() } else { UNNAMED_V6 }
+fn unnamed(family: Family) -> u128 {
+    family.select(UNNAMED_V4.into(), UNNAMED_V6)
 }
 
 fn with_names(tracer: &Tracer) -> impl Iterator<Item = &AnyResource> {

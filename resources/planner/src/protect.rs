@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::address::Family;
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
@@ -232,7 +233,7 @@ impl Protect {
             None if pattern == LOOPBACK => Some("no other machine connects through lo".to_owned()),
             None => None,
         };
-        let uplinks = [network.routing.uplinks(true), network.routing.uplinks(false)].concat();
+        let uplinks = Family::ALL.map(|family| network.routing.uplinks(family)).concat();
         for pattern in self.guests.iter().flatten() {
             if let Some(uplink) = uplinks.iter().find(|name| interface::matches(pattern, name)) {
                 return Err(format!(

@@ -1,5 +1,6 @@
 //! Recognises new content of a list that is probably the result of an accident.
 
+use appliance_resources::address::{ByFamily, Family};
 use ipnet::IpNet;
 
 use crate::nets::{NetSet, is_very_wide};
@@ -22,14 +23,15 @@ pub(crate) fn smaller(before: &[IpNet], after: &[IpNet]) -> Option<String> {
 
 /// Says so if a list has many more addresses of one IP version.
 pub(crate) fn wider(before: &[IpNet], after: &[IpNet]) -> Option<String> {
-    let (before, after) = (Size::of(before), Size::of(after));
-    let versions = [
-        ("IPv4", before.ipv4, after.ipv4, IPV4_GROWTH_MAX),
-        ("IPv6", before.ipv6, after.ipv6, IPV6_GROWTH_MAX),
-    ];
-    for (version, before, after, growth_max) in versions {
+    let sizes_before = sizes(before);
+    let sizes_after = sizes(after);
+
+    for family in Family::ALL {
+        let before = *sizes_before.get(family);
+        let after = *sizes_after.get(family);
+        let growth_max = family.select(IPV4_GROWTH_MAX, IPV6_GROWTH_MAX);
         if after > before.saturating_mul(GROWTH_FACTOR_MAX).saturating_add(growth_max) {
-            return Some(format!("becomes much wider: {after} {version} addresses instead of {before}"));
+            return Some(format!("becomes much wider: {after} {family} addresses instead of {before}"));
         }
     }
     None
@@ -41,21 +43,13 @@ pub(crate) fn very_wide(before: &[IpNet], after: &[IpNet]) -> Option<String> {
     Some(format!("gains the very wide network {net}"))
 }
 
-/// Numbers of addresses.
-#[derive(Default)]
-struct Size {
-    ipv4: u128,
-    ipv6: u128,
-}
-
-impl Size {
-    fn of(nets: &[IpNet]) -> Size {
-        let mut size = Size::default();
-        for net in NetSet::new(nets.to_vec()).all() {
-            let sum = if net.addr().is_ipv4() { &mut size.ipv4 } else { &mut size.ipv6 };
-            let host_bits = u32::from(net.max_prefix_len() - net.prefix_len());
-            *sum = sum.saturating_add(2_u128.saturating_pow(host_bits));
-        }
-        size
+/// The number of addresses in each family.
+fn sizes(nets: &[IpNet]) -> ByFamily<u128> {
+    let mut sizes: ByFamily<u128> = ByFamily::default();
+    for net in NetSet::new(nets.to_vec()).all() {
+        let sum = sizes.get_mut(Family::of(net));
+        let host_bits = u32::from(net.max_prefix_len() - net.prefix_len());
+        *sum = sum.saturating_add(2_u128.saturating_pow(host_bits));
     }
+    sizes
 }

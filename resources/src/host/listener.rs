@@ -3,7 +3,7 @@
 //! This part of a host's network changes too often for the store, so a host reads it when it is asked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -47,11 +47,6 @@ impl Listener {
             is_tunnel: false,
         }
     }
-}
-
-/// The address with which a socket listens at all addresses of one IP version.
-pub fn any_address(is_ipv4: bool) -> IpAddr {
-    if is_ipv4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
 /// The protocol without ports to which IANA has assigned a multicast group: OSPF, EIGRP, PIM or VRRP.

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::address::Family;
 use crate::rule::protocol::{TCP, UDP};
 
 /// A rule with the conditions of all jumps that lead to it.
@@ -25,8 +26,9 @@ pub struct NatRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum NatCondition {
-    /// The packet is IPv4 (true) or IPv6.
-    Ipv4(bool),
+    /// The packet has this IP version. The stored form is `{"ipv4": true}` or `{"ipv4": false}`.
+    #[serde(rename = "ipv4", serialize_with = "write_is_ipv4", deserialize_with = "read_is_ipv4")]
+    Family(Family),
     /// The protocol has one of these numbers.
     Protocols(Vec<u8>),
     /// The source is in one of these networks.
@@ -120,4 +122,20 @@ impl NatTarget {
     pub fn apply(&self, to: SocketAddr) -> SocketAddr {
         SocketAddr::new(self.address.unwrap_or(to.ip()), self.port.unwrap_or(to.port()))
     }
+}
+
+fn write_is_ipv4<S: Serializer>(family: &Family, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bool(*family == Family::V4)
+}
+
+fn read_is_ipv4<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Family, D::Error> {
+    Ok(if bool::deserialize(deserializer)? { Family::V4 } else { Family::V6 })
+}
+
+#[test]
+fn family_is_stored_as_a_boolean() {
+    let conditions = Family::ALL.map(NatCondition::Family);
+    let stored = r#"[{"ipv4":true},{"ipv4":false}]"#;
+    assert_eq!(serde_json::to_string(&conditions).unwrap(), stored);
+    assert_eq!(serde_json::from_str::<Vec<NatCondition>>(stored).unwrap(), conditions);
 }

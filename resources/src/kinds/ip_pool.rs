@@ -10,6 +10,7 @@ use super::{
     definition::{AGE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
+use crate::address::Family;
 use crate::{
     rule::cidr::parse_cidr,
     schema::{Shape, object},
@@ -162,8 +163,8 @@ impl IPPoolSpec {
                 invalid(format!("IPPool CIDR overlaps with {name}"));
             }
         }
-        let is_v4 = net.addr().is_ipv4();
-        let (sizes, default_size) = if is_v4 { (20..=32, 26) } else { (116..=128, 122) };
+        let family = Family::of(&net);
+        let (sizes, default_size) = family.select((20..=32, 26), (116..=128, 122));
         let size = self.block_size.filter(|size| *size != 0);
         if !self.disabled && u32::from(net.prefix_len()) > size.unwrap_or(default_size) {
             invalid(
@@ -176,7 +177,7 @@ impl IPPoolSpec {
                 "blockSize must be between 20 and 32 for IPv4 pools, and between 116 and 128 for IPv6 pools";
             checker.invalid("spec.blockSize", size, reason);
         }
-        if !is_v4 && is_on(&self.ipip_mode) {
+        if family == Family::V6 && is_on(&self.ipip_mode) {
             checker.forbidden("spec.ipipMode", "IPIP is not supported on IPv6 pools");
         }
     }

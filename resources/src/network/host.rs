@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::routing::{Route, RouteKind, Routing, interfaces_of};
 use super::translation::{Arrival, Translation};
+use crate::address::Family;
 use crate::host::nat::{NatRule, NatTarget};
 use crate::is_visible_to_others;
 use crate::packet::{LOOPBACK, Message, Packet, Path};
@@ -163,7 +164,7 @@ impl HostNetwork {
     pub fn possible_arrivals(&self, source: IpAddr, destination: IpAddr) -> Vec<&str> {
         let mut names = self.arriving(source, destination);
         if self.routes_of_reply(source, destination).last().is_none_or(|route| route.is_default()) {
-            for uplink in self.routing.uplinks(source.is_ipv4()) {
+            for uplink in self.routing.uplinks(Family::of_address(source)) {
                 if !names.contains(&uplink) {
                     names.push(uplink);
                 }

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::address::Family;
+
 /// The number of the table `main`.
 pub const MAIN_TABLE: u32 = 254;
 
@@ -81,8 +83,8 @@ impl Routing {
     }
 
     /// The interfaces with a default route, in any table.
-    pub fn uplinks(&self, is_ipv4: bool) -> Vec<&str> {
-        let has_version = |route: &&Route| route.to.addr().is_ipv4() == is_ipv4;
+    pub fn uplinks(&self, family: Family) -> Vec<&str> {
+        let has_version = |route: &&Route| Family::of(&route.to) == family;
         interfaces_of(self.routes.iter().filter(has_version).filter(|route| route.is_default()))
     }
 
@@ -113,7 +115,7 @@ impl Routing {
 impl Route {
     /// Whether it leads to the internet. OpenVPN overrides the default route with its two halves.
     pub fn is_default(&self) -> bool {
-        self.to.prefix_len() <= if self.to.addr().is_ipv4() { 1 } else { 3 }
+        self.to.prefix_len() <= Family::of(&self.to).select(1, 3)
     }
 }
 

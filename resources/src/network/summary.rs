@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use super::host::{HostNetwork, Interface};
 use super::resolvers::RESOLVERS_MAX;
 use super::routing::{Route, RouteKind, Routing};
+use crate::address::Family;
 use crate::{REPORTED_ADDRESSES_MAX, is_visible_to_others};
 
 /// Upper limit for the interfaces of a host. Those with an address are preferred.
@@ -34,7 +35,7 @@ impl HostNetwork {
                 listed.push((name.clone(), interface));
             }
         }
-        let uplinks = [self.routing.uplinks(true), self.routing.uplinks(false)].concat();
+        let uplinks = Family::ALL.map(|family| self.routing.uplinks(family)).concat();
         listed.sort_by_key(|(name, interface)| {
             (!uplinks.contains(&name.as_str()), interface.addresses.is_empty())
         });

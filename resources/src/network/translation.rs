@@ -4,6 +4,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::address::Family;
 use crate::host::nat::{NatCondition, NatRule, NatTarget};
 
 /// A packet that arrives at a host.
@@ -55,7 +56,7 @@ impl Arrival<'_> {
     fn meets(&self, condition: &NatCondition) -> Option<bool> {
         let port = self.destination.port();
         Some(match condition {
-            NatCondition::Ipv4(is_ipv4) => self.source.is_ipv4() == *is_ipv4,
+            NatCondition::Family(family) => Family::of_address(self.source) == *family,
             NatCondition::Protocols(numbers) => numbers.contains(&self.protocol),
             NatCondition::Source(nets) => nets.iter().any(|net| net.contains(&self.source)),
             NatCondition::Destination(nets) => nets.iter().any(|net| net.contains(&self.destination.ip())),

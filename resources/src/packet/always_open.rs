@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use crate::address::Family;
+
 /// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
 pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
 
@@ -15,18 +17,18 @@ pub const NODE_PRIORITY: u32 = 0x6170_0010;
 
 /// The UDP packets with which a host gets and renews its addresses.
 pub const DHCP: [Dhcp; 4] = [
-    Dhcp { is_ipv4: true, is_ingress: false, source: Some(68), destination: 67 },
-    Dhcp { is_ipv4: true, is_ingress: true, source: Some(67), destination: 68 },
-    Dhcp { is_ipv4: false, is_ingress: false, source: Some(546), destination: 547 },
+    Dhcp { family: Family::V4, is_ingress: false, source: Some(68), destination: 67 },
+    Dhcp { family: Family::V4, is_ingress: true, source: Some(67), destination: 68 },
+    Dhcp { family: Family::V6, is_ingress: false, source: Some(546), destination: 547 },
     // A server can answer from any port (RFC 8415, section 7.2).
-    Dhcp { is_ipv4: false, is_ingress: true, source: None, destination: 546 },
+    Dhcp { family: Family::V6, is_ingress: true, source: None, destination: 546 },
 ];
 
 /// The packets of a DHCP client in one direction. Connection tracking does not relate an answer to its broadcast request.
 #[derive(Clone, Copy, Debug)]
 pub struct Dhcp {
-    /// DHCP, or else DHCPv6.
-    pub is_ipv4: bool,
+    /// The IP version, which tells DHCP from DHCPv6.
+    pub family: Family,
     /// An answer to this host, or else its request.
     pub is_ingress: bool,
     /// The source port, if it is fixed.

@@ -13,6 +13,7 @@ use super::{
     protocol::{Protocol, ProtocolName},
 };
 use super::{domain, interface};
+use crate::address::Family;
 
 /// Maximum number of comparisons of rules, ranges and ports for one [`Comparer`]. They take about 0.1 seconds.
 const COMPARISONS_MAX: usize = 10_000_000;
@@ -320,7 +321,7 @@ fn version_of_protocol(rule: &Rule) -> Option<u8> {
 /// All ranges of a valid rule have the same version.
 fn version_of_nets(ends: &[End<'_>]) -> Option<u8> {
     let net = ends.iter().flat_map(|end| end.nets.iter().chain(&end.not_nets)).next()?;
-    Some(if net.addr().is_ipv4() { 4 } else { 6 })
+    Some(Family::of(net).version())
 }
 
 /// Whether both values exist and are not equal.

@@ -1,9 +1,9 @@
 //! Checks the conditions of a rule, and their combination.
 
-use ipnet::IpNet;
 use serde_json::json;
 
 use super::{Checker, ONLY_IN_RULES};
+use crate::address::Family;
 use crate::expiry::{EXPIRES, Time};
 use crate::field_error::Cause;
 use crate::labels::Labels;
@@ -165,18 +165,15 @@ fn check_nets(checker: &mut Checker, path: &str, entity: &EntityRule, version: O
             if field == "notNets" && net.prefix_len() == 0 {
                 return Err("excluding all addresses would match nothing".to_owned());
             }
+            let family = Family::of(&net);
             match version {
-                Some(version @ (4 | 6)) if version != ip_version(net) => {
-                    Err(format!("an IPv{} CIDR in a rule with ipVersion {version}", ip_version(net)))
+                Some(version @ (4 | 6)) if version != family.version() => {
+                    Err(format!("an {family} CIDR in a rule with ipVersion {version}"))
                 }
                 _ => Ok(()),
             }
         });
     }
-}
-
-fn ip_version(net: IpNet) -> u8 {
-    if net.addr().is_ipv4() { 4 } else { 6 }
 }
 
 /// A rule with ranges of both families could match no packet.
@@ -185,12 +182,12 @@ fn check_families(checker: &mut Checker, path: &str, rule: &Rule) {
     for (side, entity) in [("source", &rule.source), ("destination", &rule.destination)] {
         for (field, nets) in [("nets", &entity.nets), ("notNets", &entity.not_nets)] {
             for (index, text) in nets.iter().enumerate() {
-                let Some(found) = parse_cidr(text).map(ip_version) else { continue };
-                let version = *first.get_or_insert(found);
-                if found != version {
+                let Some(found) = parse_cidr(text).map(|net| Family::of(&net)) else { continue };
+                let family = *first.get_or_insert(found);
+                if found != family {
                     let at = format!("{path}.{side}.{field}[{index}]");
                     let reason = format!(
-                        "the rule has an IPv{version} CIDR already; use a separate rule for each IP version"
+                        "the rule has an {family} CIDR already; use a separate rule for each IP version"
                     );
                     checker.invalid(&at, text.as_str(), reason);
                     return;

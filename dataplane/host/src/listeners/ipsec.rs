@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use appliance_resources::host::listener::{Listener, any_address};
+use appliance_resources::address::Family;
+use appliance_resources::host::listener::Listener;
 use rustix::net::netlink::XFRM;
 
 use crate::netlink::Socket;
@@ -71,8 +72,11 @@ fn read(bytes: &[u8], layout: &Layout, own: &BTreeSet<IpAddr>) -> Option<Listene
     if !PROTOCOLS.contains(&protocol) {
         return None;
     }
-    let is_ipv4 = u16::from_ne_bytes(*bytes.get(layout.family..)?.first_chunk()?) == AF_INET;
-    let length = if is_ipv4 { 4 } else { 16 };
+    let family = match u16::from_ne_bytes(*bytes.get(layout.family..)?.first_chunk()?) {
+        AF_INET => Family::V4,
+        _ => Family::V6,
+    };
+    let length = family.select(4, 16);
     let source = ip_address(bytes.get(layout.source..layout.source + length)?)?;
     let destination = ip_address(bytes.get(layout.destination..layout.destination + length)?)?;
     let (address, peer) = if own.contains(&destination) {
@@ -81,7 +85,7 @@ fn read(bytes: &[u8], layout: &Layout, own: &BTreeSet<IpAddr>) -> Option<Listene
         (source, destination)
     } else {
         // A policy in transport mode names no ends.
-        (any_address(is_ipv4), any_address(is_ipv4))
+        (family.unspecified(), family.unspecified())
     };
     let peer = if peer.is_unspecified() { None } else { Some(peer) };
     Some(Listener { peer, name: "IPsec".to_owned(), is_tunnel: true, ..Listener::new(protocol, address, 0) })

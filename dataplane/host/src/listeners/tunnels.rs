@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use appliance_resources::host::listener::{Listener, any_address};
+use appliance_resources::address::Family;
+use appliance_resources::host::listener::Listener;
 use appliance_resources::packet::IP_IN_IP;
 use rustix::net::netlink::GENERIC;
 
@@ -127,11 +128,12 @@ fn listeners(name: &str, kind: &str, data: &[u8]) -> Vec<Listener> {
         return Vec::new();
     }
     let remote = attribute(data, remote).and_then(ip_address);
+    let family = if kind.starts_with("ip6") { Family::V6 } else { Family::V4 };
     let listener = |protocol| Listener {
         peer: remote.filter(|peer| !peer.is_unspecified() && !peer.is_multicast()),
         name: name.to_owned(),
         is_tunnel: true,
-        ..Listener::new(protocol, any_address(!kind.starts_with("ip6")), 0)
+        ..Listener::new(protocol, family.unspecified(), 0)
     };
     protocols.into_iter().map(listener).collect()
 }

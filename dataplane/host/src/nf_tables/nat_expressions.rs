@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatTarget};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
@@ -54,22 +55,23 @@ enum Register {
 pub(super) struct RuleReader<'a> {
     /// Returns the members of a set; `None` if they are not known.
     members: &'a dyn Fn(&str) -> Option<Vec<Range>>,
-    is_ipv6: bool,
+    family: Family,
     registers: BTreeMap<u32, Register>,
     conditions: Vec<NatCondition>,
     effect: Effect,
 }
 
 impl RuleReader<'_> {
-    /// `is_ipv6` is true in a table of the family `ip6`.
+    /// `family` is IPv6 in a table of the family `ip6`, and IPv4 in all others. In a table of the family `inet`, a condition of
+    /// the rule can still select IPv6.
     pub(super) fn read(
         expressions: &[u8],
-        is_ipv6: bool,
+        family: Family,
         members: &dyn Fn(&str) -> Option<Vec<Range>>,
     ) -> (Vec<NatCondition>, Effect) {
         let mut reader = RuleReader {
             members,
-            is_ipv6,
+            family,
             registers: BTreeMap::new(),
             conditions: Vec::new(),
             effect: Effect::None,
@@ -124,9 +126,12 @@ impl RuleReader<'_> {
                 // The flag NETMAP keeps a part of the address.
                 let is_simple = number(7).unwrap_or(0) & 0x40 == 0;
                 let target = self.target([number(3), number(4)], [number(5), number(6)]);
-                self.conditions.extend(
-                    number(2).filter(|family| *family != 1).map(|family| NatCondition::Ipv4(family == 2)),
-                );
+                match number(2) {
+                    // The number 1 is the family `inet`, which has both IP versions.
+                    None | Some(1) => {}
+                    Some(2) => self.conditions.push(NatCondition::Family(Family::V4)),
+                    Some(_) => self.conditions.push(NatCondition::Family(Family::V6)),
+                }
                 self.effect = Effect::Translate(target.filter(|_| is_simple));
             }
             "redir" => self.effect = Effect::Translate(self.target([None, None], [number(1), number(2)])),
@@ -136,7 +141,7 @@ impl RuleReader<'_> {
             "target" => match &text(attribute(data, 1)?)[..] {
                 name @ ("DNAT" | "REDIRECT") => {
                     self.effect =
-                        Effect::Translate(xt_target(attribute(data, 3)?, name == "DNAT", self.is_ipv6));
+                        Effect::Translate(xt_target(attribute(data, 3)?, name == "DNAT", self.family));
                 }
                 "MARK" | "CONNMARK" | "LOG" | "NFLOG" => {}
                 _ => self.effect = Effect::Translate(None),
@@ -160,13 +165,14 @@ impl RuleReader<'_> {
     }
 
     fn payload_field(&self, base: u32, offset: u32) -> Option<Field> {
-        let is_ipv6 = self.is_ipv6 || self.conditions.contains(&NatCondition::Ipv4(false));
-        Some(match (base, offset, is_ipv6) {
-            (1, 9, false) | (1, 6, true) => Field::Protocol,
-            (1, 12, false) => Field::Source(4),
-            (1, 16, false) => Field::Destination(4),
-            (1, 8, true) => Field::Source(16),
-            (1, 24, true) => Field::Destination(16),
+        let selects_ipv6 = self.conditions.contains(&NatCondition::Family(Family::V6));
+        let family = if selects_ipv6 { Family::V6 } else { self.family };
+        Some(match (base, offset, family) {
+            (1, 9, Family::V4) | (1, 6, Family::V6) => Field::Protocol,
+            (1, 12, Family::V4) => Field::Source(4),
+            (1, 16, Family::V4) => Field::Destination(4),
+            (1, 8, Family::V6) => Field::Source(16),
+            (1, 24, Family::V6) => Field::Destination(16),
             (2, 2, _) => Field::Port,
             _ => return None,
         })
@@ -199,7 +205,7 @@ impl RuleReader<'_> {
             Field::Source(bytes) => NatCondition::Source(nets(bytes)?),
             Field::Destination(bytes) => NatCondition::Destination(nets(bytes)?),
             _ if !is_whole => return None,
-            Field::Family => NatCondition::Ipv4(only? == [2]),
+            Field::Family => NatCondition::Family(if only? == [2] { Family::V4 } else { Family::V6 }),
             Field::Protocol => {
                 let numbers = |(first, last): &Range| {
                     Some(*first.first()?..=*last.first().filter(|_| last.len() == 1)?)
@@ -293,14 +299,14 @@ fn xt_match(name: &str, revision: u32, info: &[u8]) -> Option<Vec<NatCondition>>
 }
 
 /// Reads `struct nf_nat_range`, or the shorter `struct nf_nat_ipv4_multi_range_compat`.
-fn xt_target(info: &[u8], has_address: bool, is_ipv6: bool) -> Option<NatTarget> {
+fn xt_target(info: &[u8], has_address: bool, family: Family) -> Option<NatTarget> {
     let (flags, width, ports) = if info.len() < 40 { (4, 4, 16) } else { (0, 16, 36) };
     let pair = |at: usize, step: usize, bytes: usize| {
         info.get(at..at + bytes).filter(|first| info.get(at + step..at + step + bytes) == Some(first))
     };
     let (addresses, flags) = (flags + 4, u32::from_ne_bytes(*info.get(flags..)?.first_chunk()?));
     let address = match has_address && flags & 1 != 0 {
-        true => ip_address(pair(addresses, width, if is_ipv6 { 16 } else { 4 })?),
+        true => ip_address(pair(addresses, width, family.select(4, 16))?),
         false => None,
     };
     let port = if flags & 2 != 0 { port(pair(ports, 2, 2)?) } else { None };

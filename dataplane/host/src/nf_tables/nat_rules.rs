@@ -4,6 +4,7 @@
 
 use std::io;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
@@ -66,7 +67,7 @@ impl NfTables {
         bases.sort();
         let (mut rules, mut budget) = (Vec::new(), Budget { chains: CHAINS_MAX, conditions: CONDITIONS_MAX });
         for base in bases.iter().filter(|base| !dormant.contains(&base.label)) {
-            let family = (base.family != INET).then_some(NatCondition::Ipv4(base.family != IPV6));
+            let family = (base.family != INET).then_some(NatCondition::Family(ip_family(base.family)));
             let way = Way { conditions: Vec::from_iter(family), unless: Vec::new() };
             let mut walk =
                 Walk { netlink: self, base, rules: &mut rules, ended: Vec::new(), budget: &mut budget };
@@ -90,7 +91,8 @@ impl Walk<'_> {
         self.budget.chains = left;
         let expressions = |answer: Message<'_>| Some(answer.attribute(RULE_EXPRESSIONS)?.to_vec());
         for rule in self.netlink.dump(GET_RULE, |request| self.name(request, name), expressions)? {
-            let (own, effect) = RuleReader::read(&rule, self.base.family == IPV6, &|set| self.members(set));
+            let (own, effect) =
+                RuleReader::read(&rule, ip_family(self.base.family), &|set| self.members(set));
             let here = Way { conditions: [&way.conditions[..], &own].concat(), unless: way.unless.clone() };
             let is_complete = match &effect {
                 Effect::Jump(chain) | Effect::Goto(chain) => self.chain(chain, here)?,
@@ -198,4 +200,9 @@ fn before(value: &[u8]) -> Vec<u8> {
         }
     }
     value
+}
+
+/// The IP version of the packets in a table of the nftables family `ip` or `ip6`. A table of the family `inet` counts as IPv4.
+fn ip_family(table_family: u8) -> Family {
+    if table_family == IPV6 { Family::V6 } else { Family::V4 }
 }

@@ -10,6 +10,7 @@ use appliance_host::netlink::wire::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, Open
 use appliance_host::nf_tables::{INET, SUBSYSTEM};
 use ipnet::IpNet;
 
+use crate::nft::family::nfproto_number;
 use crate::nft::ruleset::{Delta, Element, SetKind};
 
 // Constants of the kernel, from `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
@@ -189,7 +190,7 @@ impl Encoder<'_> {
                 self.key(&key, 0);
             }
             Element::ProtocolPort { protocol, port } => self.key(&protocol_port(*protocol, *port), 0),
-            Element::Family(family) => self.key(&[family.number()], 0),
+            Element::Family(family) => self.key(&[nfproto_number(*family)], 0),
         }
     }
 

@@ -11,6 +11,7 @@ use appliance_host::nf_tables::{GET_ELEMENTS, GET_SETS, INET, SUBSYSTEM, VERDICT
 use ipnet::IpNet;
 
 use crate::nft::actual::{Actual, ActualSet};
+use crate::nft::family::nfproto_number;
 use crate::nft::netlink::elements::{
     DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, ELEMENT_TIMEOUT, INTERVAL_END, LIST_ELEMENTS, LIST_SET,
     LIST_TABLE, NEW_ELEMENTS,
@@ -144,7 +145,7 @@ fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
     match (kind, key) {
         (SetKind::Addresses(_), _) => ip_address(key).map(Element::address),
         (SetKind::Families, &[number]) => {
-            Family::ALL.into_iter().find(|family| family.number() == number).map(Element::Family)
+            Family::ALL.into_iter().find(|family| nfproto_number(*family) == number).map(Element::Family)
         }
         (SetKind::ProtocolPorts, &[protocol, 0, 0, 0, high, low, 0, 0]) => {
             Some(Element::ProtocolPort { protocol, port: u16::from_be_bytes([high, low]) })

@@ -6,6 +6,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use appliance_resources::address::{Family, Range};
+
 use super::address_set::AddressSet;
 
 /// The classes for some sets. They are numbered in the order of their first addresses.
@@ -23,14 +25,14 @@ pub(crate) struct AddressClasses {
 }
 
 impl AddressClasses {
-    pub(crate) fn new(sets: &[Arc<AddressSet>], is_ipv4: bool) -> AddressClasses {
-        let highest = if is_ipv4 { u32::MAX.into() } else { u128::MAX };
+    pub(crate) fn new(sets: &[Arc<AddressSet>], family: Family) -> AddressClasses {
+        let highest = family.highest();
         let of_set = vec![Vec::new(); sets.len()];
         let mut all =
             AddressClasses { starts: Vec::new(), classes: Vec::new(), first: Vec::new(), of_set, highest };
         // Even edges of a set begin a range, and odd ones follow its end.
         let edge = |set: usize, number: usize| {
-            let (first, last) = sets[set].range(is_ipv4, number / 2)?;
+            let (first, last) = sets[set].range(family, number / 2)?;
             let address =
                 if number.is_multiple_of(2) { first } else { (last < highest).then(|| last + 1)? };
             Some(Reverse((address, set, number)))
@@ -86,7 +88,7 @@ impl AddressClasses {
     }
 
     /// The ranges of the addresses in the wanted classes.
-    pub(super) fn ranges(&self, is_wanted: impl Fn(usize) -> bool) -> impl Iterator<Item = (u128, u128)> {
+    pub(super) fn ranges(&self, is_wanted: impl Fn(usize) -> bool) -> impl Iterator<Item = Range> {
         let wanted: Vec<bool> = (0..self.count()).map(is_wanted).collect();
         let ends = self.starts.iter().skip(1).map(|next| next - 1).chain([self.highest]);
         let ranges = self.starts.iter().copied().zip(ends).zip(&self.classes);

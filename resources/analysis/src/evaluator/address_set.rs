@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::parse_net;
 use ipnet::IpNet;
 
@@ -16,10 +17,6 @@ pub struct AddressSet {
 /// The addresses that are in at least one of some sets. Selectors share the sets, so a large one exists only once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Addresses(pub(super) Arc<[Arc<AddressSet>]>);
-
-/// The first and the last number of each range. The ranges are sorted and do not overlap.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Ranges<N>(Vec<(N, N)>);
 
 impl FromIterator<IpNet> for AddressSet {
     fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> AddressSet {
@@ -42,29 +39,31 @@ impl AddressSet {
 
     pub(super) fn union<'a>(sets: impl Iterator<Item = &'a AddressSet> + Clone) -> AddressSet {
         AddressSet {
-            ipv4: Ranges::new(sets.clone().flat_map(|set| &set.ipv4.0).copied().collect()),
-            ipv6: Ranges::new(sets.flat_map(|set| &set.ipv6.0).copied().collect()),
+            ipv4: Ranges::union(sets.clone().map(|set| &set.ipv4)),
+            ipv6: Ranges::union(sets.map(|set| &set.ipv6)),
         }
     }
 
     /// The number of ranges.
     pub(super) fn len(&self) -> usize {
-        self.ipv4.0.len() + self.ipv6.0.len()
+        self.ipv4.as_slice().len() + self.ipv6.as_slice().len()
     }
 
     /// The first and the last address of a range of one IP version, as numbers. The ranges are sorted.
-    pub(super) fn range(&self, is_ipv4: bool, position: usize) -> Option<(u128, u128)> {
-        match is_ipv4 {
-            true => self.ipv4.0.get(position).map(|(first, last)| ((*first).into(), (*last).into())),
-            false => self.ipv6.0.get(position).copied(),
+    pub(super) fn range(&self, family: Family, position: usize) -> Option<Range> {
+        match family {
+            Family::V4 => {
+                self.ipv4.as_slice().get(position).map(|(first, last)| ((*first).into(), (*last).into()))
+            }
+            Family::V6 => self.ipv6.as_slice().get(position).copied(),
         }
     }
 
     /// Whether the address is in one of the networks.
     pub fn contains(&self, address: IpAddr) -> bool {
         match address {
-            IpAddr::V4(address) => self.ipv4.contain(address.to_bits()),
-            IpAddr::V6(address) => self.ipv6.contain(address.to_bits()),
+            IpAddr::V4(address) => self.ipv4.has(address.to_bits()),
+            IpAddr::V6(address) => self.ipv6.has(address.to_bits()),
         }
     }
 }
@@ -78,25 +77,6 @@ impl From<AddressSet> for Addresses {
 impl Addresses {
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|set| set.contains(address))
-    }
-}
-
-impl<N: Copy + Ord> Ranges<N> {
-    fn new(mut all: Vec<(N, N)>) -> Ranges<N> {
-        all.sort_unstable();
-        let mut ranges: Vec<(N, N)> = Vec::with_capacity(all.len());
-        for (first, last) in all {
-            match ranges.last_mut() {
-                Some(previous) if first <= previous.1 => previous.1 = previous.1.max(last),
-                _ => ranges.push((first, last)),
-            }
-        }
-        Ranges(ranges)
-    }
-
-    fn contain(&self, number: N) -> bool {
-        let after = self.0.partition_point(|(first, _)| *first <= number);
-        after > 0 && number <= self.0[after - 1].1
     }
 }
 

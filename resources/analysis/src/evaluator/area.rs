@@ -1,8 +1,8 @@
 //! A set of packets of one IP version: for each field of the packet, the ranges of its values.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 
+use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, IcmpMessage, Packet, Path, WITH_PORTS};
 
 /// A field of a packet.
@@ -37,16 +37,14 @@ impl Dimension {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Area {
     /// The IP version.
-    pub(crate) is_ipv4: bool,
-    /// The first and the last value of each range, by dimension. They are sorted and do not touch. `None` stands for all values.
+    pub(crate) family: Family,
+    /// The values of each dimension. `None` stands for all values.
     ranges: [Option<Ranges>; Dimension::ALL.len()],
 }
 
-type Ranges = Arc<[(u128, u128)]>;
-
 impl Area {
-    pub(super) fn all(is_ipv4: bool) -> Area {
-        Area { is_ipv4, ranges: Default::default() }
+    pub(super) fn all(family: Family) -> Area {
+        Area { family, ranges: Default::default() }
     }
 
     /// Replaces the values of one field.
@@ -55,15 +53,8 @@ impl Area {
         dimension: Dimension,
         ranges: impl IntoIterator<Item = (N, N)>,
     ) -> Area {
-        let mut ranges: Vec<(u128, u128)> =
-            ranges.into_iter().map(|(first, last)| (first.into(), last.into())).collect();
-        ranges.sort_unstable();
-        ranges.dedup_by(|next, previous| {
-            let touches = next.0 <= previous.1.saturating_add(1);
-            previous.1 = if touches { previous.1.max(next.1) } else { previous.1 };
-            touches
-        });
-        self.ranges[dimension as usize] = Some(ranges.into());
+        let ranges = ranges.into_iter().map(|(first, last)| (first.into(), last.into()));
+        self.ranges[dimension as usize] = Some(Ranges::new(ranges));
         self
     }
 
@@ -78,46 +69,30 @@ impl Area {
         // An ICMP answer has another type and the same code.
         let icmp = [protocol.clone(), None, source_port.clone(), destination.clone(), source.clone()];
         [icmp, [protocol, source_port, port, destination, source]]
-            .map(|ranges| Area { is_ipv4: self.is_ipv4, ranges })
+            .map(|ranges| Area { family: self.family, ranges })
     }
 
     /// The first and the last value of each range. `None` stands for all values.
-    pub(crate) fn ranges(&self, dimension: Dimension) -> Option<&[(u128, u128)]> {
-        self.ranges[dimension as usize].as_deref()
+    pub(crate) fn ranges(&self, dimension: Dimension) -> Option<&[Range]> {
+        self.ranges[dimension as usize].as_ref().map(Ranges::as_slice)
     }
 
     /// The ranges of the values that the area does not have.
-    pub(crate) fn gaps(&self, dimension: Dimension) -> Vec<(u128, u128)> {
-        let Some(ranges) = self.ranges(dimension) else { return Vec::new() };
-        let (lowest, highest) = self.limits(dimension);
-        let starts = [Some(lowest)].into_iter().chain(ranges.iter().map(|(_, last)| last.checked_add(1)));
-        let ends = ranges.iter().map(|(first, _)| first.checked_sub(1)).chain([Some(highest)]);
-        starts
-            .zip(ends)
-            .filter_map(|(first, last)| first.zip(last))
-            .filter(|(first, last)| first <= last)
-            .collect()
-    }
-
-    /// The address for a value of the source or the destination.
-    pub(crate) fn address(&self, value: u128) -> IpAddr {
-        address(value, self.is_ipv4)
+    pub(crate) fn gaps(&self, dimension: Dimension) -> Vec<Range> {
+        let Some(ranges) = &self.ranges[dimension as usize] else { return Vec::new() };
+        ranges.complement().within(self.limits(dimension)).collect()
     }
 
     pub(crate) fn contains(&self, dimension: Dimension, value: u128) -> bool {
-        self.ranges(dimension).is_none_or(|ranges| {
-            let after = ranges.partition_point(|(first, _)| *first <= value);
-            after > 0 && value <= ranges[after - 1].1
-        })
+        self.ranges[dimension as usize].as_ref().is_none_or(|ranges| ranges.has(value))
     }
 
     /// The lowest and the highest value that a field can have, with the first protocol of this area.
-    pub(super) fn limits(&self, dimension: Dimension) -> (u128, u128) {
+    pub(super) fn limits(&self, dimension: Dimension) -> Range {
         let protocol: u8 = self.first(Dimension::Protocol);
         match dimension {
             Dimension::Protocol => (1, u8::MAX.into()),
-            Dimension::Source | Dimension::Destination if self.is_ipv4 => (0, u32::MAX.into()),
-            Dimension::Source | Dimension::Destination => (0, u128::MAX),
+            Dimension::Source | Dimension::Destination => (0, self.family.highest()),
             _ if WITH_PORTS.contains(&protocol) => (1, u16::MAX.into()),
             _ if self.is_icmp() => (0, u8::MAX.into()),
             _ => (0, 0),
@@ -132,7 +107,7 @@ impl Area {
         let icmp = self.is_icmp().then_some(message);
         let end = |address, port| {
             SocketAddr::new(
-                self.address(self.first(address)),
+                self.family.address(self.first(address)),
                 if icmp.is_some() { 0 } else { self.first(port) },
             )
         };
@@ -154,27 +129,11 @@ impl Area {
     }
 
     fn is_icmp(&self) -> bool {
-        self.first::<u8>(Dimension::Protocol) == if self.is_ipv4 { ICMP } else { ICMP_V6 }
+        self.first::<u8>(Dimension::Protocol) == self.family.select(ICMP, ICMP_V6)
     }
 
     pub(super) fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
         let range = self.ranges(dimension).and_then(|ranges| ranges.first());
         range.and_then(|(first, _)| N::try_from(*first).ok()).unwrap_or_default()
-    }
-}
-
-/// The address for a value in an area.
-pub(crate) fn address(value: u128, is_ipv4: bool) -> IpAddr {
-    match u32::try_from(value) {
-        Ok(value) if is_ipv4 => Ipv4Addr::from_bits(value).into(),
-        _ => Ipv6Addr::from_bits(value).into(),
-    }
-}
-
-/// The value of an address in an area.
-pub(crate) fn number(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_bits().into(),
-        IpAddr::V6(address) => address.to_bits(),
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use appliance_resources::address::{Family, Range, partition};
 use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, Path, TCP, UDP, WITH_PORTS};
 use appliance_resources::protection::{BRIDGE_SERVICES, DHCP_SERVER_PORTS, DNS_PORT};
 use appliance_resources::rule::verdict::Verdict;
@@ -70,7 +71,7 @@ pub(crate) struct Budget<'a> {
     comparisons: usize,
     pub(crate) may_continue: &'a dyn Fn() -> bool,
     /// The last classes of each IP version, with their sets. Most endpoints have the same.
-    classes: BTreeMap<bool, (Vec<Arc<AddressSet>>, Arc<AddressClasses>)>,
+    classes: BTreeMap<Family, (Vec<Arc<AddressSet>>, Arc<AddressClasses>)>,
     /// The endpoints whose search has reached a limit.
     pub(crate) incomplete: BTreeSet<ResourceKey>,
 }
@@ -85,13 +86,13 @@ impl<'a> Budget<'a> {
         self.comparisons > COMPARISONS_MAX || !(self.may_continue)()
     }
 
-    fn classes(&mut self, sets: &[Arc<AddressSet>], is_ipv4: bool) -> Arc<AddressClasses> {
-        if let Some((_, classes)) = self.classes.get(&is_ipv4).filter(|(known, _)| known == sets) {
+    fn classes(&mut self, sets: &[Arc<AddressSet>], family: Family) -> Arc<AddressClasses> {
+        if let Some((_, classes)) = self.classes.get(&family).filter(|(known, _)| known == sets) {
             return Arc::clone(classes);
         }
-        let classes = Arc::new(AddressClasses::new(sets, is_ipv4));
+        let classes = Arc::new(AddressClasses::new(sets, family));
         self.comparisons += classes.range_count() * OVERHEAD;
-        self.classes.insert(is_ipv4, (sets.to_vec(), Arc::clone(&classes)));
+        self.classes.insert(family, (sets.to_vec(), Arc::clone(&classes)));
         classes
     }
 }
@@ -130,12 +131,12 @@ pub(crate) fn changed_verdicts(
         let mut named = before.interfaces.own.iter().chain(&after.interfaces.own);
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let difference = Difference::at(before, after, [interface]);
-        for is_ipv4 in [true, false].into_iter().filter(|_| !difference.is_empty()) {
+        for family in Family::ALL.into_iter().filter(|_| !difference.is_empty()) {
             if budget.is_used_up() {
                 budget.incomplete.insert(endpoint.clone());
                 break;
             }
-            let (conditions, classes) = conditions([before, after], interface, &difference, is_ipv4, budget);
+            let (conditions, classes) = conditions([before, after], interface, &difference, family, budget);
             let conditions: Vec<&Condition> = conditions.iter().collect();
             for (path, direction) in paths(interface, endpoint.kind) {
                 let is_forwarded = matches!(path, Path::Through { .. });
@@ -143,7 +144,7 @@ pub(crate) fn changed_verdicts(
                 let cell_cost = conditions.len() + OVERHEAD;
                 let mut search =
                     Search { before, after, path, cell_cost, cells: 0, classes: &classes, budget };
-                for (variant, verdict, cell) in search.variants(variants, is_ipv4, &conditions) {
+                for (variant, verdict, cell) in search.variants(variants, family, &conditions) {
                     // This is the work of `ChangedVerdict::packets`.
                     search.budget.comparisons += classes.range_count();
                     if search.budget.comparisons > 2 * COMPARISONS_MAX {
@@ -173,13 +174,13 @@ impl Search<'_, '_> {
     fn variants<'v>(
         &mut self,
         variants: Vec<Variant<'v>>,
-        is_ipv4: bool,
+        family: Family,
         conditions: &[&Condition],
     ) -> Vec<(Variant<'v>, Verdict, Area)> {
         let (general, mut known, mut changes) = (self.path.clone(), BTreeMap::new(), Vec::new());
         for variant in variants {
             self.path = variant.of(&general);
-            let found = self.divide(&Area::all(is_ipv4), &Dimension::ALL, conditions);
+            let found = self.divide(&Area::all(family), &Dimension::ALL, conditions);
             if variant.more_general().iter().all(|other| known.get(other) != Some(&found)) {
                 changes.extend(found.iter().map(|(verdict, cell)| (variant, *verdict, cell.clone())));
             }
@@ -195,7 +196,7 @@ impl Search<'_, '_> {
             true => (0, self.classes.count() as u128 - 1),
             false => cell.limits(dimension),
         };
-        let mut values: BTreeMap<(Verdict, Area), Vec<(u128, u128)>> = BTreeMap::new();
+        let mut values: BTreeMap<(Verdict, Area), Vec<Range>> = BTreeMap::new();
         for (overlapping, ranges) in self.parts(dimension, limits, conditions) {
             let conditions: Vec<&Condition> =
                 overlapping.into_iter().map(|index| conditions[index]).collect();
@@ -205,7 +206,7 @@ impl Search<'_, '_> {
                 values.entry(found).or_default().extend(&ranges);
             }
         }
-        let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<(u128, u128)>)| {
+        let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<Range>)| {
             let restricted = area.clone().with(dimension, ranges);
             (verdict, if restricted.ranges(dimension) == Some(&[limits]) { area } else { restricted })
         };
@@ -216,20 +217,17 @@ impl Search<'_, '_> {
     fn parts(
         &mut self,
         dimension: Dimension,
-        (lowest, highest): (u128, u128),
+        limits: Range,
         conditions: &[&Condition],
-    ) -> BTreeMap<Vec<usize>, Vec<(u128, u128)>> {
+    ) -> BTreeMap<Vec<usize>, Vec<Range>> {
         let mut parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
         if self.is_at_limit() {
             return parts;
         }
         let ranges = conditions.iter().filter_map(|(area, _)| area.ranges(dimension)).flatten();
-        let edges = ranges.flat_map(|(first, last)| [*first, last.saturating_add(1)]).chain([lowest]);
-        let starts: BTreeSet<u128> = edges.filter(|edge| (lowest..=highest).contains(edge)).collect();
-        let ends = starts.iter().skip(1).map(|next| next - 1).chain([highest]);
         let changed: Vec<&Area> =
             conditions.iter().filter_map(|(area, is_changed)| is_changed.then_some(area)).collect();
-        for (first, last) in starts.iter().copied().zip(ends) {
+        for (first, last) in partition(limits, ranges.copied()) {
             self.budget.comparisons += changed.len() + OVERHEAD;
             if !self.is_at_limit() && changed.iter().any(|area| area.contains(dimension, first)) {
                 self.budget.comparisons += conditions.len();
@@ -252,7 +250,7 @@ impl Search<'_, '_> {
         let packet =
             Dimension::ADDRESSES.into_iter().fold(cell.clone(), with_address).first_packet(&self.path);
         let [before, after] = [self.before, self.after].map(|host| host.verdict(&packet));
-        (before != after).then(|| (after, Area::all(cell.is_ipv4))).into_iter().collect()
+        (before != after).then(|| (after, Area::all(cell.family))).into_iter().collect()
     }
 
     fn is_at_limit(&self) -> bool {
@@ -265,21 +263,21 @@ fn conditions(
     states: [&Evaluator; 2],
     interface: &str,
     difference: &Difference<'_>,
-    is_ipv4: bool,
+    family: Family,
     budget: &mut Budget<'_>,
 ) -> (Vec<Condition>, Arc<AddressClasses>) {
     let changed: Vec<Region> = match &difference.rules {
         Some(rules) => {
-            rules.iter().flatten().flatten().filter_map(|rule| rule.outer_region(is_ipv4)).collect()
+            rules.iter().flatten().flatten().filter_map(|rule| rule.outer_region(family)).collect()
         }
-        None => vec![Area::all(is_ipv4).into()],
+        None => vec![Area::all(family).into()],
     };
     let all = states
         .into_iter()
-        .flat_map(|host| [built_in_regions(host, is_ipv4), rule_regions(host, interface, is_ipv4)]);
+        .flat_map(|host| [built_in_regions(host, family), rule_regions(host, interface, family)]);
     let all: Vec<Region> = all.flatten().collect();
     let used = SetsInUse::of(all.iter().chain(&changed));
-    let classes = budget.classes(&used.sets, is_ipv4);
+    let classes = budget.classes(&used.sets, family);
     let mut conditions: BTreeSet<Condition> =
         all.iter().map(|region| (used.area(region, &classes), false)).collect();
     conditions.extend(changed.iter().map(|region| (used.area(region, &classes), true)));
@@ -291,8 +289,8 @@ fn conditions(
     (conditions.into_iter().collect(), classes)
 }
 
-fn rule_regions(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Region> {
-    let (all, mut regions) = (Region::from(Area::all(is_ipv4)), Vec::new());
+fn rule_regions(host: &Evaluator, interface: &str, family: Family) -> Vec<Region> {
+    let (all, mut regions) = (Region::from(Area::all(family)), Vec::new());
     for endpoint in host.endpoints_at(interface).into_iter().flatten() {
         let policies =
             endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
@@ -302,7 +300,7 @@ fn rule_regions(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Region>
         });
         let distinct: BTreeMap<_, _> = policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
         let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
-        regions.extend(rules.flat_map(|rule| rule.regions(is_ipv4)));
+        regions.extend(rules.flat_map(|rule| rule.regions(family)));
         if endpoint.key.kind == Kind::WorkloadEndpoint {
             // The source of a workload is checked in its answers, too.
             for end in Dimension::ADDRESSES {
@@ -315,9 +313,8 @@ fn rule_regions(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Region>
 }
 
 /// The conditions that `visit` checks before the rules.
-fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
-    let protocol =
-        |number: u8| Region::from(Area::all(is_ipv4).with_value(Dimension::Protocol, Some(number)));
+fn built_in_regions(host: &Evaluator, family: Family) -> Vec<Region> {
+    let protocol = |number: u8| Region::from(Area::all(family).with_value(Dimension::Protocol, Some(number)));
     let port =
         |number: u8, port: u16| protocol(number).map(|area| area.with_value(Dimension::Port, Some(port)));
     let (settings, open) = (&host.settings, &host.host.always_open);
@@ -335,7 +332,7 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
     }
     for dhcp in appliance_resources::packet::always_open::DHCP
         .iter()
-        .filter(|dhcp| open.neighbour_discovery && dhcp.is_ipv4 == is_ipv4)
+        .filter(|dhcp| open.neighbour_discovery && dhcp.family == family)
     {
         regions.push(
             port(UDP, dhcp.destination).map(|area| area.with_value(Dimension::SourcePort, dhcp.source)),
@@ -357,7 +354,7 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
     }
     if !host.blocks.is_empty() {
         regions
-            .push(Region::from(Area::all(is_ipv4)).with_addresses(Dimension::Source, Some(&host.blocks.all)));
+            .push(Region::from(Area::all(family)).with_addresses(Dimension::Source, Some(&host.blocks.all)));
     }
     if let Some(nets) = &host.cluster_access {
         let admitted = nets.iter().copied().chain(open.sources.iter().map(|source| (*source).into()));

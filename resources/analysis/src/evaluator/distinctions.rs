@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use appliance_resources::PolicyType;
+use appliance_resources::address::Family;
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{TCP, UDP};
@@ -63,7 +64,7 @@ impl Distinctions {
         (self.sets.iter().map(|group| group.iter().map(Arc::as_ptr).collect()).collect(), self.nets.clone())
     }
 
-    pub(crate) fn classes(&self, is_ipv4: bool) -> AddressClasses {
+    pub(crate) fn classes(&self, family: Family) -> AddressClasses {
         let mut sets = Vec::new();
         for group in &self.sets {
             sets.push(match &group[..] {
@@ -72,7 +73,7 @@ impl Distinctions {
             });
         }
         sets.extend(self.nets.iter().map(|net| Arc::new(AddressSet::from_iter([*net]))));
-        AddressClasses::new(&sets, is_ipv4)
+        AddressClasses::new(&sets, family)
     }
 
     fn add_profile(&mut self, rules: &Rules, protocol: u8, port: u16) {

@@ -54,14 +54,14 @@ use self::host::Settings;
 use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
-    area::{Area, Dimension, address, number},
+    area::{Area, Dimension},
     changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
     difference::Difference,
     distinctions::{Distinctions, DistinctionsId},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
-    rule::implied_family,
+    rule::only_family,
     trace::Steps,
 };
 pub use self::{

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use appliance_resources::address::Family;
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::stage::{HookPoint, InterfaceSide, StageInfo};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
@@ -12,7 +13,6 @@ use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
     Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };
-use ipnet::IpNet;
 
 use super::address_set::{AddressSet, Addresses, PortSet};
 use super::area::{Area, Dimension};
@@ -69,8 +69,8 @@ pub(super) struct Rule {
     pub(super) action: Action,
     pub(super) options: RuleOptions,
     is_expired: bool,
-    /// Whether the rule is for IPv4 or for IPv6 only.
-    is_ipv4: Option<bool>,
+    /// The IP version, if the rule is for only one.
+    family: Option<Family>,
     protocol: Option<u8>,
     not_protocol: Option<u8>,
     icmp: Option<Icmp>,
@@ -109,10 +109,10 @@ impl Rule {
         members: &Members,
         now: Option<Time>,
     ) -> Result<Rule, ResourceKey> {
-        // Validation refuses `http` in a policy that is enforced.
+        // `only_family` reads the IP version. Validation refuses `http` in a policy that is enforced.
         let appliance_resources::Rule {
             action,
-            ip_version,
+            ip_version: _,
             protocol,
             icmp,
             not_protocol,
@@ -130,7 +130,7 @@ impl Rule {
             action: *action,
             options,
             is_expired: now.zip(options.expires).is_some_and(is_over),
-            is_ipv4: ip_version.map(|version| version == 4).or_else(|| implied_family(rule)),
+            family: only_family(rule),
             protocol: protocol.map(|protocol| protocol.number()),
             not_protocol: not_protocol.map(|protocol| protocol.number()),
             icmp: *icmp,
@@ -188,7 +188,7 @@ impl Rule {
             action: _,
             options: _,
             is_expired,
-            is_ipv4,
+            family,
             protocol,
             not_protocol,
             icmp,
@@ -200,7 +200,7 @@ impl Rule {
         if *is_expired {
             return Some(Condition::Expires);
         }
-        if is_ipv4.is_some_and(|is_ipv4| is_ipv4 != packet.source.is_ipv4()) {
+        if family.is_some_and(|family| family != Family::of_address(packet.source.ip())) {
             return Some(Condition::IpVersion);
         }
         if protocol.is_some_and(|protocol| protocol != packet.protocol) {
@@ -229,7 +229,7 @@ impl Rule {
             action: _,
             options: _,
             is_expired,
-            is_ipv4,
+            family,
             protocol: only_protocol,
             not_protocol,
             icmp,
@@ -276,7 +276,7 @@ impl Rule {
                 && not_selected.is_none()
         };
         Some(
-            is_ipv4.is_none()
+            family.is_none()
                 && has_all_addresses(source)
                 && has_all_addresses(destination)
                 && source.ports.is_none()
@@ -364,7 +364,7 @@ impl Rule {
     /// Whether both rules do the same, each for its own [`Rule::clients`].
     pub(super) fn differs_only_in_clients(&self, other: &Rule) -> bool {
         let header = |rule: &Rule| {
-            (rule.action, rule.is_ipv4, rule.protocol, rule.not_protocol, rule.icmp, rule.not_icmp)
+            (rule.action, rule.family, rule.protocol, rule.not_protocol, rule.icmp, rule.not_icmp)
         };
         self.clients().is_some()
             && other.clients().is_some()
@@ -378,11 +378,11 @@ impl Rule {
     }
 
     /// A region with all packets of one IP version that the rule matches. It can have others, too.
-    pub(super) fn outer_region(&self, is_ipv4: bool) -> Option<Region> {
-        if self.is_ipv4 == Some(!is_ipv4) {
+    pub(super) fn outer_region(&self, family: Family) -> Option<Region> {
+        if self.family.is_some_and(|own| own != family) {
             return None;
         }
-        let area = with_message(Area::all(is_ipv4).with_value(Dimension::Protocol, self.protocol), self.icmp);
+        let area = with_message(Area::all(family).with_value(Dimension::Protocol, self.protocol), self.icmp);
         let mut region = Region::from(area);
         for (entity, address, port) in self.ends() {
             region = region.with_addresses(address, entity.nets.as_ref().or(entity.selected.as_deref()));
@@ -394,14 +394,14 @@ impl Rule {
     }
 
     /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
-    pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
+    pub(super) fn regions(&self, family: Family) -> Vec<Region> {
         // The outer region has the positive conditions. Interfaces are no part of a region: each path has a search of its own.
         // Neither are DNS names, which the packets of a region lack.
         let Rule {
             action: _,
             options: _,
             is_expired: _,
-            is_ipv4: _,
+            family: _,
             protocol: _,
             not_protocol,
             icmp: _,
@@ -410,7 +410,7 @@ impl Rule {
             source: _,
             destination: _,
         } = self;
-        let Some(outer) = self.outer_region(is_ipv4) else { return Vec::new() };
+        let Some(outer) = self.outer_region(family) else { return Vec::new() };
         let mut regions = vec![
             outer.clone().map(|area| area.with_value(Dimension::Protocol, *not_protocol)),
             outer.clone().map(|area| with_message(area, *not_icmp)),
@@ -531,16 +531,20 @@ impl Ports {
     }
 }
 
-/// Whether the protocol or the ranges of a rule are for IPv4 or for IPv6 only. All ranges of a valid rule have the same version.
-pub(crate) fn implied_family(rule: &appliance_resources::Rule) -> Option<bool> {
+/// The IP version to which its field, its protocol or its ranges limit a rule. All ranges of a valid rule have the same version.
+pub(crate) fn only_family(rule: &appliance_resources::Rule) -> Option<Family> {
+    if let Some(version) = rule.ip_version {
+        return Some(if version == 4 { Family::V4 } else { Family::V6 });
+    }
+
     match rule.protocol {
-        Some(Protocol::Name(ProtocolName::Icmp)) => return Some(true),
-        Some(Protocol::Name(ProtocolName::IcmpV6)) => return Some(false),
+        Some(Protocol::Name(ProtocolName::Icmp)) => return Some(Family::V4),
+        Some(Protocol::Name(ProtocolName::IcmpV6)) => return Some(Family::V6),
         _ => {}
     }
     let sides = [&rule.source, &rule.destination];
     let mut nets = sides.into_iter().flat_map(|side| side.nets.iter().chain(&side.not_nets));
-    nets.find_map(|net| parse_net(net)).map(|net| matches!(net, IpNet::V4(_)))
+    nets.find_map(|net| parse_net(net)).map(|net| Family::of(&net))
 }
 
 /// Whether the packet is this ICMP message. A missing code stands for all codes.

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::address::Family;
 use appliance_resources::packet::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
 use appliance_resources::packet::stage::{
     AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo,
@@ -278,8 +279,8 @@ fn is_unassigned(address: IpAddr) -> bool {
 pub(super) fn is_dhcp(protocol: u8, source: SocketAddr, destination: SocketAddr, is_ingress: bool) -> bool {
     protocol == UDP
         && DHCP.iter().any(|dhcp| {
-            (dhcp.is_ipv4, dhcp.is_ingress, dhcp.destination)
-                == (source.is_ipv4(), is_ingress, destination.port())
+            (dhcp.family, dhcp.is_ingress, dhcp.destination)
+                == (Family::of_address(source.ip()), is_ingress, destination.port())
                 && dhcp.source.is_none_or(|port| port == source.port())
         })
 }

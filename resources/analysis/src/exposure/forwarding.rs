@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Not;
 
+use appliance_resources::address::Family;
 use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
@@ -77,14 +78,11 @@ impl Forwarding {
     }
 
     pub(super) fn add_paths(&mut self, probe: &Probe<'_>) {
-        for version in &self.ip_versions {
+        for family in Family::ALL.into_iter().filter(|family| self.ip_versions.contains(&family.version())) {
             let samples = probe.samples(UNNAMED_PROTOCOL, 0, &BTreeSet::new());
-            let mut sides: Vec<&Side<'_>> = probe
-                .sides
-                .iter()
-                .filter(|side| side.ip_version() == *version && !side.routed.is_empty())
-                .collect();
-            let uplinks = probe.inventory.network.routing.uplinks(*version == 4);
+            let mut sides: Vec<&Side<'_>> =
+                probe.sides.iter().filter(|side| side.family == family && !side.routed.is_empty()).collect();
+            let uplinks = probe.inventory.network.routing.uplinks(family);
             sides.sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
             sides.truncate(INTERFACES_MAX);
             for (from, to) in sides.iter().flat_map(|from| sides.iter().map(move |to| (from, to))) {
@@ -93,21 +91,16 @@ impl Forwarding {
                 }
                 // Routes of other tables can lead elsewhere, so each range needs its own packets.
                 let destinations: Vec<_> =
-                    to.routed.iter().flat_map(|range| samples.addresses(&[*range], to.is_ipv4)).collect();
+                    to.routed.iter().flat_map(|range| samples.addresses(&[*range], family)).collect();
                 let path = Path::Through { from: from.interface.to_owned(), to: to.interface.to_owned() };
                 let takes_path = |packet: &Packet| packet.translated_to.is_none() && packet.path == path;
                 let outcome = probe.arrive(from, &samples, &from.routed, &destinations, takes_path);
                 if !outcome.is_empty() {
                     self.paths.push(ForwardedPath {
                         from: from.interface.to_owned(),
-                        from_uplink: probe
-                            .inventory
-                            .network
-                            .routing
-                            .uplinks(from.is_ipv4)
-                            .contains(&from.interface),
+                        from_uplink: uplinks.contains(&from.interface),
                         to: to.interface.to_owned(),
-                        ip_version: *version,
+                        ip_version: family.version(),
                         is_open: outcome.some_pass,
                         partly: outcome.is_partial(),
                         closes: false,

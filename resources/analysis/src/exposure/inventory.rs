@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use appliance_resources::host::listener::{Groups, Listener, any_address, protocol_of_group};
+use appliance_resources::address::Family;
+use appliance_resources::host::listener::{Groups, Listener, protocol_of_group};
 use appliance_resources::host::nat::{NatCondition, NatRule, NatTarget};
 use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::{LOOPBACK, UNPOLICED};
@@ -105,8 +106,8 @@ impl Inventory {
         }
         let mut listeners = Vec::new();
         for service in services.iter().take(2 * SERVICES_MAX) {
-            for is_ipv4 in [true, false] {
-                let listener = Listener::new(service.protocol, any_address(is_ipv4), service.port);
+            for family in Family::ALL {
+                let listener = Listener::new(service.protocol, family.unspecified(), service.port);
                 listeners.push(Listener { name: service.process.clone(), ..listener });
             }
             network.nat.extend(assumed_rule(service));
@@ -160,7 +161,7 @@ fn assumed_rule(service: &Service) -> Option<NatRule> {
     let mut target =
         NatTarget { port: Some(service.published_as.or(service.redirected_to)?), ..NatTarget::default() };
     if service.published_as.is_some() {
-        conditions.push(NatCondition::Ipv4(true));
+        conditions.push(NatCondition::Family(Family::V4));
         target.address = Some(ASSUMED_TARGET);
         target.interface = Some(UNPOLICED.to_owned());
     }

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use appliance_resources::address::{ByFamily, Family, Range};
 use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
 
 use super::inventory::{Inventory, is_link_local};
-use super::sides::{Range, Side};
-use crate::evaluator::{AddressClasses, Distinctions, DistinctionsId, Evaluator, address};
+use super::sides::Side;
+use crate::evaluator::{AddressClasses, Distinctions, DistinctionsId, Evaluator};
 
 /// Upper limit for the packets for one host. What is undecided then counts as partly open.
 const PACKETS_MAX: usize = 200_000;
@@ -24,7 +25,7 @@ pub(super) struct Probe<'a> {
     /// The network if all conditions of DNAT rules that the host cannot read are true.
     all_translated: HostNetwork,
     /// Most ports have the same classes, and those of a long list take time.
-    classes: RefCell<BTreeMap<DistinctionsId, Rc<[AddressClasses; 2]>>>,
+    classes: RefCell<BTreeMap<DistinctionsId, Rc<ByFamily<AddressClasses>>>>,
     packets_left: Cell<usize>,
     /// The DNS names in its incoming rules.
     client_names: Vec<String>,
@@ -33,8 +34,7 @@ pub(super) struct Probe<'a> {
 /// The packets to one port that can have different verdicts.
 pub(super) struct Samples {
     pub(super) messages: Vec<Message>,
-    /// For IPv6 and for IPv4.
-    classes: Rc<[AddressClasses; 2]>,
+    classes: Rc<ByFamily<AddressClasses>>,
 }
 
 /// The results of some packets.
@@ -94,7 +94,7 @@ impl<'a> Probe<'a> {
         let mut known = self.classes.borrow_mut();
         let classes = known
             .entry(distinctions.id())
-            .or_insert_with(|| Rc::new([distinctions.classes(false), distinctions.classes(true)]));
+            .or_insert_with(|| Rc::new(ByFamily::from_fn(|family| distinctions.classes(family))));
         let message = |source_port| Message { protocol, source_port, port, icmp: None };
         Samples { messages: source_ports.into_iter().map(message).collect(), classes: Rc::clone(classes) }
     }
@@ -109,7 +109,7 @@ impl<'a> Probe<'a> {
         destinations: &[IpAddr],
         is_wanted: impl Fn(&Packet) -> bool,
     ) -> Outcome {
-        let clients = samples.addresses(clients, side.is_ipv4);
+        let clients = samples.addresses(clients, side.family);
         let mut total = Outcome::default();
         for destination in destinations {
             let mut outcome = Outcome::default();
@@ -180,11 +180,11 @@ impl<'a> Probe<'a> {
 
 impl Samples {
     /// One address of each class in these ranges.
-    pub(super) fn addresses(&self, ranges: &[Range], is_ipv4: bool) -> Vec<IpAddr> {
-        let classes = &self.classes[usize::from(is_ipv4)];
+    pub(super) fn addresses(&self, ranges: &[Range], family: Family) -> Vec<IpAddr> {
+        let classes = self.classes.get(family);
         let mut by_class = BTreeMap::new();
         for number in ranges.iter().flat_map(|(first, last)| classes.one_of_each(*first, *last)) {
-            by_class.entry(classes.class_of(number)).or_insert(address(number, is_ipv4));
+            by_class.entry(classes.class_of(number)).or_insert(family.address(number));
         }
         by_class.into_values().collect()
     }

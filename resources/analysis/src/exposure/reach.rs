@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::address::{Family, Range, Ranges, range_of};
 use appliance_resources::host::listener::Listener;
 use appliance_resources::network::RouteKind;
 use appliance_resources::packet::{Packet, Path, UDP};
@@ -11,7 +12,7 @@ use ipnet::IpNet;
 
 use super::probe::{Outcome, Probe, Samples};
 use super::service::{Audience, Opening, Service};
-use super::sides::{LINK_LOCAL, Range, Side, intersection, range_of};
+use super::sides::{LINK_LOCAL, Side};
 
 /// One service under examination.
 struct Reach<'a> {
@@ -39,7 +40,7 @@ pub(super) fn examine(probe: &Probe<'_>, service: Service) -> Service {
         if outcome.some_pass {
             open_on.push(Opening {
                 interface: side.interface.to_owned(),
-                ip_version: side.ip_version(),
+                ip_version: side.family.version(),
                 guests: side.has_guests,
                 partly: outcome.some_fail,
             });
@@ -82,7 +83,7 @@ impl Reach<'_> {
         let mut outcome = self.probe.arrive(side, &self.samples, &side.routed, &destinations, is_served);
         // These clients can make a port open, but a rule for all others leaves it completely open.
         if !outcome.some_pass {
-            if !side.is_ipv4 {
+            if side.family == Family::V6 {
                 destinations.extend(self.probe.inventory.link_local.get(side.interface));
             }
             outcome.add(self.probe.arrive(side, &self.samples, &side.unrouted, &destinations, is_served));
@@ -119,7 +120,7 @@ impl Reach<'_> {
 
     /// The peers of a tunnel over UDP are assumed to have the same port.
     fn send(&self, listener: &Listener, side: &Side<'_>) -> Outcome {
-        let mut destinations = self.samples.addresses(&self.peers(listener, side), side.is_ipv4);
+        let mut destinations = self.samples.addresses(&self.peers(listener, side), side.family);
         let groups = self.groups(side);
         if !destinations.is_empty() && !groups.is_empty() {
             destinations = groups;
@@ -161,9 +162,9 @@ impl Reach<'_> {
                 nets.extend(bound.chain(joined).map(|group| IpNet::from(*group)));
             }
         }
-        nets.retain(|net| net.addr().is_ipv4() == side.is_ipv4 && !net.addr().is_loopback());
-        let ranges: Vec<Range> = nets.into_iter().map(range_of).collect();
-        self.samples.addresses(&ranges, side.is_ipv4)
+        nets.retain(|net| Family::of(net) == side.family && !net.addr().is_loopback());
+        let ranges: Vec<Range> = nets.iter().map(range_of).collect();
+        self.samples.addresses(&ranges, side.family)
     }
 
     /// The groups of a protocol without ports that the host has joined on this side.
@@ -173,27 +174,23 @@ impl Reach<'_> {
         joined
             .intersection(&self.service.groups)
             .copied()
-            .filter(|group| group.is_ipv4() == side.is_ipv4)
+            .filter(|group| Family::of_address(*group) == side.family)
             .collect()
     }
 
     /// The other members of a listener's groups on this side. Without a group, its unicast peers.
     fn peers(&self, listener: &Listener, side: &Side<'_>) -> Vec<Range> {
-        if listener.address.is_ipv4() != side.is_ipv4
+        if Family::of_address(listener.address) != side.family
             || listener.peer.is_some()
             || self.groups(side).is_empty()
         {
             unicast_peers(listener, side)
-        } else if side.is_ipv4 {
+        } else if side.family == Family::V4 {
             // No router forwards the packets to these groups.
-            let links = self
-                .probe
-                .inventory
-                .network
-                .links()
-                .filter(|(name, net)| *name == side.interface && net.addr().is_ipv4());
-            let neighbours =
-                intersection(&side.routed, &links.map(|(_, net)| range_of(net)).collect::<Vec<_>>());
+            let links = self.probe.inventory.network.links().filter(|(name, _)| *name == side.interface);
+            let on_link = Ranges::new(links.filter_map(|(_, net)| side.family.range(&net)));
+            let neighbours: Vec<Range> =
+                side.routed.iter().flat_map(|range| on_link.within(*range)).collect();
             if neighbours.is_empty() { side.routed.clone() } else { neighbours }
         } else {
             vec![LINK_LOCAL]
@@ -203,7 +200,7 @@ impl Reach<'_> {
     fn receives(&self, listener: &Listener, side: &Side<'_>, packet: &Packet) -> bool {
         let destination = packet.destination.ip();
         let has_address = listener.address == destination
-            || (listener.address.is_unspecified() && listener.address.is_ipv4() == side.is_ipv4);
+            || (listener.address.is_unspecified() && Family::of_address(listener.address) == side.family);
         // A socket that is bound to a VRF gets the packets of its ports.
         let vrf =
             self.probe.inventory.network.interfaces.get(side.interface).and_then(|one| one.port_of.as_ref());
@@ -215,10 +212,11 @@ impl Reach<'_> {
 
 /// The addresses on one side with which a listener may exchange unicast packets.
 fn unicast_peers(listener: &Listener, side: &Side<'_>) -> Vec<Range> {
-    if listener.address.is_ipv4() != side.is_ipv4 {
+    if Family::of_address(listener.address) != side.family {
         Vec::new()
     } else if let Some(peer) = listener.peer {
-        intersection(&[&side.routed[..], &side.unrouted].concat(), &[range_of(peer.into())])
+        let clients = Ranges::new(side.routed.iter().chain(&side.unrouted).copied());
+        clients.within(range_of(&peer.into())).collect()
     } else {
         side.routed.clone()
     }

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::address::{ByFamily, Family, range_of};
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::{AnyResource, EntityRule, Kind, Port, Rule};
 use ipnet::IpNet;
 
-use crate::evaluator::{AddressClasses, AddressSet, Objects, address, number};
+use crate::evaluator::{AddressClasses, AddressSet, Objects};
 use crate::tracer::Tracer;
 
 /// Where the treatment of clients and servers can change.
 pub(super) struct Boundaries {
-    ipv4: AddressClasses,
-    ipv6: AddressClasses,
+    classes: ByFamily<AddressClasses>,
     /// One source port of each range that rules distinguish. Empty if no rule has source ports.
     pub(super) source_ports: BTreeSet<u16>,
 }
@@ -38,19 +38,16 @@ impl Boundaries {
         sets.dedup_by_key(|set| Arc::as_ptr(set));
         sets.extend(lists.into_iter().map(|nets| Arc::new(AddressSet::parse(nets))));
         Boundaries {
-            ipv4: AddressClasses::new(&sets, true),
-            ipv6: AddressClasses::new(&sets, false),
+            classes: ByFamily::from_fn(|family| AddressClasses::new(&sets, family)),
             source_ports: objects().flat_map(AnyResource::rules).flat_map(source_ports).collect(),
         }
     }
 
     /// One address of each class in a network.
     pub(super) fn parts(&self, net: IpNet) -> impl Iterator<Item = IpAddr> {
-        let is_ipv4 = net.addr().is_ipv4();
-        let classes = if is_ipv4 { &self.ipv4 } else { &self.ipv6 };
-        classes
-            .one_of_each(number(net.network()), number(net.broadcast()))
-            .map(move |value| address(value, is_ipv4))
+        let family = Family::of(&net);
+        let (first, last) = range_of(&net);
+        self.classes.get(family).one_of_each(first, last).map(move |value| family.address(value))
     }
 }
 

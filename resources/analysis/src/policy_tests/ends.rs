@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::str::FromStr;
 
+use appliance_resources::address::Family;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector, parse_net};
 
@@ -157,5 +158,5 @@ impl<'a> Ends<'a> {
 
 /// The IP version: 4 or 6.
 pub(super) fn version(address: &IpAddr) -> u8 {
-    if address.is_ipv4() { 4 } else { 6 }
+    Family::of_address(*address).version()
 }

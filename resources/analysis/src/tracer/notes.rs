@@ -1,5 +1,6 @@
 //! What the network of a host means for an answer.
 
+use appliance_resources::address::Family;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, Path};
@@ -25,9 +26,9 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
     }
     if let Path::Through { from, to } = &packet.path {
         if !network.forwards(source) && from != to {
-            let version = if source.is_ipv4() { "IPv4" } else { "IPv6" };
+            let family = Family::of_address(source);
             notes.push(format!(
-                "{node} does not forward {version}, so the packet is lost whatever the policy says"
+                "{node} does not forward {family}, so the packet is lost whatever the policy says"
             ));
         } else if !network.omits_interfaces && network.leaving(Some(from), source, destination).is_empty() {
             notes.push(format!("{node} has no route to {destination}"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::sites::{SITES, SITES_OF, Visibility};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::{Kind, ObjectMeta, Rule, Selector};
@@ -55,8 +56,11 @@ impl Tracer {
         if !self.leaves_site(sender, node) {
             return None;
         }
-        let is_ipv4 = sender.evaluation.request.packet.source.is_ipv4();
-        self.visibility(sender.node).addresses().into_iter().find(|address| address.is_ipv4() == is_ipv4)
+        let family = Family::of_address(sender.evaluation.request.packet.source.ip());
+        self.visibility(sender.node)
+            .addresses()
+            .into_iter()
+            .find(|address| Family::of_address(*address) == family)
     }
 
     /// What an answer assumes about the sites of the two ends.
@@ -82,11 +86,11 @@ impl Tracer {
     /// A packet that leaves by another interface than an uplink, as into a VPN, keeps its address.
     fn leaves_site(&self, sender: &Hop<'_>, node: &str) -> bool {
         let Some(leaving) = sender.path.interface(InterfaceSide::Leaving) else { return false };
-        let is_ipv4 = sender.evaluation.request.packet.source.is_ipv4();
+        let family = Family::of_address(sender.evaluation.request.packet.source.ip());
         self.is_hidden(sender.node, node)
             && self
                 .network(sender.node)
-                .is_none_or(|network| network.routing.uplinks(is_ipv4).contains(&leaving))
+                .is_none_or(|network| network.routing.uplinks(family).contains(&leaving))
     }
 
     fn is_hidden(&self, host: &str, from: &str) -> bool {

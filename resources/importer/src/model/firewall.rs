@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::options::Limit;
 
-use super::family::Family;
+use super::addresses;
 use super::interfaces;
 use super::packets::{Field, ICMP_V6, PING};
-use super::ranges::Ranges;
 
 /// The characters of a rule in a message.
 const QUOTED_MAX: usize = 300;
@@ -210,7 +210,9 @@ impl Condition {
             }
             Field::Protocol => values.without(&Ranges::of([PING])),
             Field::Arriving | Field::Leaving => interfaces::ignore_loopback(&values),
-            Field::Source | Field::Destination if family.loopback().covers(&values) => Ranges::default(),
+            Field::Source | Field::Destination if addresses::loopback(family).covers(&values) => {
+                Ranges::default()
+            }
             _ => values,
         };
         Condition::In(field, values)

@@ -1,8 +1,7 @@
 //! The names of interfaces as numbers. A name has at most 15 bytes, so it fits into one, and all names with a prefix are a range.
 
+use appliance_resources::address::Ranges;
 use appliance_resources::packet::LOOPBACK;
-
-use super::ranges::Ranges;
 
 const NAME_BYTES_MAX: usize = 15;
 

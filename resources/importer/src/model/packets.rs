@@ -2,10 +2,8 @@
 
 use std::ops::{Index, IndexMut};
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::packet::{TCP, UDP};
-
-use super::family::Family;
-use super::ranges::Ranges;
 
 /// In both IP versions, this protocol stands for an echo request. Other ICMP messages belong to a connection or always pass.
 pub(crate) const PING: u8 = 1;

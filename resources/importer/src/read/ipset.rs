@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use appliance_resources::address::{Family, Ranges};
+
 use super::system::{Input, System};
-use crate::model::family::Family;
-use crate::model::ranges::Ranges;
+use crate::model::addresses;
 
 /// The sets of permanent addresses. Others are missing, so that their rules are unknown.
 #[derive(Default)]
@@ -43,8 +44,7 @@ impl Sets {
                 ["add", name, entry, ..] if is_plain => {
                     if let Some((family, ranges)) = sets.get_mut(name) {
                         ranges.push(
-                            family
-                                .parse(entry)
+                            addresses::parse(*family, entry)
                                 .ok_or_else(|| line.error("this is no address of the set's family"))?,
                         );
                     }

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::other_firewalls::owner_of_chain;
 use appliance_resources::protection::Bridge;
 
 use super::ipset::Sets;
 use super::iptables_rule;
 use super::system::{Input, System};
-use crate::model::family::Family;
 use crate::model::firewall::{Backend, Base, Chain, Firewall, Hook, Origin, Table};
 
 /// The parts by which the files for IPv4 and IPv6 differ in their names.

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use appliance_planner::ports::Ports;
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::services::protocol_number;
 
 use super::ipset::Sets;
-use crate::model::family::Family;
+use crate::model::addresses;
 use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
 use crate::model::interfaces;
 use crate::model::packets::{Field, ICMP_V6, PING, SCTP, WITH_PORTS};
-use crate::model::ranges::Ranges;
 
 /// The modules that match nothing by themselves.
 const MODULES: &str = "tcp udp sctp icmp icmp6 icmpv6 ipv6-icmp multiport iprange state conntrack comment hashlimit recent set \
@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
     fn condition(&self, flag: &Flag<'_>) -> Option<Condition> {
         let (family, is_negated) = (self.family, flag.is_negated);
         let of = |field, values: Ranges| Some(Condition::field(family, field, values.negated_if(is_negated)));
-        let addresses = |text: &str| list(text, |item| family.parse(item));
+        let addresses = |text: &str| list(text, |item| addresses::parse(family, item));
         let interface = |text: &str| Some(Ranges::new([interfaces::parse(text, '+')?]));
         match (flag.name, &flag.values[..]) {
             ("-p" | "--protocol" | "--proto", ["all" | "ALL" | "0"]) => Some(Condition::fixed(!is_negated)),

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::address::Family;
 use serde_json::Value;
 
 use super::ipset::Sets;
 use super::system::{Input, System};
 use super::{iptables, nft, ufw};
-use crate::model::family::Family;
 use crate::model::firewall::Firewall;
 
 const OWN_TABLE: &str = "inet appliance";

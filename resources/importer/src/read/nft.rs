@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::other_firewalls::{owner_of, owner_of_chain};
 use serde_json::Value;
 
 use super::nft_match::Matcher;
 use super::nft_rule;
-use crate::model::family::Family;
 use crate::model::firewall::{Backend, Base, Chain, Condition, Firewall, Hook, Origin, Rule, Table, Target};
 
 /// JSON, with protocols as numbers.

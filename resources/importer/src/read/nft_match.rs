@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::packet::{TCP, UDP};
 use nftables::expr::{
     BinaryOperation, CT, CTDir, Expression, Fib, FibFlag, FibResult, MetaKey, NamedExpression, Payload,
@@ -11,11 +12,10 @@ use nftables::expr::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::model::family::Family;
+use crate::model::addresses;
 use crate::model::firewall::Condition;
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, SCTP, WITH_PORTS};
-use crate::model::ranges::Ranges;
 
 pub(super) struct Matcher {
     pub(super) family: Family,
@@ -102,10 +102,12 @@ impl Matcher {
             (_, Expression::Range(ends)) => {
                 Some((self.range(field, &ends.range[0])?.0, self.range(field, &ends.range[1])?.1))
             }
-            (Field::Source | Field::Destination, Expression::String(address)) => self.family.parse(address),
+            (Field::Source | Field::Destination, Expression::String(address)) => {
+                addresses::parse(self.family, address)
+            }
             (Field::Source | Field::Destination, Expression::Named(NamedExpression::Prefix(prefix))) => {
                 let Expression::String(address) = &*prefix.addr else { return None };
-                self.family.parse(&format!("{address}/{}", prefix.len))
+                addresses::parse(self.family, &format!("{address}/{}", prefix.len))
             }
             (_, Expression::Number(number)) => Some(((*number).into(), (*number).into())),
             _ => None,

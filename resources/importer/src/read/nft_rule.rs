@@ -1,5 +1,6 @@
 //! The statements of one rule of nftables. A verdict map or a set of pairs becomes one rule for each element.
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::packet::TCP;
 use nftables::expr::{Expression, Verdict};
 use nftables::stmt::{Limit, NAT};
@@ -7,10 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::nft_match::Matcher;
-use crate::model::family::Family;
 use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
 use crate::model::packets::Field;
-use crate::model::ranges::Ranges;
 
 /// The default of nft.
 const BURST: u32 = 5;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use appliance_resources::address::Family;
+
 use super::ipset::Sets;
 use super::iptables::{self, Reader, SET_FILES};
 use super::system::{Input, System};
-use crate::model::family::Family;
 use crate::model::firewall::Firewall;
 
 const FOLDER: &str = "/etc/ufw";

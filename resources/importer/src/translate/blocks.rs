@@ -1,14 +1,13 @@
 //! A public address that the other firewall denies completely becomes a block. No other rule closes SSH for it.
 
 use appliance_planner::nets::NetSet;
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::BlockSpec;
 
 use super::decision::{Decision, Decisions, Verdict, reached};
 use super::host::Host;
 use super::lists::{Addresses, Lists};
-use crate::model::family::Family;
 use crate::model::packets::{Field, Packets};
-use crate::model::ranges::Ranges;
 
 /// Takes the blocks out of the incoming decisions of both IP versions.
 pub(super) fn extract(

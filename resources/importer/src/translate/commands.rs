@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::{BatchSpec, RuleSpec};
 use appliance_resources::protection::comment_text;
 use appliance_resources::rule::interface::PATTERNS_MAX;
@@ -12,10 +13,8 @@ use appliance_resources::rule::interface::PATTERNS_MAX;
 use super::decision::{Decision, Decisions, Direction, Verdict};
 use super::lists::{Addresses, Lists, is_negation};
 use super::services;
-use crate::model::family::Family;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
-use crate::model::ranges::Ranges;
 
 /// Each command is an object, and one revision has at most 10,000. So longer lists stay in ordered policies.
 const COMMANDS_MAX: usize = 5_000;
@@ -160,7 +159,7 @@ fn has_flags(packets: &Packets, all: &Packets, family: Family, direction: Direct
 }
 
 fn words(family: Family, sets: &[Ranges], lists: &mut Lists) -> Vec<String> {
-    let (named, unnamed): (Vec<&Ranges>, _) = sets.iter().partition(|set| set.name.is_some());
+    let (named, unnamed): (Vec<&Ranges>, _) = sets.iter().partition(|set| set.name().is_some());
     let mut words = Vec::new();
     for set in named.into_iter().chain([&Ranges::union(unnamed)]) {
         match lists.describe(family, set) {

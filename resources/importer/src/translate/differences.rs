@@ -1,5 +1,6 @@
 //! Where the import differs from the other firewall on purpose. Each difference leaves a note.
 
+use appliance_resources::address::Ranges;
 use appliance_resources::packet::UDP;
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::protection::{Bridge, DNS_PORT};
@@ -8,11 +9,10 @@ use super::decision::{Decision, Direction, Verdict, reached};
 use super::hooks;
 use super::host::Findings;
 use super::walk::Route;
-use crate::model::family::Family;
+use crate::model::addresses::multicast;
 use crate::model::firewall::{Firewall, Phase};
 use crate::model::interfaces;
 use crate::model::packets::Field;
-use crate::model::ranges::Ranges;
 
 /// These hold for each import.
 pub(super) const ALWAYS: [&str; 3] = [
@@ -84,7 +84,7 @@ pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {
 }
 
 fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
-    for dhcp in DHCP.iter().filter(|dhcp| dhcp.is_ipv4 == (route.family == Family::V4)) {
+    for dhcp in DHCP.iter().filter(|dhcp| dhcp.family == route.family) {
         let mut packets = route.packets.with_port(UDP, dhcp.destination);
         if let Some(port) = dhcp.source {
             packets[Field::SourcePort] = Ranges::of([port]);
@@ -99,7 +99,7 @@ fn omit_unused_multicast(route: &Route<'_>, decisions: &mut Vec<Decision>, findi
     let Some(used) = &route.host.udp_ports else { return };
     for (name, port) in MULTICAST_SERVICES.into_iter().filter(|(_, port)| !used.contains(port)) {
         let (packets, count) = (
-            route.packets.with_port(UDP, port).with(Field::Destination, route.family.multicast()),
+            route.packets.with_port(UDP, port).with(Field::Destination, multicast(route.family)),
             decisions.len(),
         );
         decisions.retain(|decision| !(decision.allows() && packets.covers(&decision.packets)));

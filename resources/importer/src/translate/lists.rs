@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use appliance_planner::text::slug;
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::ListSpec;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::cidr::net_text;
-
-use crate::model::family::Family;
-use crate::model::ranges::Ranges;
 
 /// More networks become a list.
 const NETS_MAX: usize = 16;
@@ -36,12 +34,12 @@ impl Lists {
             return Addresses::List(name.clone());
         }
         let nets: Vec<String> = family.nets(addresses).iter().map(net_text).collect();
-        if nets.len() <= NETS_MAX && addresses.name.is_none() {
+        if nets.len() <= NETS_MAX && addresses.name().is_none() {
             return Addresses::Nets(nets);
         }
-        let whole = format!("{}-{}", self.prefix, addresses.name.as_deref().unwrap_or("imported"));
+        let whole = format!("{}-{}", self.prefix, addresses.name().unwrap_or("imported"));
         let mut name = slug(&whole);
-        if addresses.name.is_none() || name.len() != whole.len() || self.contents.contains_key(&name) {
+        if addresses.name().is_none() || name.len() != whole.len() || self.contents.contains_key(&name) {
             name += &format!("-{}", short_hash(&nets.concat()));
         }
         self.names.insert(key, name.clone());
@@ -56,7 +54,7 @@ impl Lists {
 
 /// Whether a set is best described by the addresses that it lacks.
 pub(super) fn is_negation(family: Family, addresses: &Ranges) -> bool {
-    addresses.name.is_none()
+    addresses.name().is_none()
         && addresses.bounds() == family.addresses().bounds()
         && *addresses != family.addresses()
 }

@@ -1,8 +1,9 @@
 //! Joins neighbouring decisions that differ in one field. Different ports stay apart, as in our commands.
 
+use appliance_resources::address::Ranges;
+
 use super::decision::Decision;
 use crate::model::packets::{Field, WITH_PORTS};
-use crate::model::ranges::Ranges;
 
 pub(super) fn neighbours(mut decisions: Vec<Decision>) -> Vec<Decision> {
     for field in [Field::Protocol, Field::Leaving, Field::Arriving, Field::Source, Field::Destination] {
@@ -19,7 +20,7 @@ pub(super) fn neighbours(mut decisions: Vec<Decision>) -> Vec<Decision> {
 fn differ_only_in(field: Field, one: &Decision, other: &Decision) -> bool {
     // A set keeps its name, and ping has its own default.
     let can_join = |values: &Ranges| {
-        if field == Field::Protocol { Ranges::of(WITH_PORTS).covers(values) } else { values.name.is_none() }
+        if field == Field::Protocol { Ranges::of(WITH_PORTS).covers(values) } else { values.name().is_none() }
     };
     (one.verdict, &one.comment, &one.doubt, one.kind)
         == (other.verdict, &other.comment, &other.doubt, other.kind)

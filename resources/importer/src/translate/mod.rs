@@ -20,6 +20,7 @@ mod simplify;
 mod ssh;
 mod walk;
 
+use appliance_resources::address::Family;
 use appliance_resources::command::{BatchSpec, ProtectSpec};
 
 use self::commands::Commands;
@@ -28,7 +29,6 @@ use self::host::{Findings, Host};
 use self::lists::Lists;
 use self::published::Published;
 use self::walk::Route;
-use crate::model::family::Family;
 use crate::model::firewall::{Firewall, Phase};
 use crate::model::packets::Packets;
 
@@ -73,8 +73,7 @@ pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
                 filters_incoming = true;
             } else if direction == Direction::Incoming {
                 findings.note(format!(
-                    "The other firewall leaves the ports without a rule open for {}, and so does the result.",
-                    family.select("IPv4", "IPv6")
+                    "The other firewall leaves the ports without a rule open for {family}, and so does the result."
                 ));
             }
             differences::apply(firewall, &route(direction), &mut decisions, &mut findings)?;

@@ -1,5 +1,6 @@
 //! Turns decisions into the rules of a policy, for those whose order matters or that no command can express.
 
+use appliance_resources::address::Family;
 use appliance_resources::blocks::LIST;
 use appliance_resources::protection::{COMMENT, comment_text};
 use appliance_resources::rule::interface::{ANY, PATTERNS_MAX};
@@ -8,7 +9,6 @@ use appliance_resources::{Action, EntityRule, Port, Protocol, ProtocolName, Rule
 
 use super::decision::{Decision, Direction, Verdict};
 use super::lists::{Addresses, Lists, is_negation};
-use crate::model::family::Family;
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets, WITH_PORTS};
 

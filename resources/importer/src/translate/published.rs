@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::address::Ranges;
 use appliance_resources::protection::Bridge;
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
@@ -11,7 +12,6 @@ use super::{hooks, services};
 use crate::model::firewall::{Firewall, Hook, Phase, Translation};
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
-use crate::model::ranges::Ranges;
 
 /// The decisions that come before all others of their direction.
 #[derive(Default)]

@@ -1,11 +1,10 @@
 //! The protocols and ports of some packets in the words of `allow`.
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::services::protocol_text;
 
-use crate::model::family::Family;
 use crate::model::packets::{Field, PING, Packets, SCTP};
-use crate::model::ranges::Ranges;
 
 /// With more protocols, a rule is for all of them with some exceptions.
 pub(super) const PROTOCOLS_MAX: usize = 128;

@@ -1,5 +1,6 @@
 //! Reduces a list of decisions to those that a protected host needs, in a form that our rules can express.
 
+use appliance_resources::address::Ranges;
 use appliance_resources::packet::{TCP, UDP};
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
@@ -8,7 +9,6 @@ use super::services::PROTOCOLS_MAX;
 use super::{hooks, merge, published};
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets};
-use crate::model::ranges::Ranges;
 
 /// Upper limit for exceptions within exceptions.
 const EXCEPTIONS_MAX: usize = 32;

@@ -1,5 +1,6 @@
 //! No rule closes SSH for the clients of `--ssh-from` and `--ssh-on`. So these may name only clients that the other firewall admits.
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::ProtectSpec;
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::cidr::net_text;
@@ -7,10 +8,9 @@ use appliance_resources::rule::interface::PATTERNS_MAX;
 
 use super::decision::{Decision, Verdict};
 use super::host::{Findings, Host};
-use crate::model::family::Family;
+use crate::model::addresses::multicast;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
-use crate::model::ranges::Ranges;
 
 /// With more networks of one IP version, only the widest become failsafe ports.
 const NETS_MAX: usize = 8;
@@ -95,7 +95,7 @@ impl Clients {
                     broadcasts.filter_map(|(_, net)| family.number(net.broadcast())).chain([u32::MAX.into()]),
                 );
                 logins[Field::Destination] =
-                    family.addresses().without(&family.multicast()).without(&broadcasts);
+                    family.addresses().without(&multicast(family)).without(&broadcasts);
                 admitted(&incoming[family as usize], &logins).and(&clients.from[family as usize])
             });
             if from.iter().any(|sources| !sources.is_empty()) {

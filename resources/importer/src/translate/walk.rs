@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::rule::options::Limit;
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
 use super::host::{Findings, Host};
 use super::merge;
-use crate::model::family::Family;
+use crate::model::addresses::multicast;
 use crate::model::firewall::{AddressType, Base, Chain, Condition, Hook, Phase, Rule, Table, Target};
 use crate::model::packets::{Field, Packets};
-use crate::model::ranges::Ranges;
 
 /// Upper limit for the levels of jumps. nftables allows 16.
 const JUMPS_MAX: usize = 32;
@@ -231,7 +231,7 @@ impl<'a> Walk<'a> {
         let mut exceptions = Vec::new();
         if field == Field::Destination && direction != Direction::Forwarded && !self.base.is_nat {
             if types.contains(&AddressType::Multicast) != is_usual {
-                exceptions.push(family.multicast());
+                exceptions.push(multicast(family));
             }
             if types.contains(&AddressType::Broadcast) != is_usual && family == Family::V4 {
                 let links = host

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use appliance_resources::address::Family;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
 use appliance_resources::rule::{domain, interface};
@@ -360,9 +361,11 @@ pub(crate) fn uses_list(object: &AnyResource, list: &str) -> bool {
 }
 
 fn has_one_family(rule: &Rule) -> bool {
-    let of_nets =
-        [&rule.source, &rule.destination].into_iter().filter_map(|end| Some(end.nets.first()?.contains(':')));
-    let of_protocol = rule.protocol.filter(|_| rule.icmp.is_some()).map(|protocol| protocol.is_icmp_v6());
-    let are_ipv6: Vec<bool> = of_nets.chain(of_protocol).collect();
-    are_ipv6.iter().all(|is_ipv6| *is_ipv6 == are_ipv6[0])
+    let first_nets = [&rule.source, &rule.destination].into_iter().filter_map(|end| end.nets.first());
+    let of_nets = first_nets.map(|net| if net.contains(':') { Family::V6 } else { Family::V4 });
+    let icmp = rule.protocol.filter(|_| rule.icmp.is_some());
+    let of_protocol = icmp.map(|protocol| if protocol.is_icmp_v6() { Family::V6 } else { Family::V4 });
+
+    let families: Vec<Family> = of_nets.chain(of_protocol).collect();
+    families.iter().all(|family| *family == families[0])
 }

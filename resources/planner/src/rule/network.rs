@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::address::Family;
 use appliance_resources::command::WarningReason;
 use appliance_resources::network::{HostNetwork, NoPackets, Published};
 use appliance_resources::packet::LOOPBACK;
@@ -205,8 +206,8 @@ impl<'a> NetworkCheck<'a> {
         let hosts = self.hosts.iter().filter(|host| !forwards(&host.network));
         let hosts = first_names(hosts.map(|host| host.name), NAMED_MAX);
         if !hosts.is_empty() {
-            let is_ipv6 = nets().next().is_some_and(|net| net.addr().is_ipv6());
-            let setting = if is_ipv6 { "net.ipv6.conf.all.forwarding" } else { "net.ipv4.ip_forward" };
+            let family = nets().next().map_or(Family::V4, Family::of);
+            let setting = family.select("net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding");
             let message = format!(
                 "the kernel of {hosts} does not forward such packets, so the rule matches nothing there until: sysctl {setting}=1"
             );

@@ -8,6 +8,7 @@ use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_registry::error::ApiError;
 use appliance_resources::Status;
+use appliance_resources::address::Family;
 use appliance_resources::text::printable;
 use futures_util::future::join_all;
 
@@ -67,9 +68,10 @@ async fn look_up(
     let host = host.unwrap_or(&api.options.node_name);
     let why = match ask(api, host, Subject::Lookup(name.clone())).await {
         Some(Reply::Addresses(all)) => {
-            let of_family =
-                |is_ipv4| all.iter().copied().filter(move |one| one.is_ipv4() == is_ipv4).take(ADDRESSES_MAX);
-            let addresses: Vec<IpAddr> = of_family(true).chain(of_family(false)).collect();
+            let of_family = |family| {
+                all.iter().copied().filter(move |one| Family::of_address(*one) == family).take(ADDRESSES_MAX)
+            };
+            let addresses: Vec<IpAddr> = Family::ALL.into_iter().flat_map(of_family).collect();
             let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
             notes.push(format!("{host} has looked up {name}: {}", texts.join(", ")));
             return Ok(Peer::Domain { name, addresses });

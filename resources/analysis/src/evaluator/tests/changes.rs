@@ -1,11 +1,11 @@
 //! The search for changed verdicts, compared with the evaluation of all packets.
 
+use appliance_resources::address::{Family, number};
 use appliance_resources::packet::Path;
 use appliance_resources::{AnyResource, Kind};
 
 use super::random::RandomPolicy;
 use super::{evaluator, host};
-use crate::evaluator::area::number;
 use crate::evaluator::changed_verdicts::changed_verdicts;
 use crate::evaluator::paths::paths;
 use crate::evaluator::{Area, Budget, ClusterPolicy, Difference, Dimension, Evaluator};
@@ -31,7 +31,9 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
         let values = Dimension::ALL.into_iter().zip(fields);
         (
             fields,
-            values.fold(Area::all(true), |area, (dimension, value)| area.with_value(dimension, Some(value))),
+            values.fold(Area::all(Family::V4), |area, (dimension, value)| {
+                area.with_value(dimension, Some(value))
+            }),
         )
     };
     let cells: Vec<_> = packets().into_iter().map(cell).collect();
@@ -54,11 +56,11 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
         let difference = Difference::of_host(&before, &after);
         seeds_with_changes += u32::from(found.iter().any(|(change, _)| change.endpoint == *endpoint));
         for (path, direction) in paths(interface, kind) {
-            let place = (endpoint, direction, matches!(path, Path::Through { .. }), true);
+            let place = (endpoint, direction, matches!(path, Path::Through { .. }), Family::V4);
             let found: Vec<_> = found
                 .iter()
                 .filter(|(change, packets)| {
-                    (&change.endpoint, change.direction, change.is_forwarded, packets.is_ipv4) == place
+                    (&change.endpoint, change.direction, change.is_forwarded, packets.family) == place
                 })
                 .collect();
             for (fields, cell) in &cells {

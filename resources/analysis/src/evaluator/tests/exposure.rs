@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use appliance_resources::ReportedAddresses;
-use appliance_resources::host::listener::{Listener, any_address};
+use appliance_resources::address::Family;
+use appliance_resources::host::listener::Listener;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{OBSERVE, PROTECTED};
 use serde_json::json;
@@ -57,7 +58,7 @@ fn each_packet_agrees_with_the_openings_of_its_port() {
     });
     let mut listeners = BTreeSet::new();
     for Service { protocol, port, .. } in services(0) {
-        listeners.extend([true, false].map(|is_ipv4| Listener::new(protocol, any_address(is_ipv4), port)));
+        listeners.extend(Family::ALL.map(|family| Listener::new(protocol, family.unspecified(), port)));
     }
     let inventory = Inventory::new(serde_json::from_value(network).unwrap(), listeners, BTreeMap::new());
     let mut compared = BTreeSet::new();
