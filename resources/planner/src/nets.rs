@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use appliance_resources::address::{Family, Ranges, range_of};
 use appliance_resources::{AnyResource, parse_net};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
@@ -107,7 +108,7 @@ pub fn entries(set: &AnyResource) -> impl Iterator<Item = IpNet> {
     nets.iter().filter_map(|net| parse_net(net))
 }
 
-/// Networks for many lookups.
+/// Networks for many lookups. Unlike [`Ranges`], it does not join neighbours, so messages can name them as they were written.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NetSet(Vec<IpNet>);
 
@@ -142,15 +143,20 @@ impl NetSet {
     }
 
     /// The addresses of `nets` that this set lacks, sorted. A network that it has in part is divided.
-    pub fn remove_from(&self, mut nets: Vec<IpNet>) -> Vec<IpNet> {
+    pub fn remove_from(&self, nets: Vec<IpNet>) -> Vec<IpNet> {
         let mut rest = Vec::with_capacity(nets.len());
-        while let Some(net) = nets.pop() {
+        for net in nets {
             match self.overlapping(&net) {
                 [] => rest.push(net),
                 [own] if own.contains(&net) => {}
-                _ => nets.extend(net.subnets(net.prefix_len() + 1).into_iter().flatten()),
+                overlapping => {
+                    let removed = Ranges::new(overlapping.iter().map(range_of));
+                    let left = Ranges::new([range_of(&net)]).without(&removed);
+                    rest.extend(Family::of(&net).nets(&left));
+                }
             }
         }
+
         rest.sort_unstable();
         rest.dedup();
         rest
