@@ -19,7 +19,7 @@
 //!
 //! [`as_command`] goes the other way, from an object to its command.
 //!
-//! A node plans inside its write pipeline. `ctl` plans only for a node that is too old for that.
+//! A node plans inside its write pipeline. `ctl` plans for a node that is too old for that, and for each undo on the web page.
 
 pub mod as_command;
 mod batch;
