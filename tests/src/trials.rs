@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use crate::closed_port::CLOSED;
 use crate::cluster::Cluster;
-use crate::enforcement::{CLOSED, OPEN, endpoints, enforcing_cluster, outside_host, reached};
+use crate::enforcement::{OPEN, endpoints, enforcing_cluster, outside_host, reached};
 use crate::netns::Host;
 use crate::packets::Listeners;
 
