@@ -9,7 +9,7 @@ use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Lan;
 use appliance_tests::node::{Node, assert_start_fails};
-use appliance_tests::packets::{self, Listeners};
+use appliance_tests::packets::Listeners;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::rng::seed;
 use appliance_tests::testbed::{BARE, Testbed, object};

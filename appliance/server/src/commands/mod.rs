@@ -1,9 +1,9 @@
 //! `POST /apis/appliance/v1/commands`: `protect`, `allow`, `block`, `rollback` and their opposites.
 //!
 //! This file collects what the planner cannot read from the store. The registry plans and writes. `ssh_search` asks hosts
-//! for their SSH ports, `sync` completes a rules file, and `local` runs the commands that concern only this host.
+//! for their SSH ports, `sync` completes a rules file, and `local_rules` runs the commands that concern only this host.
 
-mod local;
+mod local_rules;
 mod ssh_search;
 mod sync;
 
@@ -67,7 +67,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         return queries::created(
             wire::KIND,
             &json!({}),
-            &local::run(api, call, &command, shows_objects).await?,
+            &local_rules::run(api, call, &command, shows_objects).await?,
         );
     }
     // The members, the history and the warnings have no condition in the write.
@@ -76,7 +76,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     }
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
-        Request::Rules(rules) => rules.with_local_rules = local::hosts_with_rules(api).await?,
+        Request::Rules(rules) => rules.with_local_rules = local_rules::hosts_with_rules(api).await?,
         Request::Sync(file) => sync::add_members(api, call, file).await?,
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
@@ -199,7 +199,7 @@ fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
 fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {
     let mut local = None;
     if spec.local {
-        local::authorise(call)?;
+        local_rules::authorise(call)?;
         local = Some(local::duration(&spec).unwrap_or_default());
     }
     let now = match &spec.now {

@@ -1,9 +1,10 @@
 //! Prints the result of an import and the steps of a switch.
 
 use appliance_importer::{Import, Switch};
-use appliance_planner::text::{first_names, quoted_words, rule_arguments};
+use appliance_planner::text::{quoted_words, rule_arguments};
 use appliance_resources::Rule;
 use appliance_resources::command::ProtectSpec;
+use appliance_resources::name_list::first_names;
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_planner::source::{PlanError, Source};
+use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, patch};
 use ipnet::IpNet;
 use serde_json::{Value, json};

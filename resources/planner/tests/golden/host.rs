@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 
 use appliance_planner::protect::SshSearch;
 use appliance_planner::rule::network::OwnHost;
+use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
-use appliance_resources::sites::Visibility;
 use appliance_resources::{Labels, yaml};
 use serde::Deserialize;
 
