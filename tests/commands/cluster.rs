@@ -1,5 +1,6 @@
 //! One real member with a socket for each user, and hosts that only join and report.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
 
-use crate::step::{AT_HOST, DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
+use crate::names::{AT_HOST, DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -42,13 +43,19 @@ pub(crate) struct Cluster {
     pub(crate) now: OffsetDateTime,
     /// Has the snapshot.
     folder: TempDir,
+    /// The objects by their stored bytes. Each step reads all of them, and changes few.
+    decoded: RefCell<BTreeMap<Vec<u8>, AnyResource>>,
 }
 
 impl Cluster {
     pub(crate) async fn start() -> Cluster {
         let folder = tempfile::tempdir().expect("a folder");
-        let cluster =
-            Cluster { api: Harness::start_upgraded().await, now: OffsetDateTime::now_utc(), folder };
+        let cluster = Cluster {
+            api: Harness::start_upgraded().await,
+            now: OffsetDateTime::now_utc(),
+            folder,
+            decoded: RefCell::default(),
+        };
         // With this, the labels of a Node have an effect of their own.
         cluster
             .create("felixconfigurations", "db", json!({"nodeSelector": "role == 'db'", "logPrefix": "db"}))
@@ -232,8 +239,10 @@ impl Cluster {
     pub(crate) fn stored(&self) -> Objects {
         let decode = |record: Record| {
             let key = record.key.as_str().and_then(ResourceKey::parse).expect("the key of an object");
-            let object = stored::decode(&key, &record.value).expect("an object");
-            (key, object)
+            let mut decoded = self.decoded.borrow_mut();
+            let object = decoded.entry(record.value.to_vec());
+            let object = object.or_insert_with(|| stored::decode(&key, &record.value).expect("an object"));
+            (key, object.clone())
         };
         self.records().into_iter().map(decode).collect()
     }

@@ -1,43 +1,19 @@
 //! Runs a sequence, and checks each step.
 
-use std::collections::BTreeMap;
-
 use appliance_cli::testing::Output;
 
 use crate::cluster::Cluster;
-use crate::model::{Facts, Model, Subject, Wanted, changed, labels, without_bans};
-use crate::step::{AT_HOST, Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
-use crate::verdicts::{LOCAL, NO_RULE, Probe, Verdict, is_known};
-use crate::{observed, rules_file};
-
-/// The beginnings of the lines with which a command says that it has done something.
-const CLAIMS: [&str; 12] = [
-    "Protected",
-    "Observed",
-    "Not protected",
-    "Allowed",
-    "Denied",
-    "Removed",
-    "Blocked",
-    "Unblocked",
-    "Already",
-    "restore ",
-    "delete ",
-    "Successfully",
-];
+use crate::coverage::{Coverage, Outcome};
+use crate::facts::{Subject, listed};
+use crate::model::Model;
+use crate::refusals::{follow, is_impossible};
+use crate::step::{Action, Command, Step};
+use crate::warnings::check_effect;
+use crate::{observed, rules_file, text};
 
 pub(crate) struct Fault {
     pub(crate) step: usize,
     pub(crate) message: String,
-}
-
-/// How often each command has run.
-pub(crate) type Counts = BTreeMap<String, Count>;
-
-#[derive(Debug, Default)]
-pub(crate) struct Count {
-    pub(crate) succeeded: usize,
-    refused: usize,
 }
 
 struct Judge<'a> {
@@ -46,16 +22,17 @@ struct Judge<'a> {
     saved: Option<Model>,
     /// Whether both orders of two commands explain the present state, and predict different later ones.
     is_ambiguous: bool,
-    counts: &'a mut Counts,
+    coverage: &'a mut Coverage,
 }
 
-pub(crate) async fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
+/// Returns the outcomes of the steps that have run.
+pub(crate) async fn run(steps: &[Step], coverage: &mut Coverage) -> Result<Vec<Outcome>, Fault> {
     let mut judge = Judge {
         cluster: Cluster::start().await,
         model: Model::default(),
         saved: None,
         is_ambiguous: false,
-        counts,
+        coverage,
     };
     let result = judge.sequence(steps).await;
     judge.cluster.stop().await;
@@ -63,24 +40,63 @@ pub(crate) async fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault
 }
 
 impl Judge<'_> {
-    async fn sequence(&mut self, steps: &[Step]) -> Result<(), Fault> {
+    async fn sequence(&mut self, steps: &[Step]) -> Result<Vec<Outcome>, Fault> {
+        let mut outcomes = Vec::new();
         let mut earlier = String::new();
         for (index, step) in steps.iter().enumerate() {
             let fault = |message| Fault { step: index, message };
+            self.model.begin_step(self.cluster.revision());
+            if !self.can_judge(step) {
+                outcomes.push(Outcome::Skipped);
+                continue;
+            }
+
+            let before = self.model.in_force();
             self.step(step).await.map_err(fault)?;
+            outcomes.push(if self.model.in_force() == before {
+                Outcome::Unchanged
+            } else {
+                Outcome::Changed
+            });
             if self.is_ambiguous {
-                return Ok(());
+                return Ok(outcomes);
             }
             if index == steps.len() / 2 {
                 earlier = rules_file::export(&self.cluster).await.map_err(fault)?;
             }
         }
+
         let checked = Box::pin(rules_file::check(&self.cluster, &self.model, &earlier)).await;
-        checked.map_err(|message| Fault { step: steps.len(), message })
+        checked.map_err(|message| Fault { step: steps.len(), message })?;
+        Ok(outcomes)
+    }
+
+    fn can_judge(&self, step: &Step) -> bool {
+        let Step::Run(command) = step else { return true };
+        match command.action {
+            // A member would create its Node again.
+            Action::DeleteNode(host) => !self.model.members.contains_key(host),
+            // With a trial, the exit status does not tell a refusal from a remaining block.
+            Action::Unblock(_) if command.on_trial || self.model.trial.is_some() => {
+                !self.stays_blocked(command)
+            }
+            Action::Undo(later) => self.model.undone(later).is_some(),
+            _ => true,
+        }
+    }
+
+    /// Whether the list, or a ban that only the open trial has, outlasts an `unblock`.
+    fn stays_blocked(&self, command: &Command) -> bool {
+        let Action::Unblock(machines) = command.action else { return false };
+        let facts = self.model.in_force();
+        machines.iter().any(|machine| {
+            let ban = Subject::Ban(machine);
+            listed(&facts).contains(machine)
+                || (facts.contains_key(&ban) && !self.model.stored.contains_key(&ban))
+        })
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), String> {
-        self.model.history.push((self.cluster.revision(), self.model.stored.clone()));
         match step {
             Step::Run(command) => {
                 self.one(command).await?;
@@ -110,6 +126,7 @@ impl Judge<'_> {
                 self.cluster.add_test().await;
                 self.model.has_test = true;
             }
+            Step::Export => return Box::pin(rules_file::check_export(&self.cluster)).await,
             Step::Save => {
                 self.cluster.save();
                 self.saved = Some(self.model.clone());
@@ -126,31 +143,22 @@ impl Judge<'_> {
 
     /// Returns whether the command has succeeded.
     async fn one(&mut self, command: &Command) -> Result<bool, String> {
-        match command.action {
-            // A member would create its Node again.
-            Action::DeleteNode(host) if self.model.members.contains_key(host) => return Ok(false),
-            // The exit status would say that the list still has the address, which is no refusal.
-            Action::Unblock(machine) if self.model.in_force().contains_key(&Subject::List(machine)) => {
-                return Ok(false);
-            }
-            // The same holds for a ban that only the open trial has.
-            Action::Unblock(machine)
-                if self.model.in_force().contains_key(&Subject::Ban(machine))
-                    && !self.model.stored.contains_key(&Subject::Ban(machine)) =>
-            {
-                return Ok(false);
-            }
-            _ => {}
-        }
         let versions = self.cluster.versions();
         let tried = matches!(command.action, Action::Confirm).then(|| observed::settings(&self.cluster));
-        let output = self.execute(command).await;
-        self.count(command, &output);
+        let mut output = self.execute(command).await;
+        if self.stays_blocked(command) && output.err.contains("is still blocked") {
+            // This exit status is no refusal.
+            output.code = 0;
+        }
+
         let with_output = |why: String| format!("{why}\n{output:?}");
-        let wanted = self.model.wanted(&command.action);
+        let before = self.model.clone();
         follow(&mut self.model, command, &output).map_err(with_output)?;
         if output.code == 0 {
-            check_effect(&self.model, command, &wanted, &output).map_err(with_output)?;
+            check_effect(&self.model, command, &before.wanted(&command.action), &output)
+                .map_err(with_output)?;
+            self.coverage.add(command, &before);
+            self.note_revision();
         } else if self.cluster.versions() != versions {
             return Err(with_output("a refused command has changed an object".to_owned()));
         }
@@ -158,6 +166,16 @@ impl Judge<'_> {
             return Err("the confirmation has other settings than its trial".to_owned());
         }
         Ok(output.code == 0)
+    }
+
+    /// A join writes records after its objects, so the revision of the cluster counts only if a command has just deleted objects.
+    fn note_revision(&mut self) {
+        let (start, _) = self.model.history[self.model.position(0)];
+        let Some(change) = self.model.changes.last_mut() else { return };
+        let written = self.cluster.versions().into_iter().map(|(_, revision)| revision.0).max();
+        change
+            .revision
+            .get_or_insert(written.filter(|written| *written > start).unwrap_or(self.cluster.revision()));
     }
 
     async fn repeat(&self, command: &Command) -> Result<(), String> {
@@ -187,189 +205,34 @@ impl Judge<'_> {
             return Err(format!("no order explains the result: {}\n{outputs:?}", reasons.join("; ")));
         }
         self.model = models.remove(0);
+        // It is not known which command has made which revision.
+        self.model.changes.clear();
         self.is_ambiguous = models.iter().any(|other| other.in_force() != self.model.in_force());
         Ok(())
     }
 
     async fn execute(&self, command: &Command) -> Output {
+        let line = command.line();
+        let with_revision =
+            |ago: usize, revision: u64| line.replace(&format!("~{ago}"), &revision.to_string());
         let line = match command.action {
             Action::Join { host, role } => return self.cluster.join(host, role).await,
             Action::Rollback { steps, .. } => {
-                let (revision, _) = self.model.history[self.model.position(steps)];
-                command.line().replace("REVISION", &revision.to_string())
+                with_revision(steps, self.model.history[self.model.position(steps)].0)
             }
-            _ => command.line().replace("TRIAL", &self.cluster.trial().unwrap_or_default()),
+            Action::Undo(Some(later)) => {
+                let revision = self.model.undone(Some(later)).and_then(|change| change.revision);
+                with_revision(later, revision.expect("a known change"))
+            }
+            Action::Confirm => line.replace("TRIAL", &self.cluster.trial().unwrap_or_default()),
+            _ => line,
         };
-        self.cluster.ctl(command.user, &line, &command.input()).await
+        let input = match &command.action {
+            Action::BlockList { machines, .. } => machines.join("\n"),
+            Action::Prune { denies_web, allows_database } => text::manifests(*denies_web, *allows_database),
+            Action::Sync(edit) => rules_file::edited(&self.model, command, edit),
+            _ => String::new(),
+        };
+        self.cluster.ctl(command.user, &line, &input).await
     }
-
-    fn count(&mut self, command: &Command, output: &Output) {
-        let verb = command.line().split(' ').next().unwrap_or_default().to_owned();
-        let count = self.counts.entry(verb).or_default();
-        if output.code == 0 {
-            count.succeeded += 1;
-        } else {
-            count.refused += 1;
-        }
-    }
-}
-
-/// Checks that the manual allows the success or the refusal, and changes the model.
-fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), String> {
-    let after = changed(&model.stored, &model.wanted(&command.action));
-    let is_unguarded =
-        matches!(command.action, Action::Ban { .. } | Action::Unban(_)) || command.user == AT_HOST;
-    let is_exempt =
-        command.on_trial || is_unguarded || matches!(command.action, Action::Confirm | Action::Join { .. });
-    let needs_trial = model.requires_trial && !is_exempt;
-    // The member runs the tests with the real clock, and has no addresses of other hosts than members.
-    let is_member = |host| {
-        model.members.contains_key(host)
-            || matches!(command.action, Action::Join { host: new, .. } if new == host)
-    };
-    // A host reports its interfaces only after its join.
-    let needs_interfaces = matches!(command.action, Action::Join { .. })
-        && model.rules(&after).iter().any(|(rule, _)| rule.on.is_some());
-    let knows_test = model.hour == 0
-        && !needs_interfaces
-        && HOSTS
-            .into_iter()
-            .all(|host| model.members.contains_key(host) || labels(&model.stored, host).is_none())
-        && HOSTS.into_iter().all(|host| is_member(host) || labels(&after, host).is_none());
-    if output.code != 0 {
-        if output.out.lines().any(|line| CLAIMS.iter().any(|claim| line.starts_with(claim))) {
-            return Err("a refused command has printed a success".to_owned());
-        }
-        let says = |words: &str| output.err.contains(words);
-        let is_justified = is_impossible(model, command)
-            || (needs_trial && says("require a trial"))
-            || (model.has_test
-                && !is_unguarded
-                && !(knows_test && model.passes_test(&after))
-                && says("PolicyTest"))
-            || (meets_trial(model, command) && says("trial"))
-            || (command.user == OPERATOR && may_need_admin(&command.action) && says("admin"));
-        return if is_justified { Ok(()) } else { Err("refused without a reason".to_owned()) };
-    }
-    let has_started_trial = command.on_trial && output.out.contains("Trial t-");
-    let is_edit = without_bans(&after) != without_bans(&model.stored);
-    if (is_edit && needs_trial) || (after != model.stored && command.on_trial && !has_started_trial) {
-        return Err("a change has needed no trial".to_owned());
-    }
-    if model.has_test && knows_test && model.passes_test(&model.stored) && !model.passes_test(&after) {
-        return Err("a change has broken the PolicyTest".to_owned());
-    }
-    model.apply(command, has_started_trial);
-    Ok(())
-}
-
-/// Whether a command names something that does not exist.
-fn is_impossible(model: &Model, command: &Command) -> bool {
-    let is_unknown = |host| HOSTS.contains(&host) && !model.nodes.contains_key(host);
-    match command.action {
-        Action::Protect(ref protect) => !model.members.contains_key(protect.host),
-        Action::Leave(host) => !model.members.contains_key(host),
-        Action::Join { host, .. } => model.members.contains_key(host),
-        Action::Unprotect(host) | Action::DeleteNode(host) => is_unknown(host),
-        Action::Label { host, at_node: true, .. } if !command.on_trial => is_unknown(host),
-        Action::Label { host, .. } => labels(&model.stored, host).is_none(),
-        Action::Add { rule, .. } | Action::LocalRule { rule, removes: false }
-            if has_impossible_domain(&rule) =>
-        {
-            true
-        }
-        Action::Add { rule, .. } | Action::LocalRule { rule, .. } => [rule.own, rule.other]
-            .iter()
-            .any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host))),
-        Action::Rollback { only: Some(_), .. } => model.wanted(&command.action).is_empty(),
-        Action::Confirm | Action::Abort => model.trial.is_none(),
-        _ => false,
-    }
-}
-
-/// Only an `allow` for the host's own connections takes a DNS name, and only an outgoing one a pattern.
-fn has_impossible_domain(rule: &Rule) -> bool {
-    let Who::Domain(name) = rule.other else { return false };
-    !rule.allows || rule.way == Way::Forwarded || (rule.way == Way::In && name.starts_with('*'))
-}
-
-/// Whether the open trial can have an object of the command. Protected hosts share policies, and denials and forwarded rules a tier.
-fn meets_trial(model: &Model, command: &Command) -> bool {
-    let Some((_, tried)) = &model.trial else { return false };
-    match command.action {
-        Action::Confirm | Action::Abort | Action::Leave(_) | Action::Join { role: None, .. } => false,
-        Action::LocalRule { .. } | Action::LocalBlock { .. } => false,
-        // The rules for a site share its set.
-        Action::Add { rule: Rule { other: Who::SiteOf(_), .. }, .. } => true,
-        // Later, the trial of a rollback can have expired objects, which the model has forgotten.
-        Action::Add { rule: Rule { allows: true, way: Way::In | Way::Out, .. }, .. }
-        | Action::Remove(_)
-        | Action::Block { .. }
-        | Action::Ban { .. }
-        | Action::Unban(_)
-            if !command.on_trial && model.hour == 0 =>
-        {
-            model.wanted(&command.action).keys().any(|subject| tried.contains_key(subject))
-        }
-        _ => true,
-    }
-}
-
-fn may_need_admin(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Protect(_)
-            | Action::Unprotect(_)
-            | Action::Rollback { .. }
-            | Action::Label { at_node: true, .. }
-    )
-}
-
-/// Checks that the stated effect is in force, or that a warning names the cause.
-fn check_effect(model: &Model, command: &Command, wanted: &Wanted, output: &Output) -> Result<(), String> {
-    let facts = model.in_force();
-    let warns_of =
-        |cause: &str| output.err.lines().any(|line| line.starts_with("Warning") && line.contains(cause));
-    if changed(&facts, wanted) != facts && !warns_of("trial") {
-        return Err("the open trial overrides the command, without a warning".to_owned());
-    }
-    let (rule, is_removed) = match command.action {
-        Action::Add { rule, .. } => (rule, false),
-        Action::Remove(rule) => (rule, true),
-        Action::LocalRule { rule, removes } => (rule, removes),
-        _ => return Ok(()),
-    };
-    for probe in model.probes().into_iter().filter(|probe| model.names(&rule, *probe, &facts)) {
-        let (verdict, cause) = model.decide(&facts, probe);
-        let is_as_stated = (verdict != Verdict::Closed) == (rule.allows != is_removed);
-        // The end of a deny promises no access, and a rule for everybody is not meant for blocked addresses.
-        let is_obvious = (is_removed && [NO_RULE, "blocked"].contains(&cause))
-            || (cause == "blocked" && rule.other == Who::Anybody);
-        // The simulated hosts send no reports, so only the first one knows its local rules.
-        let is_unknown = command.user != AT_HOST
-            && (cause == LOCAL
-                || (probe.host == HOSTS[0] && facts.contains_key(&Subject::LocalBlock(probe.other))));
-        let is_unknown = is_unknown || meets_address_by_name(model, &facts, &rule, probe, cause);
-        let cause = if is_removed || is_known(rule.other, &facts) { cause } else { "not protected" };
-        if !is_as_stated && !is_obvious && !is_unknown && !warns_of(cause) {
-            return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
-        }
-    }
-    Ok(())
-}
-
-/// Whether a command and the rule or block that decides have the same machine only once by its DNS name, and once by its address.
-/// The node that plans does not know these addresses.
-fn meets_address_by_name(model: &Model, facts: &Facts, rule: &Rule, probe: Probe, cause: &str) -> bool {
-    let is_by_name = |rule: &Rule| matches!(rule.other, Who::Domain(_));
-    let has_address = ["blocked", "git-web", "git-database", "SSH"].contains(&cause);
-    let differs = |subject: &Subject| match subject {
-        Subject::Rule(other) | Subject::LocalRule(other) => {
-            model.names(other, probe, facts)
-                && is_by_name(other) != is_by_name(rule)
-                && [rule, other].iter().any(|one| matches!(one.other, Who::One(_)))
-        }
-        _ => false,
-    };
-    (is_by_name(rule) && has_address) || facts.keys().any(differs)
 }

@@ -1,103 +1,115 @@
-//! Random sequences of commands, compared with a model of what the manual promises. It needs no root.
+//! Sequences of commands, compared with a model of what the manual promises. It needs no root.
 //!
 //! ```text
 //!   seed ─► generate ─► steps ─┬─► cluster: ctl, API, store ─► evaluator ─► observed ─┐
-//!                              └─► model ─────────────────────────────────────────────┴─► judge
+//!                              └─► model ─────────────────────────────────────────────┴─► judge ─► coverage
 //! ```
 //!
 //! `ctl` and one member run in this process. The hosts are simulated: the evaluator gives their verdicts, and other tests compare
-//! the evaluator with the kernel. `APPLIANCE_SEQUENCES` sets the number of sequences, and `APPLIANCE_SEED` the seed of the first.
+//! the evaluator with the kernel. `APPLIANCE_SEED` sets the seed, and `APPLIANCE_SEQUENCES` the number of random sequences.
 
 mod cluster;
+mod coverage;
+mod facts;
 mod generate;
 mod judge;
 mod model;
+mod names;
 mod observed;
+mod parse;
+mod refusals;
 mod rules_file;
+mod shrink;
 mod step;
+mod text;
 mod verdicts;
+mod warnings;
 
-use std::thread;
+use std::collections::BTreeSet;
 
 use appliance_tests::rng::seed;
 
-use self::judge::{Counts, Fault};
+use self::coverage::{Coverage, Outcome};
+use self::generate::{lists, pairs, random};
+use self::shrink::check;
 use self::step::Step;
 
 const SEQUENCES: u64 = 100;
 
-/// `ctl` runs in a main thread, which has more stack than that of a test.
-const STACK_BYTES: usize = 8 * 1024 * 1024;
-
-/// A run ends after this many failed sequences, because shrinking takes long.
-const FAULTS_MAX: usize = 12;
+/// The commands that only the random sequences must have. The lists and the pairs have all others.
+const RANDOM_VERBS: [&str; 5] = ["apply", "delete", "join", "member", "trial"];
 
 #[test]
 fn commands_do_what_the_manual_says() {
     let first = seed();
     let count =
         std::env::var("APPLIANCE_SEQUENCES").map_or(SEQUENCES, |text| text.parse().expect("a number"));
-    let (mut counts, mut faults) = (Counts::new(), 0);
+
+    let mut coverage = Coverage::default();
     for seed in first..first + count {
-        let steps = generate::sequence(seed);
-        let Err(fault) = run(&steps, &mut counts) else { continue };
-        let (steps, fault) = shrink(steps, fault);
-        println!("\nAPPLIANCE_SEED={seed} APPLIANCE_SEQUENCES=1");
-        for step in &steps {
-            println!("  {step}");
-        }
-        println!("{}", fault.message);
-        faults += 1;
-        if faults == FAULTS_MAX {
-            break;
-        }
+        check(
+            &format!("APPLIANCE_SEED={seed} APPLIANCE_SEQUENCES=1"),
+            &random::sequence(seed),
+            &mut coverage,
+        );
     }
-    println!("{counts:?}");
-    assert_eq!(faults, 0, "sequences with a fault");
+
     if count >= SEQUENCES {
-        // A product that refuses a command each time would pass most other checks.
-        assert!(counts.values().all(|count| count.succeeded > 0), "a command has never succeeded");
+        assert_covered(RANDOM_VERBS.into_iter().filter(|verb| !coverage.verbs.contains(verb)));
     }
 }
 
-/// These are rare: a limit that ends before the limit of another rule, a label that only the open trial lacks, and a rollback to
-/// before the set of a site that a trial uses.
+#[test]
+fn each_value_of_a_list_takes_effect() {
+    let seed = seed();
+    let sequences = lists::sequences(seed);
+
+    let mut coverage = Coverage::of_lists(sequences.iter().flatten());
+    for steps in &sequences {
+        check(&format!("APPLIANCE_SEED={seed}"), steps, &mut coverage);
+    }
+
+    assert_covered(coverage.missing_lists);
+}
+
+#[test]
+fn each_pair_of_commands_does_what_the_manual_says() {
+    let seed = seed();
+
+    let mut missing = pairs::expected();
+    for sequence in pairs::sequences(seed) {
+        let outcomes = check(&format!("APPLIANCE_SEED={seed}"), &sequence.steps, &mut Coverage::default());
+        for pair in sequence.pairs.iter().filter(|pair| pair.has_run(&outcomes)) {
+            missing.remove(&pair.name);
+        }
+    }
+
+    assert_covered(missing);
+}
+
 #[test]
 fn rare_sequences() {
-    for seed in [17_265, 15_462, 14_489] {
-        if let Err(fault) = run(&generate::sequence(seed), &mut Counts::new()) {
-            panic!("APPLIANCE_SEED={seed}: {}", fault.message);
-        }
+    for text in include_str!("rare_sequences.txt").split("\n\n") {
+        let name = text.lines().next().unwrap_or_default().trim_start_matches("# ");
+        let steps = parse::steps(text);
+        let outcomes = check(name, &steps, &mut Coverage::default());
+        assert!(
+            outcomes.len() == steps.len() && !outcomes.contains(&Outcome::Skipped),
+            "{name}: a step has not run"
+        );
     }
 }
 
-/// Each sequence has its own runtime, whose end stops the tasks of its member.
-fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    thread::scope(|scope| {
-        let work = || runtime.block_on(Box::pin(judge::run(steps, counts)));
-        thread::Builder::new()
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, work)
-            .expect("a thread")
-            .join()
-            .expect("no panic")
-    })
+#[test]
+fn printed_steps_can_be_stored() {
+    let first = seed();
+    for steps in (first..first + SEQUENCES).map(random::sequence) {
+        let lines: Vec<String> = steps.iter().map(Step::to_string).collect();
+        assert_eq!(parse::steps(&lines.join("\n")), steps);
+    }
 }
 
-/// Removes each step without which the sequence still fails.
-fn shrink(mut steps: Vec<Step>, mut fault: Fault) -> (Vec<Step>, Fault) {
-    steps.truncate(fault.step + 1);
-    let mut index = steps.len();
-    while index > 0 {
-        index -= 1;
-        let mut fewer = steps.clone();
-        fewer.remove(index);
-        if let Err(found) = run(&fewer, &mut Counts::new()) {
-            fewer.truncate(found.step + 1);
-            // Without this step, a later one may be needless too.
-            (index, steps, fault) = (fewer.len(), fewer, found);
-        }
-    }
-    (steps, fault)
+fn assert_covered(missing: impl IntoIterator<Item = impl Into<String>>) {
+    let missing: BTreeSet<String> = missing.into_iter().map(Into::into).collect();
+    assert!(missing.is_empty(), "these forms were never generated, or have never taken effect: {missing:#?}");
 }

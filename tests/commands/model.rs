@@ -2,50 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::step::{Action, Command, Machine, OPERATOR, Protect, Rule, Way, Who};
-
-/// No sequence lasts longer.
-pub(crate) const HOURS: usize = 16;
-
-pub(crate) const ROLE: &str = "role";
-pub(crate) const OUTGOING: &str = "appliance/outgoing";
-pub(crate) const FORWARD: &str = "appliance/forward";
-
-pub(crate) type Labels = BTreeMap<&'static str, &'static str>;
-
-/// Something that a command can name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Subject {
-    Protection(Machine),
-    /// Only the office can reach SSH.
-    SshFrom(Machine),
-    /// SSH is open only at the VPN.
-    SshOn(Machine),
-    Rule(Rule),
-    Block(Machine),
-    Ban(Machine),
-    List(Machine),
-    LocalRule(Rule),
-    LocalBlock(Machine),
-    GitWeb,
-    GitDatabase,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Fact {
-    Exists,
-    Protected {
-        labels: Labels,
-        is_observed: bool,
-    },
-    /// The hours in which a rule or a block is in force, each with its option.
-    Hours(BTreeMap<usize, u32>),
-}
-
-pub(crate) type Facts = BTreeMap<Subject, Fact>;
-
-/// What a command asks for. `None` removes a fact.
-pub(crate) type Wanted = BTreeMap<Subject, Option<Fact>>;
+use crate::facts::{
+    FORWARD, Fact, Facts, HOURS, Hours, LABEL_KEYS, Labels, OUTGOING, Ssh, Subject, Wanted, changed, exists,
+    guests, hours, labels, listed, ssh,
+};
+use crate::names::{ANY, Machine, NONE, OPERATOR, ROLE, SSH};
+use crate::step::{Action, Command, List, Protect, Rule, list};
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
@@ -63,31 +25,54 @@ pub(crate) struct Model {
     pub(crate) members: BTreeMap<Machine, usize>,
     /// The revision and the facts before each step.
     pub(crate) history: Vec<(u64, Facts)>,
+    /// The changes that an `undo` can name.
+    pub(crate) changes: Vec<Change>,
     pub(crate) requires_trial: bool,
     pub(crate) has_test: bool,
+}
+
+/// What one command has changed in the stored facts.
+#[derive(Clone)]
+pub(crate) struct Change {
+    /// The judge learns the revision from the cluster.
+    pub(crate) revision: Option<u64>,
+    /// The position of its step in the history.
+    position: usize,
+    hour: usize,
+    subjects: Vec<Subject>,
 }
 
 impl Model {
     /// The facts that a command names, as they are after it.
     pub(crate) fn wanted(&self, action: &Action) -> Wanted {
         match *action {
-            Action::Protect(ref protect) => self.protect(protect),
-            Action::Join { host, role: role @ Some(_) } => {
-                self.protect(&Protect { host, role, ..Protect::default() })
+            Action::Protect(protect) => {
+                let mut wanted = self.protect(&protect);
+                wanted.extend(self.add(protect.rules().into_iter().map(Subject::Rule), None, None));
+                wanted
             }
-            Action::Unprotect(host) => [(Subject::Protection(host), None)].into(),
-            Action::Add { rule, option, hours } => {
-                let option = option.map(|option| if rule.allows { option } else { option.min(1) });
-                self.add(Subject::Rule(rule), option, hours)
+            Action::Join { host, role: Some(role) } => self.protect(&Protect {
+                hosts: list([host]),
+                labels: list([(ROLE, role)]),
+                ssh_ports: list(ssh(&self.stored, host).ports.iter().copied().chain([SSH])),
+                ..Protect::default()
+            }),
+            Action::Unprotect(hosts) => hosts.iter().flat_map(|host| self.unprotect(host)).collect(),
+            Action::Add { rule, option, hours } => self.add(rules(rule), option, hours),
+            Action::Remove(rule) => remove(rules(rule)),
+            Action::Block { machines, hours } => self.add(each(machines, Subject::Block), None, hours),
+            Action::Unblock(machines) => {
+                remove(each(machines, Subject::Block).chain(each(machines, Subject::Ban)))
             }
-            Action::Remove(rule) => [(Subject::Rule(rule), None)].into(),
-            Action::Block { machine, as_list: true, hours } => self.add(Subject::List(machine), None, hours),
-            Action::Block { machine, hours, .. } => self.add(Subject::Block(machine), None, hours),
-            Action::Unblock(machine) => {
-                [(Subject::Block(machine), None), (Subject::Ban(machine), None)].into()
+            Action::BlockList { machines, hours } => {
+                let old = Subject::List(listed(&self.stored));
+                let mut wanted = remove([old]);
+                wanted.insert(Subject::List(machines), Some(self.extended(old, None, hours)));
+                wanted
             }
-            Action::Ban { machine, hours } => self.add(Subject::Ban(machine), None, hours),
-            Action::Unban(machine) => [(Subject::Ban(machine), None)].into(),
+            Action::UnblockList => remove([Subject::List(listed(&self.stored))]),
+            Action::Ban { machines, hours } => self.add(each(machines, Subject::Ban), None, hours),
+            Action::Unban(machines) => remove(each(machines, Subject::Ban)),
             Action::Label { host, role, .. } => {
                 let mut protection = self.stored.get(&Subject::Protection(host)).cloned();
                 if let Some(Fact::Protected { labels, .. }) = &mut protection {
@@ -99,14 +84,17 @@ impl Model {
                 [(Subject::GitWeb, exists(denies_web)), (Subject::GitDatabase, exists(allows_database))]
                     .into()
             }
-            Action::Rollback { steps, only } => self.rollback(self.position(steps), only),
+            Action::Sync(ref edit) => self.sync(edit),
+            Action::Rollback { steps, only: [] } => self.rollback(self.position(steps)),
+            Action::Rollback { steps, only } => {
+                self.restore_objects(self.position(steps), &Vec::from_iter(each(only, Subject::Protection)))
+            }
+            Action::Undo(later) => match self.undone(later) {
+                Some(change) => self.restore_objects(change.position, &change.subjects),
+                None => Wanted::new(),
+            },
             Action::Confirm => self.trial.clone().unwrap_or_default().1,
-            Action::DeleteNode(host) => [
-                (Subject::Protection(host), None),
-                (Subject::SshFrom(host), None),
-                (Subject::SshOn(host), None),
-            ]
-            .into(),
+            Action::DeleteNode(host) => remove([Subject::Protection(host), Subject::Ssh(host)]),
             Action::Abort
             | Action::Join { .. }
             | Action::Leave(_)
@@ -115,56 +103,98 @@ impl Model {
         }
     }
 
-    /// Labels and the restrictions of SSH stay, unless the command has others.
+    /// Labels, guests and the restrictions of SSH stay, unless the command has others.
     fn protect(&self, protect: &Protect) -> Wanted {
-        let Protect { host, role, outgoing, ssh_from, ssh_on, forward, allow, observe } = *protect;
-        let mut labels = labels(&self.stored, host).or(self.nodes.get(host)).cloned().unwrap_or_default();
-        if let Some(role) = role {
-            labels.insert(ROLE, role);
-        }
-        for (key, value) in [(OUTGOING, outgoing), (FORWARD, forward)] {
-            if value == Some("closed") {
-                labels.insert(key, "closed");
-            } else if value.is_some() {
-                labels.remove(key);
+        let setting = |given: List<&'static str>, earlier| match given {
+            [] => earlier,
+            [ANY | NONE] => List::default(),
+            given => given,
+        };
+        let mut wanted = Wanted::new();
+        for host in protect.hosts {
+            let mut labels = labels(&self.stored, host).or(self.nodes.get(host)).cloned().unwrap_or_default();
+            labels.extend(protect.labels.iter().copied());
+            for (key, value) in [(OUTGOING, protect.outgoing), (FORWARD, protect.forward)] {
+                if value == Some("closed") {
+                    labels.insert(key, "closed");
+                } else if value.is_some() {
+                    labels.remove(key);
+                }
             }
-        }
-        let mut wanted = Wanted::from([(
-            Subject::Protection(host),
-            Some(Fact::Protected { labels, is_observed: observe }),
-        )]);
-        if let Some(from) = ssh_from {
-            wanted.insert(Subject::SshFrom(host), exists(from != "any"));
-        }
-        if let Some(on) = ssh_on {
-            wanted.insert(Subject::SshOn(host), exists(on != "any"));
-        }
-        if allow.is_some() {
-            let rule = Rule {
-                allows: true,
-                way: Way::In,
-                on: None,
-                port: allow,
-                own: Who::One(host),
-                other: Who::Anybody,
-            };
-            wanted.extend(self.add(Subject::Rule(rule), None, None));
+
+            let guests = setting(protect.guests, guests(&self.stored, host));
+            let protection = Fact::Protected { labels, guests, is_observed: protect.observe };
+            wanted.insert(Subject::Protection(host), Some(protection));
+
+            let earlier = ssh(&self.stored, host);
+            let from = setting(protect.ssh_from, earlier.from);
+            let on = setting(protect.ssh_on, earlier.on);
+            wanted.insert(Subject::Ssh(host), Some(Fact::Ssh(Ssh { ports: protect.ssh_ports, from, on })));
         }
         wanted
     }
 
+    /// The restrictions of SSH stay for the next protection.
+    fn unprotect(&self, host: Machine) -> Wanted {
+        let mut wanted = remove([Subject::Protection(host)]);
+        if labels(&self.stored, host).is_some() {
+            let rest = Ssh { ports: &[], ..ssh(&self.stored, host) };
+            wanted.insert(Subject::Ssh(host), (rest != Ssh::default()).then_some(Fact::Ssh(rest)));
+        }
+        wanted
+    }
+
+    fn add(
+        &self,
+        subjects: impl Iterator<Item = Subject>,
+        option: Option<u32>,
+        lifetime: Option<usize>,
+    ) -> Wanted {
+        subjects.map(|subject| (subject, Some(self.extended(subject, option, lifetime)))).collect()
+    }
+
     /// A command changes only its own hours, and only the option that it names. `--for` extends a rule with its option.
-    fn add(&self, subject: Subject, option: Option<u32>, lifetime: Option<usize>) -> Wanted {
-        let mut hours = match self.stored.get(&subject) {
-            Some(Fact::Hours(hours)) => hours.clone(),
-            _ => BTreeMap::new(),
-        };
+    fn extended(&self, subject: Subject, option: Option<u32>, lifetime: Option<usize>) -> Fact {
+        let mut hours = hours(&self.stored, subject);
         let extended = if lifetime.is_some() { hours.values().last().copied().unwrap_or(0) } else { 0 };
         for hour in self.hour..lifetime.map_or(HOURS, |lifetime| self.hour + lifetime) {
             let current = hours.entry(hour).or_insert(extended);
             *current = option.unwrap_or(*current);
         }
-        [(subject, Some(Fact::Hours(hours)))].into()
+        Fact::Hours(hours)
+    }
+
+    /// A line has all settings of its host or rule. What has `--for` stays, and so do bans and lists.
+    fn sync(&self, edit: &Action) -> Wanted {
+        match *edit {
+            Action::Protect(protect) => {
+                let mut wanted = Model::default().protect(&protect);
+                wanted.extend(self.set_permanent(protect.rules().into_iter().map(Subject::Rule), Some(0)));
+                wanted
+            }
+            Action::Add { rule, option, .. } => self.set_permanent(rules(rule), option.or(Some(0))),
+            Action::Remove(rule) => self.set_permanent(rules(rule), None),
+            Action::Unblock(machines) => self.set_permanent(each(machines, Subject::Block), None),
+            _ => self.wanted(edit),
+        }
+    }
+
+    /// Replaces or removes the hours after the last period of `--for`. A period with the permanent option is none of its own.
+    fn set_permanent(&self, subjects: impl Iterator<Item = Subject>, option: Option<u32>) -> Wanted {
+        let mut wanted = Wanted::new();
+        for subject in subjects {
+            let old = hours(&self.stored, subject);
+            let permanent = old.get(&(HOURS - 1));
+            let timed = old.iter().rev().skip_while(|(_, option)| Some(*option) == permanent);
+
+            let mut new = Hours::new();
+            if let Some(option) = option {
+                new.extend((self.hour..HOURS).map(|hour| (hour, option)));
+            }
+            new.extend(timed);
+            wanted.insert(subject, (!new.is_empty()).then_some(Fact::Hours(new)));
+        }
+        wanted
     }
 
     /// The position in the history that is some steps ago.
@@ -172,23 +202,64 @@ impl Model {
         self.history.len().saturating_sub(steps + 1)
     }
 
-    fn rollback(&self, position: usize, only: Option<Machine>) -> Wanted {
+    /// Bans stay, and so do the protections of hosts that have joined later.
+    fn rollback(&self, position: usize) -> Wanted {
         let past = &self.history[position].1;
-        let is_protected = |facts: &Facts, host| labels(facts, host).is_some();
-        let is_restored = |subject: &&Subject| match (**subject, only) {
-            (Subject::Protection(host) | Subject::SshFrom(host) | Subject::SshOn(host), None) => {
+        let is_restored = |subject: &&Subject| match **subject {
+            Subject::Protection(host) | Subject::Ssh(host) => {
                 let joined_later = self.members.get(host).is_some_and(|joined| *joined > position);
-                !joined_later || !is_protected(&self.stored, host)
+                !joined_later || labels(&self.stored, host).is_none()
             }
-            (Subject::Protection(host), Some(named)) => host == named,
-            (Subject::SshFrom(host) | Subject::SshOn(host), Some(named)) => {
-                host == named && is_protected(past, host) && !is_protected(&self.stored, host)
-            }
-            (Subject::Ban(_), _) => false,
-            _ => only.is_none(),
+            Subject::Ban(_) => false,
+            _ => true,
         };
         let subjects = past.keys().chain(self.stored.keys()).filter(is_restored);
         subjects.map(|subject| (*subject, past.get(subject).cloned())).collect()
+    }
+
+    /// A deleted protection returns with its settings of SSH.
+    fn restore_objects(&self, position: usize, named: &[Subject]) -> Wanted {
+        let past = &self.history[position].1;
+        let returns = |protection| {
+            named.contains(&protection)
+                && past.contains_key(&protection)
+                && !self.stored.contains_key(&protection)
+        };
+        let is_restored = |subject: &&Subject| {
+            named.iter().any(|named| named.is_same_object(subject))
+                || matches!(subject, Subject::Ssh(host) if returns(Subject::Protection(host)))
+        };
+        let subjects = past.keys().chain(self.stored.keys()).filter(is_restored);
+        subjects.map(|subject| (*subject, past.get(subject).cloned())).collect()
+    }
+
+    /// The change that an `undo` takes back. `None` if there is none, or if the model cannot tell which objects it restores.
+    ///
+    /// A command can also write an object without changing a fact, for example to delete a period that has ended.
+    pub(crate) fn undone(&self, later: Option<usize>) -> Option<&Change> {
+        let index = self.changes.len().checked_sub(later.unwrap_or(0) + 1)?;
+        let change = &self.changes[index];
+        let is_known = if later.is_some() {
+            let is_predictable = |subject: &Subject| {
+                let can_end = matches!(
+                    subject,
+                    Subject::Rule(_) | Subject::Block(_) | Subject::Ban(_) | Subject::List(_)
+                );
+                !can_end || change.subjects.contains(subject)
+            };
+            change.hour == 0
+                || self.changes[index..].iter().flat_map(|later| &later.subjects).all(is_predictable)
+        } else {
+            // `ctl` passes over bans and joins.
+            change.position == self.position(1)
+                && !change.subjects.iter().any(|subject| matches!(subject, Subject::Ban(_)))
+                && !self.members.values().any(|joined| *joined > change.position)
+        };
+        is_known.then_some(change)
+    }
+
+    pub(crate) fn begin_step(&mut self, revision: u64) {
+        self.history.push((revision, self.stored.clone()));
     }
 
     /// Follows a command that has succeeded.
@@ -199,11 +270,25 @@ impl Model {
             self.trial = Some((command.user, changes));
             return;
         }
+        if !changes.is_empty() {
+            let subjects = changes.keys().copied().collect();
+            self.changes.push(Change {
+                revision: None,
+                position: self.position(0),
+                hour: self.hour,
+                subjects,
+            });
+        }
+
         let mut user = command.user;
         match command.action {
             Action::Confirm | Action::Abort => user = self.trial.take().unwrap_or_default().0,
-            Action::LocalRule { rule, removes } => self.set_local(Subject::LocalRule(rule), !removes),
-            Action::LocalBlock { machine, removes } => self.set_local(Subject::LocalBlock(machine), !removes),
+            Action::LocalRule { rule, removes } => {
+                self.set_local(rule.for_each_port().into_iter().map(Subject::LocalRule), !removes);
+            }
+            Action::LocalBlock { machines, removes } => {
+                self.set_local(each(machines, Subject::LocalBlock), !removes);
+            }
             Action::Join { host, role } => {
                 self.routers.remove(host);
                 self.members.insert(host, self.history.len());
@@ -213,9 +298,14 @@ impl Model {
                 self.nodes.entry(host).or_default().insert(ROLE, role);
             }
             Action::Leave(host) => self.members.retain(|member, _| *member != host),
-            Action::DeleteNode(host) => self.nodes.retain(|node, _| *node != host),
+            Action::DeleteNode(host) => {
+                self.nodes.remove(host);
+                // The manual does not say what an undo restores of a host that has been deleted.
+                self.changes.clear();
+            }
             _ => {}
         }
+
         let after = changed(&self.stored, &changes);
         if user != OPERATOR {
             self.label_nodes(&after);
@@ -223,18 +313,18 @@ impl Model {
         self.stored = after;
     }
 
-    fn set_local(&mut self, subject: Subject, is_added: bool) {
-        self.local = changed(&self.local, &[(subject, exists(is_added))].into());
+    fn set_local(&mut self, subjects: impl Iterator<Item = Subject>, is_added: bool) {
+        self.local = changed(&self.local, &subjects.map(|subject| (subject, exists(is_added))).collect());
     }
 
     /// A Node gets the changes that an administrator makes in the labels of its protection.
     fn label_nodes(&mut self, after: &Facts) {
         for (host, node) in &mut self.nodes {
             let Some(new) = labels(after, host) else { continue };
-            for key in [ROLE, OUTGOING, FORWARD] {
+            for key in LABEL_KEYS {
                 let is_changed = match labels(&self.stored, host) {
                     Some(old) => old.get(key) != new.get(key),
-                    None => new.contains_key(key) || key != ROLE,
+                    None => new.contains_key(key) || [OUTGOING, FORWARD].contains(&key),
                 };
                 if is_changed {
                     node.remove(key);
@@ -257,6 +347,7 @@ impl Model {
             trial: None,
             members: BTreeMap::new(),
             history: Vec::new(),
+            changes: Vec::new(),
             local: Facts::new(),
             ..saved
         };
@@ -282,32 +373,14 @@ impl Model {
     }
 }
 
-pub(crate) fn changed(facts: &Facts, changes: &Wanted) -> Facts {
-    let mut facts = facts.clone();
-    for (subject, fact) in changes {
-        match fact {
-            Some(fact) => facts.insert(*subject, fact.clone()),
-            None => facts.remove(subject),
-        };
-    }
-    facts
+fn rules(rule: Rule) -> impl Iterator<Item = Subject> {
+    rule.for_each_port().into_iter().map(Subject::Rule)
 }
 
-/// The facts that trials and PolicyTests guard.
-pub(crate) fn without_bans(facts: &Facts) -> Facts {
-    let mut facts = facts.clone();
-    facts.retain(|subject, _| !matches!(subject, Subject::Ban(_)));
-    facts
+fn each(machines: List<Machine>, subject: fn(Machine) -> Subject) -> impl Iterator<Item = Subject> {
+    machines.iter().copied().map(subject)
 }
 
-/// The labels of a protected or observed host.
-pub(crate) fn labels(facts: &Facts, host: Machine) -> Option<&Labels> {
-    match facts.get(&Subject::Protection(host)) {
-        Some(Fact::Protected { labels, .. }) => Some(labels),
-        _ => None,
-    }
-}
-
-fn exists(exists: bool) -> Option<Fact> {
-    exists.then_some(Fact::Exists)
+fn remove(subjects: impl IntoIterator<Item = Subject>) -> Wanted {
+    subjects.into_iter().map(|subject| (subject, None)).collect()
 }

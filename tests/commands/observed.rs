@@ -5,52 +5,54 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use appliance_analysis::evaluator::{Evaluator, Host};
+use appliance_resources::block::LIST;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::{Packet, Path, TCP};
-use appliance_resources::protection::{COMMAND, endpoint_key};
+use appliance_resources::protection::{COMMAND, Ssh, configuration_key, endpoint_key};
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::rule::verdict::Verdict::Allow;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
 use crate::cluster::{Cluster, Objects};
-use crate::model::{FORWARD, Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
-use crate::step::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, Way, address, domain};
+use crate::facts::{Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ssh};
+use crate::model::Model;
+use crate::names::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, address, domain};
+use crate::step::Way;
 use crate::verdicts::{Probe, Verdict};
 
-/// Compares verdicts, options and labels. So it finds each change that no command has named.
+/// No `--for` of a sequence lasts more hours.
+const LIFETIME_MAX: usize = 2;
+
+/// Compares verdicts, options, ends and settings. So it finds each change that no command has named.
 pub(crate) fn compare(cluster: &Cluster, model: &Model) -> Result<(), String> {
     let stored = cluster.stored();
     for host in HOSTS {
         let node = stored.get(&ResourceKey::global(Kind::Node, host));
         equal_labels(&format!("the Node {host}"), node, model.nodes.get(host))?;
     }
-    compare_policy(cluster, model)
+    compare_policy(cluster, &stored, model)
 }
 
 /// The same without the labels of the Nodes.
-pub(crate) fn compare_policy(cluster: &Cluster, model: &Model) -> Result<(), String> {
-    let (stored, facts, now) = (cluster.stored(), model.in_force(), Time::from(cluster.now));
+pub(crate) fn compare_policy(cluster: &Cluster, stored: &Objects, model: &Model) -> Result<(), String> {
+    let facts = model.in_force();
+    let now = Time::from(cluster.now);
     let objects = cluster.in_force(stored.clone());
     equal("whether a trial is open", cluster.trial().is_some(), model.trial.is_some())?;
     for host in HOSTS {
-        equal_labels(
-            &format!("the protection of {host}"),
-            objects.get(&endpoint_key(host)),
-            labels(&facts, host),
-        )?;
+        compare_protection(&objects, &facts, host)?;
     }
-    let rules =
-        |facts| model.rules(facts).into_iter().map(|(rule, option)| (rule.to_string(), option)).collect();
-    equal("the rules with their options", options(&objects, now), rules(&facts))?;
-    // Two commands at the same time can differ in their orders only by what remains when a timed rule has ended.
-    let permanent = facts.iter().filter_map(|fact| match fact {
-        (Subject::Rule(rule), Fact::Hours(hours)) => Some((rule.to_string(), *hours.get(&(HOURS - 1))?)),
-        _ => None,
-    });
-    equal("the permanent rules", options(&objects, Time(u64::MAX)), permanent.collect())?;
-    equal("the stored rules", options(&stored, now), rules(&model.stored))?;
+
+    // A wrong end shows at once, and not only if the sequence happens to wait for it.
+    for hour in (model.hour..=model.hour + LIFETIME_MAX).chain([HOURS - 1]) {
+        let time = Time(now.0 + 3_600 * (hour - model.hour) as u64);
+        let what = format!("the rules and blocks in hour {hour}, with their options");
+        equal(what, options(&objects, time), expected_options(&facts, hour))?;
+    }
+    equal("the stored rules and blocks", options(stored, now), expected_options(&model.stored, model.hour))?;
+
     // A site on trial keeps its first addresses, which the model does not remember.
     let has_site_on_trial =
         objects.iter().any(|(key, set)| key.name.starts_with(SET_PREFIX) && stored.get(key) != Some(set));
@@ -83,14 +85,62 @@ pub(crate) fn settings(cluster: &Cluster) -> BTreeMap<Machine, FelixConfiguratio
     HOSTS.into_iter().filter_map(of_host).collect()
 }
 
-fn options(objects: &Objects, now: Time) -> BTreeMap<String, u32> {
-    let of_policy = |policy: &AnyResource| {
-        let mut options = policy.rules().map(|rule| rule.options());
-        let first = options.find(|options| options.expires.is_none_or(|end| now < end))?;
-        let option = first.limit.map_or(u32::from(first.rejects), |limit| limit.connections);
-        Some((policy.meta().annotations.get(COMMAND)?.clone(), option))
+/// The settings of SSH matter on an open host too, because the next protection keeps them.
+fn compare_protection(objects: &Objects, facts: &Facts, host: Machine) -> Result<(), String> {
+    let endpoint = objects.get(&endpoint_key(host));
+    equal_labels(&format!("the protection of {host}"), endpoint, labels(facts, host))?;
+    if let Some(AnyResource::HostEndpoint(endpoint)) = endpoint {
+        let found = endpoint.spec.guest_bridges.join(",");
+        equal(format!("the guests of {host}"), found, guests(facts, host).join(","))?;
+    }
+
+    let found = match objects.get(&configuration_key(host)) {
+        Some(AnyResource::FelixConfiguration(configuration)) => Ssh::of(configuration),
+        _ => Ssh::default(),
     };
-    objects.values().filter_map(of_policy).collect()
+    let ssh = ssh(facts, host);
+    let expected = Ssh {
+        ports: ssh.ports.iter().copied().collect(),
+        from: ssh.from.iter().map(|machine| format!("{machine}/32")).collect(),
+        on: ssh.on.iter().copied().map(str::to_owned).collect(),
+    };
+    equal(format!("SSH of {host}"), found, expected)
+}
+
+/// The rules and blocks that are in force at this time, each with its option.
+fn options(objects: &Objects, time: Time) -> BTreeMap<String, u32> {
+    let of_rule = |policy: &AnyResource| {
+        let command = policy.meta().annotations.get(COMMAND)?;
+        let mut options = policy.rules().map(|rule| rule.options());
+        let first = options.find(|options| options.expires.is_none_or(|end| time < end))?;
+        Some((command.clone(), first.limit.map_or(u32::from(first.rejects), |limit| limit.connections)))
+    };
+    let of_block = |set: &AnyResource| {
+        let block = set.block().filter(|_| set.expiries().all(|end| time < end))?;
+        let kind = match set.ban() {
+            Some(_) => "ban",
+            None if block.metadata.labels.contains_key(LIST) => "list",
+            None => "block",
+        };
+        Some((format!("{kind} {}", block.spec.nets.join(",").replace("/32", "")), 0))
+    };
+    objects.values().filter_map(|object| of_rule(object).or_else(|| of_block(object))).collect()
+}
+
+fn expected_options(facts: &Facts, hour: usize) -> BTreeMap<String, u32> {
+    let mut options = BTreeMap::new();
+    for (subject, fact) in facts {
+        let Some(option) = fact.option_at(hour) else { continue };
+        let name = match subject {
+            Subject::Rule(rule) => rule.to_string(),
+            Subject::Block(machine) => format!("block {machine}"),
+            Subject::Ban(machine) => format!("ban {machine}"),
+            Subject::List(machines) => format!("list {}", machines.join(",")),
+            _ => continue,
+        };
+        options.insert(name, option);
+    }
+    options
 }
 
 /// The verdicts for some probes of one host.
@@ -99,25 +149,28 @@ fn verdicts(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
     let interfaces = [(PUBLIC.to_owned(), vec![address(name)])].into();
     let evaluator =
         Evaluator::at(now, Host { name: name.to_owned(), interfaces, ..Host::default() }, objects.values());
-    let passes = |evaluator: &Evaluator| -> Vec<bool> {
-        probes.iter().map(|probe| evaluator.verdict(&packet(probe)) == Allow).collect()
+    let packets: Vec<Packet> = probes.iter().map(packet).collect();
+    let passes: Vec<bool> = packets.iter().map(|packet| evaluator.verdict(packet) == Allow).collect();
+
+    let has_limit = objects.values().flat_map(AnyResource::rules).any(|rule| rule.options().limit.is_some());
+    let over_limits = evaluator.over_limits();
+    let verdict = |(packet, passes): (&Packet, bool)| match passes {
+        false => Verdict::Closed,
+        true if has_limit && over_limits.verdict(packet) != Allow => Verdict::Limited,
+        true => Verdict::Open,
     };
-    let (first, many) = (passes(&evaluator), passes(&evaluator.over_limits()));
-    let verdict = |passed| match passed {
-        (false, _) => Verdict::Closed,
-        (true, false) => Verdict::Limited,
-        (true, true) => Verdict::Open,
-    };
-    first.into_iter().zip(many).map(verdict).collect()
+    packets.iter().zip(passes).map(verdict).collect()
 }
 
 fn packet(probe: &Probe) -> Packet {
     let (path, client, server) = match probe.way {
         Way::In => (Path::In { from: probe.on.to_owned() }, probe.other, probe.host),
         Way::Out => (Path::Out { to: probe.on.to_owned() }, probe.host, probe.other),
-        Way::Forwarded => {
-            (Path::Through { from: probe.on.to_owned(), to: "lan".to_owned() }, probe.other, "192.168.0.2")
-        }
+        Way::Forwarded => (
+            Path::Through { from: probe.on.to_owned(), to: probe.server.0.to_owned() },
+            probe.other,
+            probe.server.1,
+        ),
     };
     let [source, destination] =
         [client, server].map(|machine| Vec::from_iter(domain(machine).map(str::to_owned)));
@@ -127,9 +180,8 @@ fn packet(probe: &Probe) -> Packet {
 }
 
 fn equal_labels(what: &str, object: Option<&AnyResource>, expected: Option<&Labels>) -> Result<(), String> {
-    let found = object
-        .map(|object| [ROLE, OUTGOING, FORWARD].map(|key| object.meta().labels.get(key).map(String::as_str)));
-    equal(what, found, expected.map(|labels| [ROLE, OUTGOING, FORWARD].map(|key| labels.get(key).copied())))
+    let found = object.map(|object| LABEL_KEYS.map(|key| object.meta().labels.get(key).map(String::as_str)));
+    equal(what, found, expected.map(|labels| LABEL_KEYS.map(|key| labels.get(key).copied())))
 }
 
 fn equal<T: PartialEq + Debug>(what: impl Debug, found: T, expected: T) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Checks `export` and `sync` in the state that a sequence has left.
+//! Writes the file for a `sync`, and checks `export` and `sync` in the state that a sequence has left.
 
 use appliance_resources::AnyResource;
 use appliance_resources::blocks::LIST;
@@ -6,12 +6,68 @@ use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::protection::{COMMAND, is_own_endpoint};
 
 use crate::cluster::Cluster;
+use crate::facts::{FORWARD, Fact, OUTGOING, Subject, labels, ssh};
 use crate::model::Model;
+use crate::names::HOSTS;
 use crate::observed;
-use crate::step::HOSTS;
+use crate::step::{Action, Command, Protect, list};
 
 const SYNC: &str = "sync -f - --yes --now";
 const CHECK: &str = "sync -f - --check";
+
+/// The file for the `edit` of a command. Its other lines come from the model, so they do not depend on `export`.
+pub(crate) fn edited(model: &Model, command: &Command, edit: &Action) -> String {
+    let named = model.wanted(&command.action);
+    let mut lines = Vec::new();
+    for (subject, fact) in model.stored.iter().filter(|(subject, _)| !named.contains_key(subject)) {
+        lines.extend(line(model, *subject, fact));
+    }
+    if !matches!(edit, Action::Remove(_) | Action::Unblock(_)) {
+        lines.push(edit.clone());
+    }
+    lines.iter().map(|line| command.spell(line) + "\n").collect()
+}
+
+/// The line for a fact, if a rules file has one.
+fn line(model: &Model, subject: Subject, fact: &Fact) -> Option<Action> {
+    match (subject, fact) {
+        (Subject::Protection(host), Fact::Protected { labels, guests, is_observed }) => {
+            let mut labels = labels.clone();
+            let outgoing = labels.remove(OUTGOING);
+            let forward = labels.remove(FORWARD);
+            let ssh = ssh(&model.stored, host);
+            Some(Action::Protect(Protect {
+                hosts: list([host]),
+                labels: list(labels),
+                outgoing,
+                forward,
+                guests,
+                ssh_ports: ssh.ports,
+                ssh_from: ssh.from,
+                ssh_on: ssh.on,
+                allow: &[],
+                observe: *is_observed,
+            }))
+        }
+        (Subject::Rule(rule), _) => {
+            let option = Some(fact.permanent_option()?).filter(|option| *option > 0);
+            Some(Action::Add { rule, option, hours: None })
+        }
+        (Subject::Block(machine), _) => {
+            fact.permanent_option().map(|_| Action::Block { machines: list([machine]), hours: None })
+        }
+        _ => None,
+    }
+}
+
+/// The cluster must be equal to its export.
+pub(crate) async fn check_export(cluster: &Cluster) -> Result<(), String> {
+    let file = export(cluster).await?;
+    if !commands(&file).is_empty() {
+        run(cluster, CHECK, &file).await?;
+    }
+    Ok(())
+}
 
 pub(crate) async fn export(cluster: &Cluster) -> Result<String, String> {
     run(cluster, "export", "").await
@@ -28,7 +84,8 @@ pub(crate) async fn check(cluster: &Cluster, model: &Model, earlier: &str) -> Re
     cluster.delete(|object| can_be_restored(object, model)).await;
     run(cluster, SYNC, &file).await?;
     cluster.report_addresses().await;
-    observed::compare_policy(cluster, model).map_err(|why| format!("after a sync of\n{file}{why}"))?;
+    observed::compare_policy(cluster, &cluster.stored(), model)
+        .map_err(|why| format!("after a sync of\n{file}{why}"))?;
     let again = export(cluster).await?;
     if again != file {
         return Err(format!("a sync of\n{file}has led to\n{again}"));
@@ -56,7 +113,12 @@ fn can_be_restored(object: &AnyResource, model: &Model) -> bool {
     match object {
         _ if object.expiries().next().is_some() => false,
         AnyResource::HostEndpoint(endpoint) => is_own_endpoint(endpoint) && is_member(&endpoint.spec.node),
-        AnyResource::FelixConfiguration(_) => metadata.name.strip_prefix(NODE_PREFIX).is_some_and(is_member),
+        // The file has no line for the settings of SSH that an open host keeps.
+        AnyResource::FelixConfiguration(_) => HOSTS.into_iter().any(|host| {
+            metadata.name.strip_prefix(NODE_PREFIX) == Some(host)
+                && is_member(host)
+                && labels(&model.stored, host).is_some()
+        }),
         AnyResource::GlobalNetworkSet(_) => {
             object.block().is_some() && object.ban().is_none() && !metadata.labels.contains_key(LIST)
         }

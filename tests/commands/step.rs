@@ -1,50 +1,27 @@
-//! The steps of a sequence, and their command lines. There are few hosts, ports and labels, so that commands often meet.
+//! The steps of a sequence. [`text`](crate::text) prints them, and [`parse`](crate::parse) reads them again.
 
-use std::fmt;
-use std::net::IpAddr;
+use std::slice;
 
-/// A host, or the address of another machine.
-pub(crate) type Machine = &'static str;
+use crate::names::{Label, Machine};
 
-pub(crate) const HOSTS: [Machine; 3] = ["host1", "host2", "host3"];
-pub(crate) const OFFICE: Machine = "198.51.100.1";
-pub(crate) const STRANGER: Machine = "203.0.113.1";
-/// The public addresses of sites.
-pub(crate) const ROUTERS: [Machine; 2] = ["192.0.2.1", "192.0.2.2"];
-pub(crate) const ROLES: [&str; 2] = ["web", "db"];
-pub(crate) const SSH: u16 = 22;
-pub(crate) const WEB: u16 = 80;
-pub(crate) const DATABASE: u16 = 5432;
-pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
+/// The values of a flag, sorted and without repetitions. It is empty if the command lacks the flag.
+pub(crate) type List<T> = &'static [T];
 
-/// The DNS names of the office and of the stranger, and a pattern for both.
-pub(crate) const DOMAINS: [&str; 3] = ["office.example", "stranger.example", "*.example"];
-
-/// The interfaces of each host.
-pub(crate) const PUBLIC: &str = "eth0";
-pub(crate) const VPN: &str = "wg0";
-
-/// The user with the role operator. The others are administrators.
-pub(crate) const OPERATOR: &str = "operator";
-/// Root at the socket of the first host.
-pub(crate) const AT_HOST: &str = "at-host";
-pub(crate) const USERS: [&str; 4] = ["root", "admin", OPERATOR, AT_HOST];
-
-pub(crate) fn address(machine: Machine) -> IpAddr {
-    machine.replace("host", "10.0.0.").parse().expect("an address")
+/// Lists are small and are never freed, so that rules can be copied.
+pub(crate) fn list<T: Ord>(values: impl IntoIterator<Item = T>) -> List<T> {
+    let mut values = Vec::from_iter(values);
+    values.sort();
+    values.dedup();
+    values.leak()
 }
 
-pub(crate) fn domain(machine: Machine) -> Option<&'static str> {
-    [OFFICE, STRANGER].into_iter().zip(DOMAINS).find(|(other, _)| *other == machine).map(|(_, name)| name)
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step {
     Run(Command),
     /// Runs a command, and repeats it if it succeeds.
     Twice(Command),
     /// Two users run their commands at the same time.
-    Together(Command, Command),
+    Together(Command, Box<Command>),
     /// An hour passes, so the open trial ends. The leader may be late with deleting what has expired.
     Wait {
         cleans_up: bool,
@@ -57,22 +34,26 @@ pub(crate) enum Step {
     RequireTrial,
     /// Stores the PolicyTest that the stranger reaches no database.
     AddTest,
+    /// Runs `export`, whose file must be equal to the cluster.
+    Export,
     Save,
     Restore,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Command {
     pub(crate) user: &'static str,
     pub(crate) action: Action,
     pub(crate) on_trial: bool,
+    /// Whether a list is written as `--on a --on b` instead of `--on a,b`.
+    pub(crate) repeats_flags: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     Protect(Protect),
-    Unprotect(Machine),
-    /// `option` is the limit of an allow. For a deny, it means that the rule rejects. 0 turns the option off.
+    Unprotect(List<Machine>),
+    /// `option` is the limit of an allow. For a deny, 1 means that the rule rejects. 0 turns the option off.
     Add {
         rule: Rule,
         option: Option<u32>,
@@ -85,21 +66,26 @@ pub(crate) enum Action {
         removes: bool,
     },
     LocalBlock {
-        machine: Machine,
+        machines: List<Machine>,
         removes: bool,
     },
     Block {
-        machine: Machine,
-        as_list: bool,
+        machines: List<Machine>,
         hours: Option<usize>,
     },
-    Unblock(Machine),
+    Unblock(List<Machine>),
+    /// Replaces the content of the only blocked list.
+    BlockList {
+        machines: List<Machine>,
+        hours: Option<usize>,
+    },
+    UnblockList,
     /// A block that a program owns.
     Ban {
-        machine: Machine,
+        machines: List<Machine>,
         hours: Option<usize>,
     },
-    Unban(Machine),
+    Unban(List<Machine>),
     Label {
         host: Machine,
         role: &'static str,
@@ -110,11 +96,15 @@ pub(crate) enum Action {
         denies_web: bool,
         allows_database: bool,
     },
-    /// Goes back by some steps.
+    /// Syncs a file that has the stored state with one edit. `Remove` and `Unblock` delete lines, and other actions are a line.
+    Sync(Box<Action>),
+    /// Goes back by some steps, with all objects or with the protections of some hosts.
     Rollback {
         steps: usize,
-        only: Option<Machine>,
+        only: List<Machine>,
     },
+    /// Takes back the change that has this number of later changes. Without a number, `ctl` finds the last change.
+    Undo(Option<usize>),
     Confirm,
     Abort,
     Join {
@@ -126,33 +116,41 @@ pub(crate) enum Action {
     DeleteNode(Machine),
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Protect {
-    pub(crate) host: Machine,
-    pub(crate) role: Option<&'static str>,
+    pub(crate) hosts: List<Machine>,
+    pub(crate) labels: List<Label>,
     pub(crate) outgoing: Option<&'static str>,
-    pub(crate) ssh_from: Option<Machine>,
-    pub(crate) ssh_on: Option<&'static str>,
     pub(crate) forward: Option<&'static str>,
-    pub(crate) allow: Option<u16>,
+    pub(crate) guests: List<&'static str>,
+    /// The simulated hosts cannot find their ports, so this is never empty.
+    pub(crate) ssh_ports: List<u16>,
+    pub(crate) ssh_from: List<Machine>,
+    pub(crate) ssh_on: List<&'static str>,
+    pub(crate) allow: List<u16>,
     pub(crate) observe: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// An empty list matches everything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rule {
     pub(crate) allows: bool,
     pub(crate) way: Way,
-    /// The pattern of the interfaces that lead to `other`.
-    pub(crate) on: Option<&'static str>,
-    /// `None` for all ports.
-    pub(crate) port: Option<u16>,
+    pub(crate) ports: List<u16>,
     /// The hosts that enforce it.
-    pub(crate) own: Who,
-    pub(crate) other: Who,
+    pub(crate) own: List<Who>,
+    pub(crate) other: List<Who>,
+    /// The patterns of the interfaces that lead to `other`.
+    pub(crate) on: List<&'static str>,
+    /// The servers of forwarded connections.
+    pub(crate) servers: List<Machine>,
+    /// The interfaces that lead to the servers.
+    pub(crate) out_on: List<&'static str>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Way {
+    #[default]
     In,
     Out,
     Forwarded,
@@ -160,172 +158,50 @@ pub(crate) enum Way {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Who {
-    Anybody,
-    All,
-    Role(&'static str),
     One(Machine),
-    SiteOf(Machine),
-    /// One of [`DOMAINS`].
+    /// One of [`DOMAINS`](crate::names::DOMAINS).
     Domain(&'static str),
+    SiteOf(Machine),
+    All,
+    /// The hosts that have all these labels.
+    Labels(List<Label>),
 }
 
 impl Command {
-    /// The arguments of `ctl`. The judge replaces `REVISION` and `TRIAL`.
-    pub(crate) fn line(&self) -> String {
-        let ending = match (self.on_trial, &self.action) {
-            (true, _) => " --confirm 10m --detach",
-            (false, Action::Rollback { .. }) => " --now",
-            (false, _) => "",
-        };
-        self.action.line() + ending
-    }
-
-    /// The standard input of `ctl`.
-    pub(crate) fn input(&self) -> String {
-        let object = |kind: &str, name: &str, spec: &str| {
-            format!(
-                "---\n{{apiVersion: projectcalico.org/v3, kind: {kind}, metadata: {{name: {name}, labels: {{repo: git}}}}, spec: {{{spec}}}}}\n"
-            )
-        };
-        let policy = |name: &str, action: &str, from: Machine, port: u16| {
-            let rule = format!(
-                "action: {action}, protocol: TCP, source: {{nets: [{from}/32]}}, destination: {{ports: [{port}]}}"
-            );
-            object("GlobalNetworkPolicy", name, &format!("order: 10, selector: all(), ingress: [{{{rule}}}]"))
-        };
-        match self.action {
-            Action::Block { machine, .. } => machine.to_owned(),
-            Action::Prune { denies_web, allows_database } => {
-                // The input must not be empty, and a staged policy needs no trial.
-                let mut input = object("StagedGlobalNetworkPolicy", "git-staged", "selector: has(unused)");
-                if denies_web {
-                    input += &policy("git-web", "Deny", STRANGER, WEB);
-                }
-                if allows_database {
-                    input += &policy("git-database", "Allow", OFFICE, DATABASE);
-                }
-                input
-            }
-            _ => String::new(),
-        }
+    pub(crate) fn new(user: &'static str, action: Action) -> Command {
+        Command { user, action, on_trial: false, repeats_flags: false }
     }
 }
 
 impl Action {
-    fn line(&self) -> String {
-        match self {
-            Action::Protect(Protect { host, role, outgoing, ssh_from, ssh_on, forward, allow, observe }) => [
-                format!("protect {host} --yes --ssh-port {SSH}"),
-                flag("--label role=", *role),
-                flag("--outgoing ", *outgoing),
-                flag("--ssh-from ", *ssh_from),
-                flag("--ssh-on ", *ssh_on),
-                flag("--forward ", *forward),
-                flag("--allow tcp/", *allow),
-                if *observe { " --observe" } else { "" }.to_owned(),
-            ]
-            .concat(),
-            Action::Unprotect(host) => format!("unprotect {host}"),
-            Action::Add { rule, option, hours } => {
-                let option = match (rule.allows, option) {
-                    (_, None) => String::new(),
-                    (true, Some(0)) => " --no-limit".to_owned(),
-                    (true, Some(limit)) => format!(" --limit {limit}/1h"),
-                    (false, Some(0)) => " --no-reject".to_owned(),
-                    (false, Some(_)) => " --reject".to_owned(),
-                };
-                format!("{rule}{option}{}{}", lifetime(*hours), no_lookup(rule))
-            }
-            Action::LocalRule { rule, removes } => format!("{rule}{}{}", local(*removes), no_lookup(rule)),
-            Action::LocalBlock { machine, removes } => format!("block {machine}{}", local(*removes)),
-            Action::Remove(rule) => format!("{rule} --remove"),
-            Action::Block { machine, as_list: false, hours } => {
-                format!("block {machine}{}", lifetime(*hours))
-            }
-            Action::Block { machine, hours, .. } => {
-                format!("block -f - --list {machine}{}", lifetime(*hours))
-            }
-            Action::Ban { machine, hours } => format!("block {machine} --by jail{}", lifetime(*hours)),
-            Action::Unban(machine) => format!("unblock {machine} --by jail"),
-            Action::Unblock(machine) => format!("unblock {machine}"),
-            Action::Label { host, role, at_node: true } => {
-                format!("label node {host} role={role} --overwrite")
-            }
-            Action::Label { host, role, .. } => format!("label hep protected-{host} role={role} --overwrite"),
-            Action::Prune { .. } => "apply -f - --prune -l repo=git".to_owned(),
-            Action::Rollback { only, .. } => {
-                format!("rollback REVISION{}", flag("--only hep/protected-", *only))
-            }
-            Action::Confirm => "trial confirm TRIAL --force".to_owned(),
-            Action::Abort => "trial abort".to_owned(),
-            Action::Join { host, role } => format!("join {host}{}", flag("with a token for role=", *role)),
-            Action::Leave(host) => format!("member remove {host} --yes"),
-            Action::DeleteNode(host) => format!("delete node {host}"),
-        }
+    /// The edit of a `sync`, or else the action itself.
+    pub(crate) fn edit(&self) -> &Action {
+        if let Action::Sync(edit) = self { edit } else { self }
     }
 }
 
-fn flag(start: &str, value: Option<impl fmt::Display>) -> String {
-    value.map(|value| format!(" {start}{value}")).unwrap_or_default()
-}
-
-/// The names exist in no DNS.
-fn no_lookup(rule: &Rule) -> &'static str {
-    if rule.allows && matches!(rule.other, Who::Domain(_)) { " --no-lookup" } else { "" }
-}
-
-fn local(removes: bool) -> &'static str {
-    if removes { " --local --remove" } else { " --local --for 24h" }
-}
-
-/// Everything ends in the middle of an hour, so the rounding of an end does not matter.
-fn lifetime(hours: Option<usize>) -> String {
-    flag("--for ", hours.map(|hours| format!("{}m", hours * 60 - 30)))
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.allows { "allow" } else { "deny" };
-        let port = self.port.map_or("any".to_owned(), |port| format!("{port}/tcp"));
-        let (way, from, last_flag, last) = match self.way {
-            Way::In => ("", self.other, "--to ", self.own),
-            Way::Out => (" --out", self.own, "--to ", self.other),
-            Way::Forwarded => (" --forward", self.other, "--at ", self.own),
-        };
-        let text = |who| match who {
-            Who::Anybody => None,
-            Who::All => Some("all".to_owned()),
-            Who::Role(role) => Some(format!("role={role}")),
-            Who::SiteOf(host) => Some(format!("site-of:{host}")),
-            Who::One(name) | Who::Domain(name) => Some(name.to_owned()),
-        };
-        write!(
-            formatter,
-            "{verb} {port}{way}{}{}{}",
-            flag("--on ", self.on),
-            flag("--from ", text(from)),
-            flag(last_flag, text(last))
-        )
+impl Protect {
+    /// The rules of `--allow`.
+    pub(crate) fn rules(&self) -> Vec<Rule> {
+        if self.allow.is_empty() {
+            return Vec::new();
+        }
+        let of_host =
+            |host| Rule { allows: true, ports: self.allow, own: list([Who::One(host)]), ..Rule::default() };
+        self.hosts.iter().copied().map(of_host).flat_map(Rule::for_each_port).collect()
     }
 }
 
-impl fmt::Display for Command {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}: {}", self.user, self.line())?;
-        if matches!(self.action, Action::Prune { .. } | Action::Rollback { .. }) {
-            write!(formatter, "  # {:?}", self.action)?;
+impl Rule {
+    /// Each port of a command is a rule of its own, which later commands can change.
+    pub(crate) fn for_each_port(self) -> Vec<Rule> {
+        if self.ports.is_empty() {
+            return vec![self];
         }
-        Ok(())
+        self.ports.iter().map(|port| Rule { ports: slice::from_ref(port), ..self }).collect()
     }
-}
 
-impl fmt::Display for Step {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Step::Run(command) => write!(formatter, "{command}"),
-            Step::Twice(command) => write!(formatter, "{command}  # twice"),
-            Step::Together(one, other) => write!(formatter, "{one} & {other}"),
-            other => write!(formatter, "{other:?}"),
-        }
+    pub(crate) fn has_domain(&self) -> bool {
+        self.other.iter().any(|who| matches!(who, Who::Domain(_)))
     }
 }

@@ -1,9 +1,12 @@
 //! What the manual says that a host does with a connection.
 
-use crate::model::{FORWARD, Fact, Facts, Model, OUTGOING, ROLE, Subject, labels, without_bans};
-use crate::step::{
-    DATABASE, HOSTS, Machine, OFFICE, PORTS, PUBLIC, ROUTERS, Rule, SSH, STRANGER, VPN, WEB, Way, Who, domain,
+use crate::facts::{FORWARD, Fact, Facts, OUTGOING, Subject, labels, listed, ssh, without_bans};
+use crate::model::Model;
+use crate::names::{
+    DATABASE, HOSTS, Machine, OFFICE, PORTS, PRIVATE, PUBLIC, ROLE, ROUTERS, SECOND_SSH, SERVERS, STRANGER,
+    VPN, WEB, domain,
 };
+use crate::step::{Rule, Way, Who};
 
 /// A TCP connection, as one host sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +17,8 @@ pub(crate) struct Probe {
     /// The interface that leads to `other`.
     pub(crate) on: &'static str,
     pub(crate) port: u16,
+    /// The interface and the address to which a forwarded connection goes.
+    pub(crate) server: (&'static str, Machine),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,19 +37,37 @@ pub(crate) const NO_RULE: &str = "no rule";
 /// The cause if a rule or a block with `--local` matches.
 pub(crate) const LOCAL: &str = "local";
 
+/// The values that probes have besides their hosts and clients.
+struct Variety {
+    interfaces: &'static [&'static str],
+    ports: Vec<u16>,
+    servers: &'static [(&'static str, Machine)],
+}
+
 impl Model {
     /// All connections of the members.
     pub(crate) fn probes(&self) -> Vec<Probe> {
-        let mut probes = Vec::new();
+        let Variety { interfaces, ports, servers } = self.variety();
         let mut others: Vec<Machine> = self.members.keys().copied().chain([OFFICE, STRANGER]).collect();
         if !self.routers.is_empty() {
             others.extend(ROUTERS);
         }
+        let mut paths = vec![(Way::In, SERVERS[0]), (Way::Out, SERVERS[0])];
+        paths.extend(servers.iter().map(|server| (Way::Forwarded, *server)));
+
+        let mut probes = Vec::new();
         for host in self.members.keys().copied() {
             for other in others.iter().copied().filter(|other| *other != host) {
-                for way in [Way::In, Way::Out, Way::Forwarded] {
-                    for on in [PUBLIC, VPN] {
-                        probes.extend(PORTS.map(|port| Probe { host, other, way, on, port }));
+                for (way, server) in paths.iter().copied() {
+                    for on in interfaces {
+                        probes.extend(ports.iter().map(|port| Probe {
+                            host,
+                            other,
+                            way,
+                            on,
+                            port: *port,
+                            server,
+                        }));
                     }
                 }
             }
@@ -52,20 +75,48 @@ impl Model {
         probes
     }
 
+    /// Probes take most of the time, so some exist only if a fact before or after the step tells them apart.
+    fn variety(&self) -> Variety {
+        let mut variety =
+            Variety { interfaces: &[PUBLIC, VPN], ports: PORTS.to_vec(), servers: &SERVERS[..1] };
+        let in_force = self.in_force();
+        for fact in self.history.last().into_iter().flat_map(|(_, before)| before).chain(&in_force) {
+            let interfaces = match fact {
+                (Subject::Rule(rule) | Subject::LocalRule(rule), _) => {
+                    if !rule.servers.is_empty() || !rule.out_on.is_empty() {
+                        variety.servers = &SERVERS;
+                    }
+                    rule.on
+                }
+                (_, Fact::Ssh(ssh)) => {
+                    if ssh.ports.contains(&SECOND_SSH) && variety.ports == PORTS {
+                        variety.ports.push(SECOND_SSH);
+                    }
+                    ssh.on
+                }
+                _ => continue,
+            };
+            if interfaces.len() > 1 {
+                variety.interfaces = &[PUBLIC, VPN, PRIVATE];
+            }
+        }
+        variety
+    }
+
     /// The rules in force, each with its option.
     pub(crate) fn rules(&self, facts: &Facts) -> Vec<(Rule, u32)> {
-        let rule = |fact: (&Subject, &Fact)| match fact {
-            (Subject::Rule(rule), Fact::Hours(hours)) => Some((*rule, *hours.get(&self.hour)?)),
+        let rule = |(subject, fact): (&Subject, &Fact)| match subject {
+            Subject::Rule(rule) => Some((*rule, fact.option_at(self.hour)?)),
             _ => None,
         };
         facts.iter().filter_map(rule).collect()
     }
 
     pub(crate) fn decide(&self, facts: &Facts, probe: Probe) -> Decision {
-        let Probe { host, other, way, on, port } = probe;
+        let Probe { host, other, way, on, port, .. } = probe;
         let has = |subject| facts.contains_key(&subject);
         if way != Way::Out
-            && (has(Subject::Block(other)) || has(Subject::Ban(other)) || has(Subject::List(other)))
+            && (has(Subject::Block(other)) || has(Subject::Ban(other)) || listed(facts).contains(&other))
         {
             return (Verdict::Closed, "blocked");
         }
@@ -78,16 +129,16 @@ impl Model {
             _ => return (Verdict::Open, "not protected"),
         };
         let mut rules = self.rules(facts);
-        let matches = |rule: &Rule| self.names(rule, probe, facts) && is_known(rule.other, facts);
+        let matches = |rule: &Rule| self.names(rule, probe, facts) && self.knows_other(rule, other, facts);
         rules.retain(|(rule, _)| matches(rule));
         let has_local = |allows| {
             facts.keys().any(|subject| matches!(subject, Subject::LocalRule(rule) if rule.allows == allows && matches(rule)))
         };
         let is_limited = rules.iter().any(|(rule, limit)| rule.allows && *limit > 0);
         let open = if is_limited { Verdict::Limited } else { Verdict::Open };
-        let may_log_in =
-            (other == OFFICE || !has(Subject::SshFrom(host))) && (on == VPN || !has(Subject::SshOn(host)));
-        if way == Way::In && port == SSH && may_log_in {
+        let ssh = ssh(facts, host);
+        let may_log_in = has_any(ssh.from, |from| from == other) && has_interface(ssh.on, on);
+        if way == Way::In && ssh.ports.contains(&port) && may_log_in {
             (open, "SSH")
         } else if has_local(false) {
             (Verdict::Closed, LOCAL)
@@ -113,24 +164,32 @@ impl Model {
     /// Whether the stranger reaches no database.
     pub(crate) fn passes_test(&self, facts: &Facts) -> bool {
         let facts = &without_bans(facts);
-        let mut databases = HOSTS.into_iter().filter(|host| self.is(Who::Role("db"), host, facts));
+        let mut databases =
+            HOSTS.into_iter().filter(|host| self.is(Who::Labels(&[(ROLE, "db")]), host, facts));
         databases.all(|host| {
-            let probe = Probe { host, other: STRANGER, way: Way::In, on: PUBLIC, port: DATABASE };
+            let probe =
+                Probe { host, other: STRANGER, way: Way::In, on: PUBLIC, port: DATABASE, server: SERVERS[0] };
             self.decide(facts, probe).0 == Verdict::Closed
         })
     }
 
     pub(crate) fn names(&self, rule: &Rule, probe: Probe, facts: &Facts) -> bool {
         rule.way == probe.way
-            && rule.on.is_none_or(|pattern| probe.on.starts_with(pattern.trim_end_matches('*')))
-            && rule.port.is_none_or(|port| port == probe.port)
-            && self.is(rule.own, probe.host, facts)
-            && self.is(rule.other, probe.other, facts)
+            && has_any(rule.ports, |port| port == probe.port)
+            && has_interface(rule.on, probe.on)
+            && has_interface(rule.out_on, probe.server.0)
+            && has_any(rule.servers, |server| server == probe.server.1)
+            && has_any(rule.own, |own| self.is(own, probe.host, facts))
+            && has_any(rule.other, |other| self.is(other, probe.other, facts))
+    }
+
+    /// Whether the hosts know that the other end of the rule has this machine.
+    pub(crate) fn knows_other(&self, rule: &Rule, machine: Machine, facts: &Facts) -> bool {
+        has_any(rule.other, |other| self.is(other, machine, facts) && is_known(other, facts))
     }
 
     fn is(&self, who: Who, machine: Machine, facts: &Facts) -> bool {
         match who {
-            Who::Anybody => true,
             Who::One(named) => named == machine,
             Who::SiteOf(host) => {
                 self.members.contains_key(host) && *self.routers.get(host).unwrap_or(&host) == machine
@@ -139,17 +198,27 @@ impl Model {
                 domain(machine).is_some_and(|name| name.ends_with(pattern.trim_start_matches('*')))
             }
             Who::All => labels(facts, machine).is_some(),
-            Who::Role(role) => labels(facts, machine).is_some_and(|labels| labels.get(ROLE) == Some(&role)),
+            Who::Labels(wanted) => labels(facts, machine)
+                .is_some_and(|labels| wanted.iter().all(|(key, value)| labels.get(key) == Some(value))),
         }
     }
 }
 
 /// The name of a host stands for its addresses only while it is protected.
-pub(crate) fn is_known(who: Who, facts: &Facts) -> bool {
+fn is_known(who: Who, facts: &Facts) -> bool {
     match who {
         Who::One(machine) | Who::SiteOf(machine) if HOSTS.contains(&machine) => {
             labels(facts, machine).is_some()
         }
         _ => true,
     }
+}
+
+/// An empty list matches everything.
+fn has_any<T: Copy>(values: &[T], matches: impl Fn(T) -> bool) -> bool {
+    values.is_empty() || values.iter().copied().any(matches)
+}
+
+fn has_interface(patterns: &[&str], interface: &str) -> bool {
+    has_any(patterns, |pattern| interface.starts_with(pattern.trim_end_matches('*')))
 }

@@ -174,7 +174,12 @@ impl Generator {
     fn changing_rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Rule {
         let index = self.rng.below(outcomes.len() as u64) as usize;
         let allows = self.rng.percent(if outcomes[index] == Outcome::Passed { 15 } else { 85 });
-        Rule::random(&mut self.rng, site, &site.probes[index], allows)
+        let mut rule = Rule::random(&mut self.rng, site, &site.probes[index], allows);
+        if self.rng.percent(60) {
+            let probe = self.rng.choose(&site.probes);
+            rule.add_values(Rule::random(&mut self.rng, site, probe, allows));
+        }
+        rule
     }
 
     fn rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Command {

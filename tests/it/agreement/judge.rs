@@ -16,6 +16,7 @@ use super::findings::{Findings, disagreement};
 use super::queries::{Queries, items};
 use super::round::{Packet, Round};
 use super::rule::{Rule, UNNAMED};
+use super::script::Script;
 use super::status_text::Text;
 use super::{drops, effects, guarantees, preview, status, status_text, trace};
 
@@ -39,8 +40,8 @@ struct Judge<'a> {
     findings: Findings,
 }
 
-/// Runs commands until this number of probes is traced.
-pub(super) fn run(layouts: Vec<Layout>, traces: usize) {
+/// Runs the `forms`, and then random commands until this number of probes is traced.
+pub(super) fn run(layouts: Vec<Layout>, forms: fn(&mut Script<'_>), traces: usize) {
     let seed = seed();
     // Each site gets other commands from the same seed.
     let name = layouts[0].name;
@@ -60,6 +61,8 @@ pub(super) fn run(layouts: Vec<Layout>, traces: usize) {
         findings: Findings::default(),
     };
     let commands = traces.div_ceil(TRACES);
+    judge.wait_for_feature_level();
+    judge.run_forms(forms);
     judge.run_commands(commands);
     let _resolver = judge.allow_by_name();
 
@@ -75,11 +78,25 @@ pub(super) fn run(layouts: Vec<Layout>, traces: usize) {
 }
 
 impl<'a> Judge<'a> {
-    fn run_commands(&mut self, mut count: usize) {
+    fn wait_for_feature_level(&self) {
         let needs_newest_level = || self.ctl("deny 80/tcp --on eth0 --dry-run");
         eventually("the feature level to rise", needs_newest_level, |output| {
             !output.err.contains("feature level")
         });
+    }
+
+    /// Leaves the site without policy again.
+    fn run_forms(&mut self, forms: fn(&mut Script<'_>)) {
+        let revision = self.status()["revision"].clone();
+        let mut script = Script { site: self.site, rng: &mut self.rng, findings: &mut self.findings };
+        forms(&mut script);
+
+        script.run(&format!("rollback {revision}"));
+        let expected: Vec<_> = self.site.probes.iter().map(|probe| (probe, Outcome::Passed)).collect();
+        script.expect("a rollback to the start leaves a rule", &expected);
+    }
+
+    fn run_commands(&mut self, mut count: usize) {
         let mut generator = Generator::new(Rng::new(self.rng.below(u64::MAX)));
         let mut history = Vec::new();
         while count > 0 {

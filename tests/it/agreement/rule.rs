@@ -21,10 +21,11 @@ pub(super) struct Rule {
     pub(super) host: &'static str,
     /// Whether it names all hosts instead.
     is_for_all: bool,
-    /// `None` stands for `any`.
-    service: Option<Service>,
+    /// Empty for `any`.
+    services: Vec<Service>,
     from: Option<Peers>,
     to: Option<Peers>,
+    /// Patterns with commas between them, as in `leaving`.
     arriving: Option<String>,
     leaving: Option<String>,
 }
@@ -51,7 +52,7 @@ impl Rule {
             direction,
             host: hop.host,
             is_for_all: false,
-            service: None,
+            services: Vec::new(),
             from: None,
             to: None,
             arriving: None,
@@ -59,13 +60,13 @@ impl Rule {
         };
         let (destination, service) = rule.target(probe, hop);
         if service != UNNAMED && rng.percent(85) {
-            rule.service = Some(service);
+            rule.services.push(service);
         }
         rule.arriving = random_interface(rng, layout, hop.arriving);
         if direction != Direction::Incoming {
             rule.leaving = random_interface(rng, layout, hop.leaving);
         }
-        let is_too_wide = rule.service.is_none() && rule.arriving.is_none() && rule.leaving.is_none();
+        let is_too_wide = rule.services.is_empty() && rule.arriving.is_none() && rule.leaving.is_none();
         if is_too_wide || rng.percent(45) {
             if direction == Direction::Outgoing {
                 rule.to = Some(random_peers(rng, site, layout, &probe.server, probe));
@@ -89,6 +90,28 @@ impl Rule {
         rule
     }
 
+    /// Adds the values of a rule for the same host and direction to the flags that both rules have.
+    pub(super) fn add_values(&mut self, other: Rule) {
+        if (self.host, self.direction) != (other.host, other.direction) {
+            return;
+        }
+        if !self.services.is_empty() {
+            self.services.extend(other.services);
+        }
+        for (own, more) in [(&mut self.arriving, other.arriving), (&mut self.leaving, other.leaving)] {
+            if let (Some(own), Some(more)) = (own, more) {
+                *own += &format!(",{more}");
+            }
+        }
+        for (own, more) in [(&mut self.from, other.from), (&mut self.to, other.to)] {
+            // Two labels in one value would both have to match.
+            if let (Some(own), Some(more)) = (own, more.filter(|more| !more.word.contains('='))) {
+                own.word += &format!(",{}", more.word);
+                own.networks.extend(more.networks);
+            }
+        }
+    }
+
     /// A rule for the site of the member that sends this probe through NAT.
     pub(super) fn for_site(probe: &Probe, allows: bool) -> Rule {
         let server = &probe.hops[1];
@@ -97,7 +120,7 @@ impl Rule {
             direction: Direction::Incoming,
             host: server.host,
             is_for_all: false,
-            service: Some(probe.service),
+            services: vec![probe.service],
             from: Some(Peers {
                 word: format!("site-of:{}", probe.client),
                 networks: vec![server.source.into()],
@@ -114,14 +137,13 @@ impl Rule {
         let address = if is_outgoing { probe.destination } else { hop.source };
         let peers = Some(Peers { word: word.to_owned(), networks: vec![address.into()] });
         let (from, to) = if is_outgoing { (None, peers) } else { (peers, None) };
-        let (direction, host, service) = (hop.direction, hop.host, Some(probe.service));
         (
             Rule {
                 allows: true,
-                direction,
-                host,
+                direction: hop.direction,
+                host: hop.host,
                 is_for_all: false,
-                service,
+                services: vec![probe.service],
                 from,
                 to,
                 arriving: None,
@@ -158,7 +180,7 @@ impl Rule {
         };
         let (destination, service) = self.target(probe, hop);
         has_direction
-            && self.service.is_none_or(|named| named == service)
+            && (self.services.is_empty() || self.services.contains(&service))
             && self.from.as_ref().is_none_or(|peers| peers.contain(hop.source))
             && self.to.as_ref().is_none_or(|peers| peers.contain(destination))
             && has_interface(self.arriving.as_deref(), hop.arriving)
@@ -177,8 +199,12 @@ impl Rule {
 impl fmt::Display for Rule {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.allows { "allow" } else { "deny" };
-        let service = self.service.map_or("any".to_owned(), |service| service.to_string());
-        write!(formatter, "{verb} {service}")?;
+        let services: Vec<_> = self.services.iter().map(Service::to_string).collect();
+        write!(
+            formatter,
+            "{verb} {}",
+            if services.is_empty() { "any".to_owned() } else { services.join(",") }
+        )?;
         let hosts = if self.is_for_all { "all" } else { self.host };
         match self.direction {
             Direction::Incoming if self.to.is_some() => {}
@@ -246,10 +272,10 @@ fn random_interface(rng: &mut Rng, host: &Layout, actual: Option<&str>) -> Optio
     }
 }
 
-fn has_interface(pattern: Option<&str>, actual: Option<&str>) -> bool {
-    let Some(pattern) = pattern else { return true };
-    match pattern.strip_suffix('*') {
+fn has_interface(patterns: Option<&str>, actual: Option<&str>) -> bool {
+    let Some(patterns) = patterns else { return true };
+    patterns.split(',').any(|pattern| match pattern.strip_suffix('*') {
         Some(prefix) => actual.is_some_and(|name| name.starts_with(prefix)),
         None => actual == Some(pattern),
-    }
+    })
 }

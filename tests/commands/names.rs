@@ -1,0 +1,55 @@
+//! The names that commands use. There are few hosts, ports and labels, so that commands often meet.
+
+use std::net::IpAddr;
+
+/// A host, or the address of another machine.
+pub(crate) type Machine = &'static str;
+
+pub(crate) const HOSTS: [Machine; 3] = ["host1", "host2", "host3"];
+pub(crate) const OFFICE: Machine = "198.51.100.1";
+pub(crate) const STRANGER: Machine = "203.0.113.1";
+/// The public addresses of sites.
+pub(crate) const ROUTERS: [Machine; 2] = ["192.0.2.1", "192.0.2.2"];
+/// The machines to which hosts forward connections, each behind its own interface. No command names the last one.
+pub(crate) const SERVERS: [(&str, Machine); 3] =
+    [("dmz", "192.168.0.2"), ("lan", "192.168.1.2"), ("lab", "192.168.2.2")];
+
+pub(crate) type Label = (&'static str, &'static str);
+
+pub(crate) const ROLE: &str = "role";
+pub(crate) const ROLES: [&str; 2] = ["web", "db"];
+pub(crate) const PRODUCTION: Label = ("env", "prod");
+
+pub(crate) const SSH: u16 = 22;
+pub(crate) const SECOND_SSH: u16 = 2222;
+pub(crate) const WEB: u16 = 80;
+pub(crate) const DATABASE: u16 = 5432;
+pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
+
+/// The DNS names of the office and of the stranger, and a pattern for both.
+pub(crate) const DOMAINS: [&str; 3] = ["office.example", "stranger.example", "*.example"];
+
+/// The interfaces of each host.
+pub(crate) const PUBLIC: &str = "eth0";
+pub(crate) const VPN: &str = "wg0";
+/// No command names this interface, so it shows whether a list of the others stands for all.
+pub(crate) const PRIVATE: &str = "eth1";
+pub(crate) const BRIDGES: [&str; 2] = ["vmbr1", "vmbr2"];
+
+/// The values that empty a setting of `protect`.
+pub(crate) const ANY: &str = "any";
+pub(crate) const NONE: &str = "none";
+
+/// The user with the role operator. The others are administrators.
+pub(crate) const OPERATOR: &str = "operator";
+/// Root at the socket of the first host.
+pub(crate) const AT_HOST: &str = "at-host";
+pub(crate) const USERS: [&str; 4] = ["root", "admin", OPERATOR, AT_HOST];
+
+pub(crate) fn address(machine: Machine) -> IpAddr {
+    machine.replace("host", "10.0.0.").parse().expect("an address")
+}
+
+pub(crate) fn domain(machine: Machine) -> Option<&'static str> {
+    [OFFICE, STRANGER].into_iter().zip(DOMAINS).find(|(other, _)| *other == machine).map(|(_, name)| name)
+}
