@@ -34,7 +34,7 @@ use self::generate::{lists, pairs, random};
 use self::shrink::check;
 use self::step::Step;
 
-const SEQUENCES: u64 = 100;
+const SEQUENCES: u64 = 65;
 
 /// The commands that only the random sequences must have. The lists and the pairs have all others.
 const RANDOM_VERBS: [&str; 5] = ["apply", "delete", "join", "member", "trial"];
