@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use appliance_analysis::evaluator::{Evaluator, Host};
-use appliance_resources::block::LIST;
+use appliance_resources::blocks::LIST;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::node_configuration::for_node;
