@@ -117,6 +117,8 @@ fn inventory(local: &LocalConnections) -> io::Result<Inventory> {
 /// The network of this host now, with the former names of its interfaces. The call blocks.
 pub fn own_network(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
     let mut network = network::read()?;
+    network.lacks_queue = !appliance_dataplane::has_queue();
+
     if let Ok(Some(stored)) = host_network::read(reader, node) {
         network.keep_former_names(&stored);
     }

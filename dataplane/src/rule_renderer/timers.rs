@@ -13,7 +13,7 @@ use crate::rule_renderer::Table;
 /// When a rule or a block stops applying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// At this time of day.
+    /// At this date and time.
     At(Time),
     /// When the set of this timer becomes empty.
     Timer(u16),
