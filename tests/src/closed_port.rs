@@ -1,10 +1,13 @@
 //! Checks that hosts stay closed at every moment of a restart, an upgrade or another event.
 
-use std::net::{IpAddr, UdpSocket};
+use std::io::Read;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::eventually::eventually_true;
 use crate::netns::Host;
@@ -17,7 +20,7 @@ pub const CLOSED: u16 = 8055;
 /// from before the host was closed.
 const SOURCE_PORTS: Range<u16> = 10_000..30_000;
 
-/// The time for which a datagram waits for its answer, before the next one is sent.
+/// The time between two datagrams.
 const INTERVAL: Duration = Duration::from_millis(3);
 
 /// Sends datagrams to the closed port of all hosts in turn. Each host gets one before `event` begins and one after it has ended, so
@@ -56,9 +59,12 @@ struct Sender {
 impl Sender {
     /// Returns a description of each answer.
     fn run(&self, hosts: &[IpAddr]) -> Vec<String> {
+        // On a busy machine, an answer arrives after its socket was closed. A raw socket still gets a copy.
+        let all_udp = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::UDP)).expect("a raw socket");
+        all_udp.set_nonblocking(true).expect("a flag");
+
         let start = Instant::now();
         let mut answers = Vec::new();
-
         for (host, source_port) in hosts.iter().cycle().zip(SOURCE_PORTS.cycle()) {
             if self.stop.load(Ordering::Relaxed) {
                 break;
@@ -66,17 +72,31 @@ impl Sender {
 
             // Each datagram has a new port, so that it is a new flow and the policy applies.
             let Ok(socket) = UdpSocket::bind(("0.0.0.0", source_port)) else { continue };
-            socket.set_read_timeout(Some(INTERVAL)).expect("a time limit");
             if socket.send_to(b"?", (*host, CLOSED)).is_ok() {
                 self.sent.fetch_add(1, Ordering::Relaxed);
             }
+            thread::sleep(INTERVAL);
 
-            if socket.recv(&mut [0; 8]).is_ok() {
-                answers.push(format!("{host} answered port {source_port} after {:?}", start.elapsed()));
+            let mut packet = [0; 128];
+            while let Ok(length) = (&all_udp).read(&mut packet) {
+                let host = answering_host(&packet[..length]);
+                answers.extend(host.map(|host| format!("{host} answered after {:?}", start.elapsed())));
             }
             self.attempts.fetch_add(1, Ordering::Relaxed);
         }
 
         answers
     }
+}
+
+/// The sender of this IPv4 packet, if the packet answers one of our datagrams.
+fn answering_host(packet: &[u8]) -> Option<Ipv4Addr> {
+    let header_bytes = usize::from(packet.first()? & 0x0f) * 4;
+    let sender: [u8; 4] = *packet.get(12..)?.first_chunk()?;
+
+    let udp = packet.get(header_bytes..)?;
+    let from = u16::from_be_bytes(*udp.first_chunk()?);
+    let to = u16::from_be_bytes(*udp.get(2..)?.first_chunk()?);
+
+    (from == CLOSED && SOURCE_PORTS.contains(&to)).then_some(sender.into())
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     folder::Folder,
-    loop_device::{Mounted, available, make_image, run, text},
+    loop_device::{Mounted, make_image, require_loop_device, run, text},
     verify::verify,
     writer::{self, MEMBER_STOPPED},
 };
@@ -13,9 +13,8 @@ const MIB: u64 = 1_024 * 1_024;
 
 #[test]
 fn full_disk_stops_the_member_without_data_loss() {
-    if !available("full disk") {
-        return;
-    }
+    require_loop_device();
+
     let folder = Folder::new();
     let (image, acks) = (folder.path().join("image"), folder.path().join("acks"));
     make_image(&image, 160 * MIB);
@@ -40,9 +39,8 @@ fn full_disk_stops_the_member_without_data_loss() {
 /// success if the file system below it is full, and then synced data is lost.
 #[test]
 fn failed_fsync_stops_the_member_without_data_loss() {
-    if !available("failed fsync") {
-        return;
-    }
+    require_loop_device();
+
     let folder = Folder::new();
     let [image, copy, acks] = ["image", "copy", "acks"].map(|name| folder.path().join(name));
     make_image(&image, 160 * MIB);

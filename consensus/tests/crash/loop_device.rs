@@ -6,18 +6,10 @@ use std::{
     process::Command,
 };
 
-/// Whether loop devices are available. Without them a test is skipped, or fails with `CI=true`.
-pub(crate) fn available(test: &str) -> bool {
-    let reason = if !rustix::process::geteuid().is_root() {
-        "needs root"
-    } else if run("losetup", &["-f"]).is_err() {
-        "needs a free loop device (losetup -f)"
-    } else {
-        return true;
-    };
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: {reason}, and CI=true says it must run");
-    eprintln!("{test}: SKIPPED, {reason}");
-    false
+/// Fails the test if this process cannot mount an image.
+pub(crate) fn require_loop_device() {
+    assert!(rustix::process::geteuid().is_root(), "this test mounts an image: run it as root");
+    run("losetup", &["-f"]).unwrap_or_else(|error| panic!("this test needs a free loop device: {error}"));
 }
 
 /// A mounted image. Dropping it unmounts the image.

@@ -4,7 +4,7 @@
 //! answer in another file. It is killed or frozen at random times, or its disk fails. Then the member is opened, and
 //! every acknowledged write must exist. Each test prints its seed, and `APPLIANCE_SEED=n` repeats it.
 //!
-//! Power failures and full disks need root and loop devices. Otherwise these tests are skipped, or fail with `CI=true`.
+//! Power failures and full disks need root and loop devices.
 
 mod acks;
 mod damaged_state;

@@ -6,7 +6,7 @@ use std::{fs, path::Path, thread, time::Duration};
 use crate::{
     acks,
     folder::Folder,
-    loop_device::{Mounted, available, copy_image, make_image},
+    loop_device::{Mounted, copy_image, make_image, require_loop_device},
     rng::{Rng, seed},
     verify::verify,
     writer::{self, Writer},
@@ -36,9 +36,8 @@ fn many_power_failures_lose_no_acknowledged_write() {
 }
 
 fn cut_power(cuts: usize) {
-    if !available("power cut") {
-        return;
-    }
+    require_loop_device();
+
     let mut rng = Rng::new(seed());
     let folder = Folder::new();
     let [image, copy, second_copy] = ["image", "copy", "second-copy"].map(|name| folder.path().join(name));

@@ -67,8 +67,13 @@ fn commands_print_what_the_pages_show() {
         pages.iter().filter(|page| page.path.to_string_lossy().contains(&wanted)).collect();
     assert!(!pages.is_empty(), "no page has {wanted:?} in its path");
     let failures: Vec<String> = thread::scope(|scope| {
-        let threads: Vec<_> =
-            pages.iter().map(|page| scope.spawn(|| Network::default().play(page))).collect();
+        let mut threads = Vec::new();
+        for page in &pages {
+            // With a name, the thread counts as a test of its own, which waits for room for its nodes.
+            let thread = thread::Builder::new().name(page.path.display().to_string());
+            threads.push(thread.spawn_scoped(scope, || Network::default().play(page)).expect("a thread"));
+        }
+
         let panicked = |_| Err("the example before this line caused a panic".to_owned());
         threads.into_iter().filter_map(|thread| thread.join().unwrap_or_else(panicked).err()).collect()
     });

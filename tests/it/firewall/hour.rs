@@ -36,15 +36,18 @@ impl Hour {
         testbed.node.kill();
 
         let end = now() + LAST_SECONDS;
-        let earlier = testbed.node.data_dir().with_file_name("earlier.nft");
-        fs::write(&earlier, self.with_end(&ruleset, end)).expect("write the ruleset");
+        fs::write(earlier_ruleset(testbed), self.with_end(&ruleset, end)).expect("write the ruleset");
 
-        // As at boot.
-        let load = format!("nft flush ruleset && nft -f {}", earlier.display());
-        assert_eq!(testbed.h1.namespace.shell(&load), "");
+        Hour::boot(testbed);
 
         set_clock_offset(&self.node_clock, (HOUR_SECONDS + 60).cast_signed());
         eventually("the end of the periods", now, |now| *now > end);
+    }
+
+    /// Loads the ruleset with the earlier times into an empty kernel, as a boot does.
+    pub(super) fn boot(testbed: &Testbed) {
+        let load = format!("nft flush ruleset && nft -f {}", earlier_ruleset(testbed).display());
+        assert_eq!(testbed.h1.namespace.shell(&load), "");
     }
 
     /// Replaces each time that is an hour after one of the commands. A rule with another time would not end, and the test would fail.
@@ -54,6 +57,10 @@ impl Hour {
 
         ends.fold(ruleset.to_owned(), |text, original| text.replace(&original.to_string(), &end.to_string()))
     }
+}
+
+fn earlier_ruleset(testbed: &Testbed) -> PathBuf {
+    testbed.node.data_dir().with_file_name("earlier.nft")
 }
 
 fn now() -> u64 {

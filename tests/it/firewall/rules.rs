@@ -105,7 +105,11 @@ fn rules_and_blocks_end_without_the_node_and_do_not_begin_again() {
     TestHosts::of(&testbed).check("in force", "x → h1:8055 ✔, x → h1:8056 ✘, h2 → h1:22 ✘");
 
     hour.pass_without_the_node(&mut testbed, "172.17.0.3");
-    TestHosts::of(&testbed).check("ended", "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:22 ✔, x → h1:8057 ✘");
+    let ended = "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:22 ✔, x → h1:8057 ✘";
+    TestHosts::of(&testbed).check("ended", ended);
+
+    Hour::boot(&testbed);
+    TestHosts::of(&testbed).check("loaded again", ended);
 
     testbed.node.run();
     let objects = || objects(&testbed.node) + &ctl(&testbed.node, "get gns").success();

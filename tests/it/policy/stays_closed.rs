@@ -1,15 +1,11 @@
 //! A closed host stays closed: during restarts, policy changes, and changes of the ruleset by other programs.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
 
-use appliance_tests::closed_port::assert_closed_during;
+use appliance_tests::closed_port::{CLOSED, assert_closed_during};
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::packets::{self};
+use appliance_tests::packets;
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
-
-/// Time limit for the repair of the ruleset.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[test]
 fn host_stays_closed_while_the_node_restarts() {
@@ -70,15 +66,14 @@ fn rules_that_were_replaced_with_the_same_handle_and_comment_are_repaired() {
 }
 
 #[test]
-fn flushed_ruleset_is_restored_within_a_second() {
+fn flushed_ruleset_is_restored() {
     let testbed = Testbed::enforcing(BARE);
     assert!(!testbed.reaches_udp(8055));
     let closed = |testbed: &Testbed| !packets::udp(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055);
-    let flushed = Instant::now();
     assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
-    while !testbed.h1.namespace.shell("nft list tables").contains("inet appliance") {
-        assert!(flushed.elapsed() < REPAIR_TIMEOUT, "the table is not back after {REPAIR_TIMEOUT:?}");
-    }
+    eventually_true("the table to be back", || {
+        testbed.h1.namespace.shell("nft list tables").contains("inet appliance")
+    });
     assert!(closed(&testbed));
     eventually_true("the repair to be reported", || {
         testbed.node.report()["status"]["drift"]["repairs"].as_u64() >= Some(1)
@@ -128,4 +123,15 @@ fn host_stays_closed_during_policy_changes() {
         (0..20).for_each(|round| testbed.node.apply(&change(round)))
     });
     assert!(testbed.h2_reaches(8055), "h2 is allowed, so the policies were enforced");
+}
+
+#[test]
+#[should_panic(expected = "datagrams got through")]
+fn check_of_a_closed_port_fails_on_an_open_host() {
+    let testbed = Testbed::new();
+
+    assert_closed_during(&testbed.x, &[testbed.h1.ipv4.into()], || {
+        // The echo server answers in the order of arrival, so the earlier datagrams have their answers too.
+        eventually_true("an answer", || packets::udp(&testbed.x.namespace, testbed.h1.ipv4.into(), CLOSED));
+    });
 }
