@@ -480,15 +480,18 @@ async fn disarmed_host_is_reported_until_it_is_armed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_by_another_process_is_undone_and_reported() {
+async fn change_by_another_process_is_undone_within_a_second_and_reported() {
     let mut running = Running::enforcing(Shared::default()).await;
     let wanted = running.fake.with(|fake| fake.actual().clone());
     let foreign = [Operation::DeleteTable];
     running.fake.with(|fake| fake.commit_foreign(&foreign, "nft (pid 7)", "deleted the table"));
-    let report = running.until(|report| report.drift.repairs == 1).await;
-    assert_eq!(report.drift.last_change, "the table was deleted (by nft (pid 7): deleted the table)");
+
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let restored = running.fake.with(|fake| fake.actual().clone());
     assert_eq!(wanted.differences(&restored), []);
+
+    let report = running.until(|report| report.drift.repairs == 1).await;
+    assert_eq!(report.drift.last_change, "the table was deleted (by nft (pid 7): deleted the table)");
 }
 
 #[tokio::test(start_paused = true)]
