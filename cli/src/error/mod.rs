@@ -1,6 +1,6 @@
 //! Errors of requests. [`cause`] turns them into calicoctl's wording, which scripts match.
 //!
-//! [`refusal`] says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
+//! [`refusal`](mod@refusal) says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
 //! in the user's file.
 
 pub(crate) mod invalid_field;
