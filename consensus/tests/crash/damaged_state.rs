@@ -27,6 +27,8 @@ enum Damage {
     Flip,
     Truncate,
     Garbage,
+    /// The whole file is garbage. The kinds above can hit only unused space, but this one always needs a repair.
+    Overwrite,
     Remove,
 }
 
@@ -45,7 +47,7 @@ fn repaired_database_can_be_damaged_and_repaired_again() {
 fn damage_and_repair(rounds: u64) {
     let mut rng = Rng::new(seed());
     let mut repaired = 0;
-    for damage in [Damage::Flip, Damage::Truncate, Damage::Garbage, Damage::Remove] {
+    for damage in [Damage::Flip, Damage::Truncate, Damage::Garbage, Damage::Overwrite, Damage::Remove] {
         let folder = Folder::new();
         let (data, acks) = (folder.path().join("data"), folder.path().join("acks"));
         let seen = folder.path().join("seen");
@@ -97,6 +99,7 @@ fn apply_damage(damage: Damage, store: &Path, rng: &mut Rng) -> String {
             let end = (from + 65_536).min(bytes.len());
             bytes[from..end].iter_mut().for_each(|byte| *byte = rng.below(256) as u8);
         }
+        Damage::Overwrite => bytes.fill_with(|| rng.below(256) as u8),
         Damage::Remove => {
             fs::remove_dir_all(file.parent().expect("its directory")).expect("remove the database");
             return "removed".to_owned();

@@ -372,7 +372,7 @@ fn wait_followed(cluster: &Cluster, number: usize, new: &str) {
 
 #[test]
 fn recover_continues_with_one_member_and_accepts_new_ones() {
-    let cluster = &mut Cluster::form(3, seed());
+    let cluster = &mut Cluster::form_for_elections(3, seed());
     let api = Api::new(cluster.nodes[2].socket());
     let clients = Clients::of(&cluster.nodes[0]);
     create(&api, "kept", 7);
