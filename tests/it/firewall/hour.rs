@@ -12,6 +12,9 @@ use appliance_tests::testbed::Testbed;
 
 const HOUR_SECONDS: u64 = 3_600;
 
+/// The end of a block is rounded up, so that blocks can share a set in the kernel.
+const ROUNDING_SECONDS_MAX: u64 = 360;
+
 /// The kernel's rules still apply for this time after they are loaded, so that the kernel ends them by itself.
 const LAST_SECONDS: u64 = 2;
 
@@ -40,7 +43,7 @@ impl Hour {
 
         Hour::boot(testbed);
 
-        set_clock_offset(&self.node_clock, (HOUR_SECONDS + 60).cast_signed());
+        set_clock_offset(&self.node_clock, (HOUR_SECONDS + ROUNDING_SECONDS_MAX).cast_signed());
         eventually("the end of the periods", now, |now| *now > end);
     }
 
@@ -52,8 +55,7 @@ impl Hour {
 
     /// Replaces each time that is an hour after one of the commands. A rule with another time would not end, and the test would fail.
     fn with_end(&self, ruleset: &str, end: u64) -> String {
-        // An end is rounded up to a whole second.
-        let ends = self.start + HOUR_SECONDS..=now() + HOUR_SECONDS + 1;
+        let ends = self.start + HOUR_SECONDS..=now() + HOUR_SECONDS + ROUNDING_SECONDS_MAX;
 
         ends.fold(ruleset.to_owned(), |text, original| text.replace(&original.to_string(), &end.to_string()))
     }
