@@ -12,8 +12,8 @@ use appliance_tests::testbed::Testbed;
 
 const HOUR_SECONDS: u64 = 3_600;
 
-/// The end of a block is rounded up, so that blocks can share a set in the kernel.
-const ROUNDING_SECONDS_MAX: u64 = 360;
+/// The end of a block is rounded up to a minute, so that blocks can share a set in the kernel.
+const ROUNDING_SECONDS_MAX: u64 = 60;
 
 /// The kernel's rules still apply for this time after they are loaded, so that the kernel ends them by itself.
 const LAST_SECONDS: u64 = 2;
