@@ -3,11 +3,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, PEER_PORT};
 use appliance_tests::ctl::{self, CommandOutput};
-use appliance_tests::eventually::eventually;
+use appliance_tests::eventually::{eventually, within};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -361,11 +362,14 @@ fn recover_is_refused_while_the_other_members_have_a_quorum() {
     assert_eq!(cluster_id(&cluster.nodes[2]), before);
 }
 
+/// A member looks for a recovered cluster after 30 seconds without a leader, and then every 10 to 20 seconds.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// Waits until a node belongs to this cluster and reaches its quorum.
 fn wait_followed(cluster: &Cluster, number: usize, new: &str) {
     let status =
         || cluster.status(number).map(|status| (status["cluster"].clone(), status["quorum"].clone()));
-    let _ = cluster.eventually("the lost member to follow", status, |status| {
+    let _ = within(SEARCH_TIMEOUT, "the lost member to follow", status, |status| {
         status.as_ref().is_some_and(|(cluster, quorum)| *cluster == new && *quorum == true)
     });
 }
