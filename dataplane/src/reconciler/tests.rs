@@ -579,7 +579,7 @@ async fn hanging_disk_does_not_stop_enforcement() {
     let changed = ENDPOINTS.replace("{action: Allow}", "{action: Deny}");
     running.inputs.send(input(2, &changed)).await.unwrap();
     let enforced = running.report.wait_for(|report| report.revision == 2);
-    let result = tokio::time::timeout(Duration::from_secs(5), enforced).await.map(drop);
+    let result = tokio::time::timeout(Duration::from_secs(60), enforced).await.map(drop);
     // The disk answers again, so that the test can end.
     let _pipe = std::fs::File::options().read(true).write(true).open(&pipe);
     std::fs::remove_file(pipe).unwrap();

@@ -22,7 +22,7 @@ use crate::saved_ruleset::revision_file::{self, RevisionRecord};
 use crate::saved_ruleset::script_files::SavedScripts;
 
 /// How long a change of the kernel waits for its revision to be written.
-pub(crate) const REVISION_TIMEOUT: Duration = Duration::from_millis(200);
+const REVISION_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long reading the saved scripts may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
