@@ -14,6 +14,7 @@ pub mod host_state;
 mod keys;
 pub mod listeners;
 pub mod live_trace;
+pub mod own_network;
 pub mod questions;
 #[cfg(test)]
 #[path = "../../../tests/src/rng.rs"]

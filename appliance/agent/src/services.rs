@@ -7,13 +7,9 @@ use std::time::Duration;
 use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::exposure::{Inventory, Service};
 use appliance_cluster::host;
-use appliance_cluster::records::host_network;
-use appliance_host::network;
 use appliance_host::sockets::listeners::groups;
 use appliance_resources::EnforcementState;
 use appliance_resources::host::state::{GapKind, HostState};
-use appliance_resources::network::HostNetwork;
-use appliance_storage::Reader;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -21,6 +17,7 @@ use tokio::task::spawn_blocking;
 use crate::connections::local::LocalConnections;
 use crate::host_state::{self, LocalHost};
 use crate::listeners;
+use crate::own_network;
 
 /// How long the answers of the nodes may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(4);
@@ -109,20 +106,9 @@ impl Reply {
 fn inventory(local: &LocalConnections) -> io::Result<Inventory> {
     let listeners = listeners::read(&host::interfaces().unwrap_or_default())?;
     let mut inventory =
-        Inventory::new(own_network(local.registry.reader(), &local.node_name)?, listeners, groups());
+        Inventory::new(own_network::read(local.registry.reader(), &local.node_name)?, listeners, groups());
     inventory.followed = local.dns.followed();
     Ok(inventory.bounded())
-}
-
-/// The network of this host now, with the former names of its interfaces. The call blocks.
-pub fn own_network(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
-    let mut network = network::read()?;
-    network.lacks_queue = !appliance_dataplane::has_queue();
-
-    if let Ok(Some(stored)) = host_network::read(reader, node) {
-        network.keep_former_names(&stored);
-    }
-    Ok(network)
 }
 
 /// The gaps that older versions expect as text. They add those of interfaces and of IPv6 themselves.

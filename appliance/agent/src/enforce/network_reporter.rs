@@ -24,6 +24,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::own_network;
+
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After this number of writes in quick succession, the following limits apply.
@@ -93,7 +95,7 @@ fn read(reader: &mut Option<NetworkReader>) -> io::Result<HostNetwork> {
     let opened = reader.take().map_or_else(NetworkReader::open, Ok)?;
     let summary = reader.insert(opened).read()?.summary();
 
-    Ok(HostNetwork { lacks_queue: !appliance_dataplane::has_queue(), ..summary })
+    Ok(own_network::with_kernel_support(summary))
 }
 
 impl Reporter {

@@ -9,7 +9,7 @@ use appliance_storage::Revision;
 
 use super::Write;
 use super::plan::Refused;
-use super::transaction::{Action, Change};
+use super::transaction::{Action, Change, Mode};
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
 
@@ -17,7 +17,11 @@ use crate::options::{DeleteOptions, WriteOptions};
 pub(super) fn replace(object: AnyResource, revision: Revision) -> Change {
     let mut object = manifest(object);
     object.meta_mut().resource_version = Some(revision.to_string());
-    Change::replace(object)
+
+    Change {
+        key: object.key(),
+        action: Action::Write { object: Box::new(object.into()), mode: Mode::Replace },
+    }
 }
 
 /// Deletes the object that was last written at `revision`.

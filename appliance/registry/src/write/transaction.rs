@@ -34,14 +34,6 @@ impl Change {
             action: Action::Write { object: Box::new(object.into()), mode: Mode::Apply },
         }
     }
-
-    /// Replaces an object that this node has read. Unlike `apply`, it does not create the object again if a user has deleted it since.
-    pub(super) fn replace(object: AnyResource) -> Change {
-        Change {
-            key: object.key(),
-            action: Action::Write { object: Box::new(object.into()), mode: Mode::Replace },
-        }
-    }
 }
 
 /// What happens to an object.

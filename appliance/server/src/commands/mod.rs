@@ -10,7 +10,7 @@ mod sync;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use appliance_agent::{listeners, services};
+use appliance_agent::{listeners, own_network};
 use appliance_lists::refresh::Refresh;
 use appliance_lists::state::Followed;
 use appliance_planner::block::{Block, Unblock};
@@ -220,7 +220,7 @@ fn own_host<'a>(api: &'a Api, call: &Call<'_>) -> Option<&'a str> {
 async fn describe_own_host(api: &Api) -> Option<Box<OwnHost>> {
     let (name, reader) = (api.options.node_name.clone(), api.registry.reader().clone());
     let read = move || {
-        let network = services::own_network(&reader, &name).ok()?.summary();
+        let network = own_network::read(&reader, &name).ok()?.summary();
         let listening = if network.nat.is_empty() { BTreeSet::new() } else { listeners::ports().ok()? };
         Some(Box::new(OwnHost { name, network, listening }))
     };

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use appliance_agent::connections::login::LoginHost;
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use appliance_agent::own_network;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
-use appliance_agent::services::own_network;
 use appliance_agent::traffic::PendingChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::impact::RuleImpact;
@@ -106,7 +106,7 @@ async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
     api.registry.check_preview(&changes).await?;
     let stored = api.registry.policy().await?;
     let (name, reader) = (api.cluster().node_name.clone(), api.registry.reader().clone());
-    let network = tokio::task::spawn_blocking(move || own_network(&reader, &name).unwrap_or_default());
+    let network = tokio::task::spawn_blocking(move || own_network::read(&reader, &name).unwrap_or_default());
     let host = LoginHost {
         network: network.await.unwrap_or_default(),
         name: api.cluster().node_name.clone(),

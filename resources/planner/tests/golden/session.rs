@@ -142,7 +142,8 @@ impl Case {
 
     fn ssh_searches(&self) -> BTreeMap<String, SshSearch> {
         let search = |name: &String| {
-            let session = self.ssh_session.filter(|_| self.socket.as_ref() == Some(name));
+            let is_local = self.socket.as_ref() == Some(name);
+            let session = if is_local { self.ssh_session } else { None };
             (name.clone(), Host::named(name).ssh_search(session))
         };
         self.cluster.members.keys().map(search).collect()

@@ -1,0 +1,23 @@
+//! The network of this host, with the facts that only a running node knows.
+
+use std::io;
+
+use appliance_cluster::records::host_network;
+use appliance_host::network;
+use appliance_resources::network::HostNetwork;
+use appliance_storage::Reader;
+
+/// The network of this host now, with the former names of its interfaces. The call blocks.
+pub fn read(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
+    let mut network = with_kernel_support(network::read()?);
+
+    if let Ok(Some(stored)) = host_network::read(reader, node) {
+        network.keep_former_names(&stored);
+    }
+    Ok(network)
+}
+
+/// Adds whether the kernel can queue packets, which the rules with DNS names need.
+pub(crate) fn with_kernel_support(network: HostNetwork) -> HostNetwork {
+    HostNetwork { lacks_queue: !appliance_dataplane::has_queue(), ..network }
+}
