@@ -18,7 +18,7 @@ use crate::netem::{Link, Network};
 use crate::netns::Host;
 use crate::node::Node;
 use crate::node_limit::Reservation;
-use crate::surroundings::{self, HEARTBEAT_VARIABLE};
+use crate::node_timing::HEARTBEAT_VARIABLE;
 
 /// The time limit for forming a cluster, for elections and for catching up, on two busy cores.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,7 +102,7 @@ impl Cluster {
     #[must_use]
     pub fn prepare(size: usize, options: Options) -> Cluster {
         // The test must wait for the room of all nodes together, because it never waits once it has a node.
-        let _room = (!surroundings::is_as_in_production()).then(|| Reservation::wait_for(size));
+        let _room = Reservation::wait_for(size);
 
         let network = Network::new(options.seed);
         let mut arguments = options.arguments;

@@ -16,7 +16,7 @@ use crate::ctl::{self, CommandOutput};
 use crate::eventually::{eventually, eventually_true};
 use crate::netns::{Host, Namespace};
 use crate::node_limit::Reservation;
-use crate::surroundings::{self, HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
+use crate::node_timing::{self, HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use crate::{prerequisites, units};
 
 /// The log line of a replica when it begins to follow a member. The id of the member is after it.
@@ -32,7 +32,7 @@ pub struct Node {
     binary: PathBuf,
     directory: TempDir,
     process: Option<Child>,
-    _room: Option<Reservation>,
+    _room: Reservation,
 }
 
 impl Node {
@@ -62,8 +62,8 @@ impl Node {
     /// If the temporary directory cannot be created.
     #[must_use]
     pub fn prepare(host: &Host, name: &str, arguments: &[&str]) -> Node {
-        let is_test = !surroundings::is_as_in_production();
-        let room = is_test.then(|| Reservation::wait_for(1));
+        let is_test = !node_timing::is_as_in_production();
+        let room = Reservation::wait_for(1);
         prerequisites::check();
 
         let mut node = Node {

@@ -9,6 +9,8 @@ use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
+use crate::node_timing;
+
 /// A node mostly waits for timers and packets, so several can share a core.
 const NODES_PER_CORE: usize = 5;
 
@@ -28,9 +30,11 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Waits until there is room for this number of nodes, unless the calling test has a reservation already.
+    /// Waits until there is room for this number of nodes, unless the calling test has a reservation already. A benchmark never waits.
     #[must_use]
     pub fn wait_for(nodes: usize) -> Reservation {
+        let nodes = if node_timing::is_as_in_production() { 0 } else { nodes };
+
         let start = Instant::now();
         let reservation = LIMIT.reserve(nodes);
 

@@ -6,13 +6,13 @@ mod programs;
 
 use std::process::ExitCode;
 
-use appliance_tests::{prerequisites, surroundings};
+use appliance_tests::{node_timing, prerequisites};
 
 use crate::programs::{MANY_HOSTS, USUAL};
 
 fn main() -> ExitCode {
     prerequisites::check();
-    surroundings::as_in_production();
+    node_timing::as_in_production();
 
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let Some((wanted, arguments)) = arguments.split_first() else { return run_usual() };

@@ -8,9 +8,9 @@ use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node_limit::Reservation;
+use appliance_tests::node_timing::{HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use appliance_tests::prerequisites;
 use appliance_tests::process::kill_tree;
-use appliance_tests::surroundings::{HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use tempfile::TempDir;
 
 /// The beginning of the line after the output of each command. The exit code follows.

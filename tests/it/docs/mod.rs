@@ -1,10 +1,11 @@
 //! Tests of the documentation for operators: the pages in `docs/`, and the README.
 //!
 //! `reference` compares the generated pages with the schema and the command line. `examples` runs the commands of the pages
-//! on real hosts. `links` follows the links. `limits` exceeds each documented limit.
+//! on real hosts. `links` follows the links. `limits` exceeds each documented limit. `demo` runs `make demo`.
 
 mod console;
 mod ctl_page;
+mod demo;
 mod examples;
 mod kind_page;
 mod limits;

@@ -1,5 +1,6 @@
 //! Rules for the source tree that the compiler does not check: headers, dependencies and import cycles.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -93,6 +94,20 @@ fn crates_use_only_lower_layers() {
             assert!(!is_used, "{folder} must not depend on {forbidden}");
         }
     }
+}
+
+/// A profile inherits the overrides for packages, so a new one in `dev` would make `make run` slower unnoticed.
+#[test]
+fn profile_of_make_run_decides_about_each_package_that_dev_optimises() {
+    let manifest = read(&root().join("Cargo.toml"));
+    let packages = |section: &str| -> BTreeSet<&str> {
+        let (_, rest) = manifest.split_once(section).expect("the section of the profile");
+        let lines = rest.lines().take_while(|line| !line.starts_with('['));
+
+        lines.filter_map(|line| line.split_once(" = { opt-level")).map(|(package, _)| package).collect()
+    };
+
+    assert_eq!(packages("[profile.local.package]"), packages("[profile.dev.package]"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The nodes of tests have long election timers and wait for [room](crate::node_limit), so that a busy machine does not fail a test.
+//! The nodes of tests have long election timers and wait for room (`node_limit.rs`), so that a busy machine does not fail a test.
 //! The nodes of benchmarks have neither.
 
 use std::sync::atomic::{AtomicBool, Ordering};
