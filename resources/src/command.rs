@@ -320,6 +320,8 @@ string_enum! {
         LeftOut,
         /// Another firewall of the host can drop what the rule allows.
         OtherFirewall,
+        /// The change was too large for the comparison of the verdicts before and after it.
+        NotChecked,
         /// A PolicyTest fails.
         TestFails,
         /// Any other cause.

@@ -9,7 +9,7 @@ use crate::model::Model;
 use crate::refusals::{follow, is_impossible};
 use crate::step::{Action, Command, Step};
 use crate::warnings::check_effect;
-use crate::{observed, rules_file, text};
+use crate::{observed, rules_file, side_effects, text};
 
 pub(crate) struct Fault {
     pub(crate) step: usize,
@@ -157,6 +157,7 @@ impl Judge<'_> {
         if output.code == 0 {
             check_effect(&self.model, command, &before.wanted(&command.action), &output)
                 .map_err(with_output)?;
+            side_effects::check(&before, &self.model, command, &output).map_err(with_output)?;
             self.coverage.add(command, &before);
             self.note_revision();
         } else if self.cluster.versions() != versions {

@@ -20,6 +20,7 @@ mod parse;
 mod refusals;
 mod rules_file;
 mod shrink;
+mod side_effects;
 mod step;
 mod text;
 mod verdicts;

@@ -178,7 +178,7 @@ fn texts(area: &Area, dimension: Dimension, write: impl Fn(u128, u128) -> String
     listed.chain((ranges.len() > RANGES_MAX).then(|| format!("{} more", ranges.len() - RANGES_MAX))).collect()
 }
 
-fn numbers(first: u128, last: u128) -> String {
+pub(crate) fn numbers(first: u128, last: u128) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
@@ -188,7 +188,7 @@ fn protocols(first: u128, last: u128) -> String {
 }
 
 /// An address, a network, or a range. `distance` is the difference of the two addresses.
-fn networks(first: IpAddr, last: IpAddr, distance: u128) -> String {
+pub(crate) fn networks(first: IpAddr, last: IpAddr, distance: u128) -> String {
     let host_bits = u8::try_from(distance.count_ones()).unwrap_or(u8::MAX);
     match IpNet::new(first, IpNet::from(first).max_prefix_len().saturating_sub(host_bits)) {
         _ if first == last => first.to_string(),

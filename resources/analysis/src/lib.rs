@@ -3,6 +3,7 @@
 //! * [`evaluator`] calculates what the policy of a host does with a packet.
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
 //! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
+//! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
 //! * [`coverage`] decides how well a host is protected.
 //! * [`exposure`] says which ports of a host are open, and [`traffic`] explains what hosts have seen.
 //!
@@ -11,10 +12,10 @@
 
 pub mod blocked_address;
 pub mod coverage;
+pub mod effects;
 pub mod evaluator;
 pub mod exposure;
 pub mod impact;
-pub mod narrowed_ssh;
 pub mod policy_tests;
 mod stand_ins;
 pub mod tracer;

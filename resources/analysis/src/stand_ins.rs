@@ -56,6 +56,12 @@ impl StandIns {
         numbered.filter(|(_, number)| packets.contains(end, *number)).map(|(name, _)| name.clone()).collect()
     }
 
+    /// The name that this address stands for.
+    pub(crate) fn name_of(&self, family: Family, address: u128) -> Option<&str> {
+        let position = address.checked_sub(unnamed(family) + 1)?;
+        self.0.get(usize::try_from(position).ok()?).map(String::as_str)
+    }
+
     /// A rule with names becomes several, because its networks have one IP version and a limit.
     fn with_addresses(&self, rule: &Rule) -> Vec<Rule> {
         if !rule.has_domains() {
@@ -92,7 +98,8 @@ impl StandIns {
     }
 }
 
-fn unnamed(family: Family) -> u128 {
+/// An address that no rule names, unless it has a very large network.
+pub(crate) fn unnamed(family: Family) -> u128 {
     family.select(UNNAMED_V4.into(), UNNAMED_V6)
 }
 

@@ -363,7 +363,7 @@ pub(crate) fn url_flags(spec: &ListSourceSpec) -> Vec<String> {
 }
 
 /// Whether it is a tier of commands, or an unedited policy that all protected hosts share.
-pub(crate) fn is_shared(object: &AnyResource) -> bool {
+pub fn is_shared(object: &AnyResource) -> bool {
     let name = &object.meta().name;
     match object.kind() {
         Kind::Tier => protection::is_tier_of_commands(name),

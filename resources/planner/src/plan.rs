@@ -19,8 +19,24 @@ pub struct Plan {
     pub messages: Vec<String>,
     /// Why its effect can differ from that.
     pub warnings: Vec<CommandWarning>,
+    /// The rules of `allow` and `deny` whose effect the messages announce. The node checks that with the evaluator.
+    pub stated_rules: Vec<StatedRule>,
     /// What ends and begins, as commands. It is complete when [`crate::request::Request::plan`] returns.
     pub difference: Vec<String>,
+}
+
+/// What a command says about one of its rules.
+#[derive(Clone, Debug)]
+pub enum StatedRule {
+    /// The rule decides about its connections.
+    Added {
+        /// The policy of the rule.
+        policy: ResourceKey,
+        /// Whether the command sets or removes a limit or `--reject`.
+        sets_option: bool,
+    },
+    /// The connections of this policy no longer get its verdict. The policy need not have existed.
+    Removed(Box<AnyResource>),
 }
 
 /// One object of a plan.
@@ -92,6 +108,7 @@ impl Plan {
     /// Adds the steps and the warnings of another plan.
     pub(crate) fn append(&mut self, other: Plan) {
         self.steps.extend(other.steps);
+        self.stated_rules.extend(other.stated_rules);
         self.depends_on_endpoints |= other.depends_on_endpoints;
         for warning in other.warnings {
             self.warn(warning.reason, warning.message);

@@ -21,11 +21,10 @@ use crate::batch::Batch;
 use crate::fleet::{self, Fleet};
 use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
-use crate::plan::Plan;
+use crate::plan::{Plan, StatedRule};
 use crate::ports::Ports;
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::network::usable_interfaces;
-use crate::rule::warnings::Check;
 use crate::rule::{self, protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::command_line;
@@ -90,7 +89,8 @@ impl Protect {
     }
 
     pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
-        let (stored, mut plan, mut allowed) = (Stored::read(source)?, Plan::default(), Vec::new());
+        let stored = Stored::read(source)?;
+        let mut plan = Plan::default();
         if self.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
@@ -99,13 +99,13 @@ impl Protect {
         for (host, search) in &self.hosts {
             self.plan_member(source, &stored, &mut plan, host, search)?;
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
-            let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
-            for id in &ids {
-                rule::add_unless_permanent(source, &mut plan, id, &ends, now)?;
-                protocols::explain(id, &mut plan);
+            for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
+                rule::add_unless_permanent(source, &mut plan, &id, &ends, now)?;
+                protocols::explain(&id, &mut plan);
+                plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
             }
-            allowed.push((ids, ends));
         }
+
         let fleet = Fleet::read(source, &plan, now)?;
         let own =
             fleet.hosts.iter().filter(|host| host.is_of_protect() && self.hosts.contains_key(&host.name));
@@ -114,11 +114,6 @@ impl Protect {
             fleet::warn_of_gaps(&own, &mut plan);
         }
         ssh::check_earlier_rules(&fleet, &own, &mut plan);
-        for (ids, ends) in &allowed {
-            if let Some(check) = Check::new(&fleet, ids, ends)? {
-                check.overriding_rules(&mut plan)?;
-            }
-        }
         if let Some(batch) = &self.batch {
             batch.plan(&fleet, &own, &mut plan)?;
         }

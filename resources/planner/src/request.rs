@@ -133,6 +133,22 @@ impl Request {
         }
     }
 
+    /// Whether the command can change other verdicts than it names. A block cannot, and a refresh names all rules of its list.
+    pub fn can_have_side_effects(&self) -> bool {
+        match self {
+            Request::Protect(_)
+            | Request::Unprotect(_)
+            | Request::Rules(_)
+            | Request::Rollback(_)
+            | Request::Sync(_) => true,
+            Request::Block(_)
+            | Request::Unblock(_)
+            | Request::NeverBlock(_)
+            | Request::Refresh(_)
+            | Request::Export => false,
+        }
+    }
+
     /// The end that `--for` has set.
     pub fn end(&self) -> Option<Time> {
         match self {

@@ -2,6 +2,7 @@
 //!
 //! The labels of a Node select settings, so only a user who may write Nodes changes them through the endpoint.
 
+use appliance_analysis::evaluator::Changes;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::is_specific;
 use appliance_resources::protection::{
@@ -13,8 +14,34 @@ use appliance_storage::{Compare, Key, Op, Reader, Record};
 use super::plan::{Plan, encode, unchanged};
 use crate::error::ApiError;
 use crate::policy_cache::changes;
-use crate::registry::Current;
+use crate::registry::{Current, Registry};
 use crate::warnings::objects::Objects;
+
+/// The labels that an endpoint keeps. A manifest of the Node that lacks them must not open the host.
+const OF_ENDPOINT: [&str; 6] = [PROTECTED, HOST, OUTGOING, FORWARD, GUESTS, OBSERVE];
+
+impl Registry {
+    /// Adds the endpoints that will follow the labels of the Nodes in a change that is not stored yet.
+    pub fn add_following_endpoints(&self, changes: &mut Changes) {
+        let following = |node: &AnyResource| {
+            let key = protection::endpoint_key(&node.meta().name);
+            let before = self.current(&node.key()).ok()?.resource;
+            let mut endpoint = self.current(&key).ok()?.resource;
+
+            let has_changed = repeat(
+                &before.meta().labels,
+                &node.meta().labels,
+                &mut endpoint.meta_mut().labels,
+                &OF_ENDPOINT,
+            );
+            (has_changed && !changes.contains_key(&key)).then_some((key, Some(endpoint)))
+        };
+
+        let nodes = changes.values().flatten().filter(|object| object.kind() == Kind::Node);
+        let endpoints: Vec<_> = nodes.filter_map(following).collect();
+        changes.extend(endpoints);
+    }
+}
 
 impl Plan {
     /// Repeats at the other object what a write changes in the labels of one, unless the write has that object too.
@@ -44,10 +71,7 @@ impl Plan {
         };
         let Current { mut resource, record } = Current::of(other.kind, record)?;
         let own: &[&str] = match &resource {
-            // A manifest of the Node that lacks these must not open the host.
-            AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => {
-                &[PROTECTED, HOST, OUTGOING, FORWARD, GUESTS, OBSERVE]
-            }
+            AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => &OF_ENDPOINT,
             AnyResource::HostEndpoint(_) => return Ok(()),
             _ => &[],
         };

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use crate::api::Api;
 use crate::call::Call;
 use crate::host_reports;
+use crate::queries::effects::Baseline;
 
 /// After its start, a node waits ten seconds for a leader before it enforces its own copy of the policy.
 const ENFORCEMENT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,6 +52,7 @@ pub(crate) async fn run(
     shows_objects: bool,
 ) -> Result<CommandStatus, ApiError> {
     let author = call.author()?;
+    let earlier_rules = api.registry.local_rules().changes();
     let LocalDone { mut plan, commands } = api.write(call, author.clone()).local_command(command)?;
     if !command.duration.is_zero() {
         for message in &mut plan.messages {
@@ -72,6 +74,13 @@ pub(crate) async fn run(
             }
         }
     }
+
+    // A local command changes nothing in the store, so the kernel need not wait for this.
+    if command.request.can_have_side_effects() {
+        let baseline = Box::pin(Baseline::read(&api.registry, earlier_rules, command.now)).await;
+        Box::pin(baseline.check(&mut plan)).await;
+    }
+
     let revision = api.registry.reader().revision().0;
     Ok(CommandStatus { changed: Some(!commands.is_empty()), revision, ..plan.into_status(shows_objects) })
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_agent::{listeners, own_network};
+use appliance_analysis::evaluator::Changes;
 use appliance_lists::refresh::Refresh;
 use appliance_lists::state::Followed;
 use appliance_planner::block::{Block, Unblock};
@@ -40,6 +41,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::queries::effects::Baseline;
 use crate::queries::{self, exposure};
 use crate::request::{Scope, Verb};
 use crate::response::body;
@@ -97,6 +99,10 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         trial: trial.as_ref(),
         authorise: &|change| if only_compares { Ok(()) } else { authorise(call, change) },
     };
+    let mut baseline = None;
+    if request.can_have_side_effects() {
+        baseline = Some(Box::pin(Baseline::read(&api.registry, Changes::new(), now)).await);
+    }
     let mut result = api.write(call, author).command(&command, &options).await;
     for refresh in refreshes {
         refresh.finish(&mut result).await;
@@ -118,6 +124,9 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
                     Time::from(call.now)
                 );
                 plan.warn(WarningReason::NotEnforced, message);
+            }
+            if let Some(baseline) = baseline {
+                Box::pin(baseline.check(&mut plan)).await;
             }
             if plan.is_change() {
                 warn_of_objects(api, call, &request, &mut plan, revision, &unstored);

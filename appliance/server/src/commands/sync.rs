@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_analysis::evaluator::Changes;
-use appliance_analysis::narrowed_ssh::{self, SshServer};
-use appliance_analysis::tracer::{KINDS, Tracer};
-use appliance_planner::plan::{Operation, Plan};
+use appliance_analysis::effects::Change;
+use appliance_analysis::effects::narrowed_ssh::{self, SshServer};
+use appliance_analysis::tracer::Tracer;
+use appliance_planner::plan::Plan;
 use appliance_planner::protect::SshSearch;
 use appliance_planner::rules_file::{RulesFile, at_line};
 use appliance_registry::error::ApiError;
@@ -50,14 +50,7 @@ pub(crate) fn on_line(line: u64, error: &ApiError) -> ApiError {
 
 /// Compares the verdicts before and after a plan. A block closes SSH on purpose, so the planner decides about those.
 pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) -> Result<(), ApiError> {
-    let mut changes = Changes::new();
-    for step in plan.changes().filter(|step| KINDS.contains(&step.key.kind)) {
-        match &step.operation {
-            Operation::Put(object) if object.block().is_some() => None,
-            Operation::Put(object) => changes.insert(step.key.clone(), Some(object.clone())),
-            _ => changes.insert(step.key.clone(), None),
-        };
-    }
+    let changes = Change::of_plan(plan).into_objects();
     if changes.is_empty() {
         return Ok(());
     }

@@ -4,6 +4,7 @@
 
 mod audit;
 mod blocks;
+pub(crate) mod effects;
 pub(crate) mod exposure;
 pub(crate) mod impact;
 pub(crate) mod rule_usage;

@@ -78,6 +78,14 @@ impl Addresses {
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|set| set.contains(address))
     }
+
+    /// Whether these addresses include all of the others.
+    pub(super) fn covers(&self, other: &Addresses) -> bool {
+        let own = self.0.iter().map(|set| &**set);
+        let others = other.0.iter().map(|set| &**set);
+
+        AddressSet::union(own.clone().chain(others)) == AddressSet::union(own)
+    }
 }
 
 /// The ports with a certain name: protocol, port, and the address of the endpoint.

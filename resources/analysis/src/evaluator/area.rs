@@ -48,7 +48,7 @@ impl Area {
     }
 
     /// Replaces the values of one field.
-    pub(super) fn with<N: Into<u128>>(
+    pub(crate) fn with<N: Into<u128>>(
         mut self,
         dimension: Dimension,
         ranges: impl IntoIterator<Item = (N, N)>,

@@ -3,12 +3,15 @@
 //! Each condition of a rule is true in a [`Region`]. Packets that are in the same regions have the same verdict, so one of them is
 //! enough. The search divides the packets into such cells, one field after the other, and omits those outside of the rules
 //! that differ. Its areas have the numbers of [`AddressClasses`] instead of addresses, so large sets cost no more than small ones.
+//!
+//! An [`Inquiry`] can ask more about each cell than its verdict, for example which rule has changed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use appliance_resources::address::{Family, Range, partition};
-use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, Path, TCP, UDP, WITH_PORTS};
+use appliance_resources::address::{Family, Range, Ranges, partition};
+use appliance_resources::packet::stage::Stage;
+use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, Packet, Path, TCP, UDP, WITH_PORTS};
 use appliance_resources::protection::{BRIDGE_SERVICES, DHCP_SERVER_PORTS, DNS_PORT};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
@@ -21,6 +24,7 @@ use super::difference::{self, Difference};
 use super::paths::{Variant, paths};
 use super::policies::Profile;
 use super::region::{Region, SetsInUse};
+use super::rule::Rule;
 
 /// The ICMP types that connection tracking or neighbour discovery treats in a special way.
 const SPECIAL_TYPES: [(u8, &[u8]); 2] =
@@ -40,7 +44,7 @@ const OVERHEAD: usize = 20;
 
 /// Connections that an endpoint treats differently after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ChangedVerdict {
+pub(crate) struct ChangedVerdict<T = Verdict> {
     /// The endpoint.
     pub(crate) endpoint: ResourceKey,
     /// Its interface, if the change moves the endpoint from one to another or concerns only some interfaces.
@@ -49,14 +53,14 @@ pub(crate) struct ChangedVerdict {
     pub(crate) direction: PolicyType,
     /// Whether the host forwards the packets. Otherwise a process of the host is one end.
     pub(crate) is_forwarded: bool,
-    /// The verdict after the change.
-    pub(crate) verdict: Verdict,
+    /// The verdict after the change, or what the judge of an [`Inquiry`] has returned.
+    pub(crate) verdict: T,
     /// The first packets of the connections, with the numbers of `classes`.
     cell: Area,
     classes: Arc<AddressClasses>,
 }
 
-impl ChangedVerdict {
+impl<T> ChangedVerdict<T> {
     /// The first packets of the connections. They can have as many ranges as the network sets.
     pub(crate) fn packets(&self) -> Area {
         let restricted = Dimension::ADDRESSES.into_iter().filter(|end| self.cell.ranges(*end).is_some());
@@ -97,13 +101,24 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// Packets with their verdict after the change.
-type Found = Vec<(Verdict, Area)>;
+/// What a search asks about the packets of one host.
+pub(crate) struct Inquiry<'a, T> {
+    pub(crate) before: &'a Evaluator,
+    pub(crate) after: &'a Evaluator,
+    /// The policies whose packets are judged even if their rules do not differ.
+    pub(crate) watched: &'a dyn Fn(&ResourceKey) -> bool,
+    /// The state after the change, together with the watched policies that it lacks.
+    pub(crate) with_watched: &'a Evaluator,
+    /// Gets the first packet of a cell. Cells with the same result are joined.
+    pub(crate) judge: &'a dyn Fn(&Packet) -> Vec<T>,
+}
+
+/// Packets with the result of the judge.
+type Found<T> = Vec<(T, Area)>;
 
 /// The search for one path through the host.
-struct Search<'a, 'b> {
-    before: &'a Evaluator,
-    after: &'a Evaluator,
+struct Search<'a, 'b, T> {
+    judge: &'a dyn Fn(&Packet) -> Vec<T>,
     path: Path,
     /// The work for the evaluation of a cell.
     cell_cost: usize,
@@ -121,6 +136,22 @@ pub(crate) fn changed_verdicts(
     after: &Evaluator,
     budget: &mut Budget<'_>,
 ) -> Vec<ChangedVerdict> {
+    let judge = |packet: &Packet| {
+        let verdict = after.verdict(packet);
+        if verdict == before.verdict(packet) { Vec::new() } else { vec![verdict] }
+    };
+
+    search(&Inquiry { before, after, watched: &|_| false, with_watched: after, judge: &judge }, budget)
+}
+
+/// Judges all packets of one host whose rules differ or are watched.
+pub(crate) fn search<T: Clone + Ord>(
+    inquiry: &Inquiry<'_, T>,
+    budget: &mut Budget<'_>,
+) -> Vec<ChangedVerdict<T>> {
+    let Inquiry { before, after, with_watched, judge, .. } = *inquiry;
+    let states = [before, with_watched];
+
     let mut changed = Vec::new();
     for interface in difference::interfaces(before, after) {
         let ([own, any], [earlier_own, earlier_any]) =
@@ -130,20 +161,23 @@ pub(crate) fn changed_verdicts(
         };
         let mut named = before.interfaces.own.iter().chain(&after.interfaces.own);
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
-        let difference = Difference::at(before, after, [interface]);
+        let mut difference = Difference::at(before, after, [interface]);
+        if let Some(rules) = &mut difference.rules {
+            rules.extend(watched_rules(inquiry, interface).map(|rule| [None, Some(rule)]));
+        }
+
         for family in Family::ALL.into_iter().filter(|_| !difference.is_empty()) {
             if budget.is_used_up() {
                 budget.incomplete.insert(endpoint.clone());
                 break;
             }
-            let (conditions, classes) = conditions([before, after], interface, &difference, family, budget);
+            let (conditions, classes) = conditions(states, interface, &difference, family, budget);
             let conditions: Vec<&Condition> = conditions.iter().collect();
             for (path, direction) in paths(interface, endpoint.kind) {
                 let is_forwarded = matches!(path, Path::Through { .. });
-                let variants = Variant::all([before, after], interface, &path, direction);
+                let variants = Variant::all(states, interface, &path, direction);
                 let cell_cost = conditions.len() + OVERHEAD;
-                let mut search =
-                    Search { before, after, path, cell_cost, cells: 0, classes: &classes, budget };
+                let mut search = Search { judge, path, cell_cost, cells: 0, classes: &classes, budget };
                 for (variant, verdict, cell) in search.variants(variants, family, &conditions) {
                     // This is the work of `ChangedVerdict::packets`.
                     search.budget.comparisons += classes.range_count();
@@ -169,20 +203,35 @@ pub(crate) fn changed_verdicts(
     changed
 }
 
-impl Search<'_, '_> {
+fn watched_rules<'a, T>(
+    inquiry: &Inquiry<'a, T>,
+    interface: &str,
+) -> impl Iterator<Item = &'a Rule> + use<'a, T> {
+    let is_watched = inquiry.watched;
+    let endpoints = inquiry.with_watched.endpoints_at(interface).into_iter().flatten();
+    let policies = endpoints
+        .flat_map(|endpoint| [Stage::Input, Stage::Output].map(|stage| endpoint.rules(stage)))
+        .flatten();
+
+    policies
+        .filter(move |policy| is_watched(&policy.key))
+        .flat_map(|policy| policy.ingress.iter().chain(&policy.egress))
+}
+
+impl<T: Clone + Ord> Search<'_, '_, T> {
     /// Finds the changes on the path, and those of each variant that has other changes than the more general ones.
     fn variants<'v>(
         &mut self,
         variants: Vec<Variant<'v>>,
         family: Family,
         conditions: &[&Condition],
-    ) -> Vec<(Variant<'v>, Verdict, Area)> {
+    ) -> Vec<(Variant<'v>, T, Area)> {
         let (general, mut known, mut changes) = (self.path.clone(), BTreeMap::new(), Vec::new());
         for variant in variants {
             self.path = variant.of(&general);
             let found = self.divide(&Area::all(family), &Dimension::ALL, conditions);
             if variant.more_general().iter().all(|other| known.get(other) != Some(&found)) {
-                changes.extend(found.iter().map(|(verdict, cell)| (variant, *verdict, cell.clone())));
+                changes.extend(found.iter().map(|(verdict, cell)| (variant, verdict.clone(), cell.clone())));
             }
             known.insert(variant, found);
         }
@@ -190,13 +239,13 @@ impl Search<'_, '_> {
     }
 
     /// Finds the changes in a cell, which all `conditions` overlap. The result has values only for the remaining `dimensions`.
-    fn divide(&mut self, cell: &Area, dimensions: &[Dimension], conditions: &[&Condition]) -> Found {
+    fn divide(&mut self, cell: &Area, dimensions: &[Dimension], conditions: &[&Condition]) -> Found<T> {
         let Some((&dimension, rest)) = dimensions.split_first() else { return self.evaluate(cell) };
         let limits = match Dimension::ADDRESSES.contains(&dimension) {
             true => (0, self.classes.count() as u128 - 1),
             false => cell.limits(dimension),
         };
-        let mut values: BTreeMap<(Verdict, Area), Vec<Range>> = BTreeMap::new();
+        let mut values: BTreeMap<(T, Area), Vec<Range>> = BTreeMap::new();
         for (overlapping, ranges) in self.parts(dimension, limits, conditions) {
             let conditions: Vec<&Condition> =
                 overlapping.into_iter().map(|index| conditions[index]).collect();
@@ -206,7 +255,7 @@ impl Search<'_, '_> {
                 values.entry(found).or_default().extend(&ranges);
             }
         }
-        let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<Range>)| {
+        let restrict = |((verdict, area), ranges): ((T, Area), Vec<Range>)| {
             let restricted = area.clone().with(dimension, ranges);
             (verdict, if restricted.ranges(dimension) == Some(&[limits]) { area } else { restricted })
         };
@@ -239,7 +288,7 @@ impl Search<'_, '_> {
         parts
     }
 
-    fn evaluate(&mut self, cell: &Area) -> Found {
+    fn evaluate(&mut self, cell: &Area) -> Found<T> {
         self.cells += 1;
         self.budget.comparisons += self.cell_cost;
         if self.is_at_limit() {
@@ -249,8 +298,7 @@ impl Search<'_, '_> {
             |area: Area, end| area.with_value(end, Some(self.classes.first_address(cell.first(end))));
         let packet =
             Dimension::ADDRESSES.into_iter().fold(cell.clone(), with_address).first_packet(&self.path);
-        let [before, after] = [self.before, self.after].map(|host| host.verdict(&packet));
-        (before != after).then(|| (after, Area::all(cell.family))).into_iter().collect()
+        (self.judge)(&packet).into_iter().map(|result| (result, Area::all(cell.family))).collect()
     }
 
     fn is_at_limit(&self) -> bool {
@@ -272,9 +320,17 @@ fn conditions(
         }
         None => vec![Area::all(family).into()],
     };
+
+    // A rule for other ports cannot divide the cells that are judged. Leaving it out saves most of the work of a long policy.
+    let ports = match &difference.rules {
+        Some(rules) if !difference.concerns_replies => {
+            Ranges::new(rules.iter().flatten().flatten().map(|rule| rule.port_span()))
+        }
+        _ => Ranges::all(),
+    };
     let all = states
         .into_iter()
-        .flat_map(|host| [built_in_regions(host, family), rule_regions(host, interface, family)]);
+        .flat_map(|host| [built_in_regions(host, family), rule_regions(host, interface, family, &ports)]);
     let all: Vec<Region> = all.flatten().collect();
     let used = SetsInUse::of(all.iter().chain(&changed));
     let classes = budget.classes(&used.sets, family);
@@ -289,7 +345,7 @@ fn conditions(
     (conditions.into_iter().collect(), classes)
 }
 
-fn rule_regions(host: &Evaluator, interface: &str, family: Family) -> Vec<Region> {
+fn rule_regions(host: &Evaluator, interface: &str, family: Family, ports: &Ranges) -> Vec<Region> {
     let (all, mut regions) = (Region::from(Area::all(family)), Vec::new());
     for endpoint in host.endpoints_at(interface).into_iter().flatten() {
         let policies =
@@ -300,6 +356,7 @@ fn rule_regions(host: &Evaluator, interface: &str, family: Family) -> Vec<Region
         });
         let distinct: BTreeMap<_, _> = policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
         let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
+        let rules = rules.filter(|rule| ports.within(rule.port_span()).next().is_some());
         regions.extend(rules.flat_map(|rule| rule.regions(family)));
         if endpoint.key.kind == Kind::WorkloadEndpoint {
             // The source of a workload is checked in its answers, too.

@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use appliance_resources::PolicyType;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::packet::{ConnectionState, Packet};
+use appliance_resources::protection::is_tier_of_commands;
+use appliance_resources::{PolicyType, TierAction};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
@@ -25,6 +27,8 @@ pub(crate) struct Difference<'a> {
 }
 
 type RulePair<'a> = [Option<&'a Rule>; 2];
+
+type StageTier<'a> = (Stage, &'a Tier);
 
 impl<'a> Difference<'a> {
     pub(crate) fn of_host(before: &'a Evaluator, after: &'a Evaluator) -> Difference<'a> {
@@ -113,21 +117,25 @@ pub(super) fn interfaces<'a>(before: &'a Evaluator, after: &'a Evaluator) -> BTr
 
 /// Collects the rules that differ. Returns false if something else differs.
 fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut Vec<RulePair<'a>>) -> bool {
-    let tiers = |endpoint: &'a Endpoint| {
-        endpoint.tiers.iter().flat_map(|(stage, tiers)| tiers.iter().map(move |tier| (*stage, tier)))
-    };
-    let outline = |endpoint| tiers(endpoint).map(|(stage, tier)| (stage, &tier.name, tier.default_action));
+    let (earlier_tiers, removed_tiers) = split_tiers(before, after);
+    let (later_tiers, added_tiers) = split_tiers(after, before);
+    let outline = |(stage, tier): &StageTier<'a>| (*stage, &tier.name, tier.default_action);
+
     let is_alike = before.sources == after.sources
         && (&before.scope, before.is_observed) == (&after.scope, after.is_observed)
         && before.closed.keys().eq(after.closed.keys())
         && before.profiles.len() == after.profiles.len()
-        && outline(before).eq(outline(after));
+        && earlier_tiers.iter().map(outline).eq(later_tiers.iter().map(outline));
     if !is_alike {
         return false;
     }
-    for ((stage, before), (_, after)) in tiers(before).zip(tiers(after)) {
+
+    for ((stage, before), (_, after)) in earlier_tiers.into_iter().zip(later_tiers) {
         compare_tiers(before, after, stage.info().direction(), rules);
     }
+    rules.extend(removed_tiers.into_iter().flat_map(rules_of).map(|rule| [Some(rule), None]));
+    rules.extend(added_tiers.into_iter().flat_map(rules_of).map(|rule| [None, Some(rule)]));
+
     before.profiles.iter().zip(&after.profiles).all(|pair| match pair {
         (Profile::Found(before), Profile::Found(after)) => {
             rules.extend(compare_rules(&before.ingress, &after.ingress));
@@ -136,6 +144,25 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
         }
         pair => matches!(pair, (Profile::Missing(_), Profile::Missing(_))),
     })
+}
+
+/// Separates the tiers of commands that the other endpoint lacks, as the second list. Such a tier passes on all packets that its
+/// rules do not match, so the first `deny` of a host differs only by its own rules.
+fn split_tiers<'a>(endpoint: &'a Endpoint, other: &Endpoint) -> (Vec<StageTier<'a>>, Vec<StageTier<'a>>) {
+    let tiers = endpoint.tiers.iter().flat_map(|(stage, tiers)| tiers.iter().map(move |tier| (*stage, tier)));
+
+    tiers.partition(|(stage, tier)| {
+        let is_transparent = is_tier_of_commands(&tier.name)
+            && tier.default_action == TierAction::Pass
+            && stage.info().end != AtTheEnd::NextStage;
+        let is_shared = other.tiers.get(stage).into_iter().flatten().any(|found| found.name == tier.name);
+
+        is_shared || !is_transparent
+    })
+}
+
+fn rules_of((stage, tier): StageTier<'_>) -> impl Iterator<Item = &Rule> {
+    tier.policies.iter().flat_map(move |policy| policy.of(stage.info().direction()))
 }
 
 /// A policy with another order counts as deleted and created. So all other policies have the same sequence in both tiers.

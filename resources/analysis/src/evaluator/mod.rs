@@ -10,7 +10,7 @@
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::packet::stage`].
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
-//! another verdict. `open_ports` finds the rules that admit any client to a port, and `distinctions` the packets
+//! another verdict. `explanation` names the rules that decide or match. `open_ports` finds the rules that admit any client to a port, and `distinctions` the packets
 //! that stand for all others to it.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
@@ -25,6 +25,7 @@ mod cluster_policy;
 mod difference;
 mod distinctions;
 mod endpoint;
+mod explanation;
 mod host;
 mod interfaces;
 mod members;
@@ -55,10 +56,11 @@ use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
     area::{Area, Dimension},
-    changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
+    changed_verdicts::{Budget, ChangedVerdict, Inquiry, changed_verdicts, search},
     cluster_policy::ClusterPolicy,
     difference::Difference,
     distinctions::{Distinctions, DistinctionsId},
+    explanation::{Explanation, MatchingRule},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
     rule::only_family,

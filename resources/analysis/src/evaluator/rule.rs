@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use appliance_resources::address::Family;
+use appliance_resources::address::{Family, Range};
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::stage::{HookPoint, InterfaceSide, StageInfo};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
@@ -11,7 +11,7 @@ use appliance_resources::rule::domain::{self, AddressNames};
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
-    Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
+    Action, EntityRule, Icmp, PolicyType, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };
 
 use super::address_set::{AddressSet, Addresses, PortSet};
@@ -286,6 +286,39 @@ impl Rule {
         )
     }
 
+    /// The lowest and the highest destination port that can match.
+    pub(super) fn port_span(&self) -> Range {
+        (self.port_span.0.into(), self.port_span.1.into())
+    }
+
+    /// Whether this rule reads as an exception to the other one, if both match some packet: it has fewer peers, or the same peers
+    /// and fewer ports.
+    pub(super) fn is_narrower_than(&self, other: &Rule, direction: PolicyType) -> bool {
+        let [peer, own] = self.peer_and_own_end(direction);
+        let [other_peer, other_own] = other.peer_and_own_end(direction);
+
+        // Each entry says whether this rule is within the other one, and whether the other one is within this one.
+        let comparisons = [
+            (peer.has_addresses_within(other_peer), other_peer.has_addresses_within(peer)),
+            (peer.has_interfaces_within(other_peer), other_peer.has_interfaces_within(peer)),
+            (own.has_addresses_within(other_own), other_own.has_addresses_within(own)),
+            (self.has_ports_within(other), other.has_ports_within(self)),
+        ];
+        comparisons.into_iter().find(|both| *both != (true, true)) == Some((true, false))
+    }
+
+    fn peer_and_own_end(&self, direction: PolicyType) -> [&Entity; 2] {
+        match direction {
+            PolicyType::Ingress => [&self.source, &self.destination],
+            PolicyType::Egress => [&self.destination, &self.source],
+        }
+    }
+
+    fn has_ports_within(&self, other: &Rule) -> bool {
+        let has_protocol = other.protocol.is_none() || other.protocol == self.protocol;
+        has_protocol && other.port_span.0 <= self.port_span.0 && self.port_span.1 <= other.port_span.1
+    }
+
     /// The destination port, if the rule has exactly one.
     pub(super) fn only_port(&self) -> Option<u16> {
         (self.port_span.0 == self.port_span.1).then_some(self.port_span.0)
@@ -482,6 +515,18 @@ impl Entity {
             interfaces: interfaces[..].into(),
             domains: domains.iter().map(|name| domain::canonical(name)).collect(),
         })
+    }
+
+    /// Whether the other end has all addresses of this one. Exceptions such as `notNets` are not compared.
+    fn has_addresses_within(&self, other: &Entity) -> bool {
+        let own = self.nets.as_ref().or(self.selected.as_deref());
+        let others = other.nets.as_ref().or(other.selected.as_deref());
+
+        others.is_none_or(|others| own.is_some_and(|own| others.covers(own)))
+    }
+
+    fn has_interfaces_within(&self, other: &Entity) -> bool {
+        interface::covers(&other.interfaces, &self.interfaces)
     }
 
     fn mismatch(&self, protocol: u8, peer: SocketAddr, names: &[String]) -> Option<EntityCondition> {

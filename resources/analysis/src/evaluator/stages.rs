@@ -115,7 +115,7 @@ impl Evaluator {
     }
 
     /// Whether the packet meets stages for this class.
-    fn meets(&self, packet: &Packet, class: PacketClass) -> bool {
+    pub(super) fn meets(&self, packet: &Packet, class: PacketClass) -> bool {
         match class {
             PacketClass::All => true,
             PacketClass::NotTranslated => packet.translated_to.is_none(),

@@ -40,6 +40,11 @@ impl<'t> Comparison<'t> {
         }
     }
 
+    /// The hosts of both states.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &'t str> {
+        self.hosts.keys().copied()
+    }
+
     pub(crate) fn at(&self, address: IpAddr) -> AtAddress<'t> {
         self.addresses.borrow_mut().entry(address).or_insert_with(|| self.compare_at(address)).clone()
     }

@@ -228,19 +228,6 @@ impl RuleId {
         }
     }
 
-    /// Whether another rule of the same direction can match at the interfaces of this one.
-    pub(crate) fn shares_interfaces(&self, rule: &Rule) -> bool {
-        let (other, own) = match self.direction {
-            PolicyType::Ingress => (&rule.source, &rule.destination),
-            PolicyType::Egress => (&rule.destination, &rule.source),
-        };
-        let shares_own = match &self.forward {
-            Some(forward) => interface::overlap(&forward.out_on, &own.interfaces),
-            None => own.interfaces.is_empty(),
-        };
-        shares_own && interface::overlap(&self.on, &other.interfaces)
-    }
-
     /// The hosts and lists at all its ends.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         let of_servers = self.forward.iter().flat_map(|forward| &forward.to.names);

@@ -1,12 +1,11 @@
 //! `allow` and `deny`.
 //!
-//! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says why a rule does less or
-//! more than its command states, with the help of `overlap`, `protocols` and `ssh`. [`network`] compares it with the networks
-//! of its hosts.
+//! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says at which hosts and
+//! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. [`network`] compares it with the networks of
+//! its hosts. Whether another rule wins is a question for the evaluator, so a plan only lists its [`StatedRule`]s.
 
 pub mod id;
 pub mod network;
-mod overlap;
 pub mod periods;
 pub(crate) mod protocols;
 pub(crate) mod ssh;
@@ -30,7 +29,7 @@ use self::warnings::Check;
 use crate::fleet::Fleet;
 use crate::list::{List, Purpose};
 use crate::peers::{Resolved, Unknown};
-use crate::plan::{Plan, metadata};
+use crate::plan::{Plan, StatedRule, metadata};
 use crate::ports::Ports;
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
@@ -94,16 +93,31 @@ impl Rules {
         let mut plan = Plan::default();
         let new_lists = Vec::from_iter(self.list.iter().map(|list| list.name.as_str()));
         let ends = self.write(source, &mut plan, &new_lists, now, is_trial)?;
+
+        self.state(&ends, &mut plan)?;
         self.compare(&Fleet::read(source, &plan, now)?, &ends, &mut plan)?;
         Ok(plan)
     }
 
-    /// Warns of the other rules and the networks that change the effect.
+    /// Lists the rules whose effect the command announces.
+    pub(crate) fn state(&self, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+        for id in self.ids()? {
+            if self.removes {
+                state_removal(&id, ends, plan);
+            } else {
+                plan.stated_rules
+                    .push(StatedRule::Added { policy: id.key(), sets_option: self.option.is_some() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns of the hosts, blocks and networks that change the effect.
     pub(crate) fn compare(&self, fleet: &Fleet<'_>, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
         let ids = self.ids()?;
         if let Some(check) = Check::new(fleet, &ids, ends)? {
             if self.removes {
-                check.removed(plan)?;
+                check.removed(plan);
             } else {
                 check.added(self.option, plan)?;
             }
@@ -366,6 +380,17 @@ fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanE
         plan.say(format!("No such rule: {}", id.command()));
     }
     Ok(())
+}
+
+/// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.
+pub(crate) fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
+    let mut periods = Periods::default();
+    periods.set(None, None);
+
+    if let Ok(mut policy) = policy(id, ends, &periods, None, None) {
+        policy.set_defaults();
+        plan.stated_rules.push(StatedRule::Removed(Box::new(policy)));
+    }
 }
 
 pub(crate) fn add_tier(

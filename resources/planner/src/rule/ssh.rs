@@ -1,4 +1,4 @@
-//! Warnings about SSH and the other ports that no rule closes.
+//! Warnings about rules that were probably meant to restrict SSH, or that undo its restrictions.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,9 @@ use appliance_resources::rule::interface;
 use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
 
 use super::id::RuleId;
-use super::overlap::Machines;
 use crate::fleet::{Fleet, Host};
 use crate::plan::Plan;
 use crate::text::{NAMED_MAX, first_names};
-
-/// The default ports of the API and of Raft.
-const CLUSTER_PORTS: [u16; 2] = [6443, 2380];
-
-const NO_RULE_CLOSES_SSH: &str = "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`";
 
 /// Checks an incoming Allow.
 pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mut Plan) {
@@ -43,54 +37,12 @@ pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mu
     }
 }
 
-/// Checks a Deny, or the removal of an Allow.
-pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &mut Plan) {
-    let is_incoming = id.direction == PolicyType::Ingress;
-    if is_incoming && CLUSTER_PORTS.into_iter().any(|port| id.ports.has(ProtocolName::Tcp, port)) {
+/// Checks a Deny, or the removal of an Allow. For a protected host, the evaluator finds the ports that stay open.
+pub(super) fn check_closing(id: &RuleId, host: &Host, plan: &mut Plan) {
+    if ssh_port(id, host, plan).is_some() && host.is_open {
         plan.warn(
             WarningReason::AlwaysOpen,
-            "no rule closes the ports of the cluster; the ClusterAccess does",
-        );
-    }
-    let has_ssh = ssh_port(id, host, plan).is_some();
-    // `protect` will replace the failsafe ports of an open host.
-    if host.is_open {
-        if has_ssh {
-            plan.warn(WarningReason::AlwaysOpen, NO_RULE_CLOSES_SSH);
-        }
-        return;
-    }
-    let mut ports = Vec::new();
-    for open in failsafes(host, id.direction).iter().filter(|open| id.ports.has(open.protocol, open.port)) {
-        if open.net.as_deref().and_then(parse_net).is_some_and(|net| !others.has_some_of(&net)) {
-            continue;
-        }
-        if !interface::overlap(open.interface.as_slice(), &id.on) {
-            continue;
-        }
-        if has_ssh && host.ssh.ports.contains(&open.port) {
-            let message = if id.on.is_empty() && !host.ssh.on.is_empty() {
-                format!("no rule closes SSH at {}, which `protect --ssh-on` admits", host.ssh.on.join(","))
-            } else if !id.on.is_empty() {
-                format!("no rule closes SSH; name the interfaces at which it stays open with {}", remedy(id))
-            } else if host.ssh.from.is_empty() {
-                NO_RULE_CLOSES_SSH.to_owned()
-            } else {
-                format!(
-                    "no rule closes SSH for {}, which `protect --ssh-from` admits",
-                    host.ssh.from.join(",")
-                )
-            };
-            plan.warn(WarningReason::AlwaysOpen, message);
-        } else {
-            ports.push(format!("{}/{}", open.port, open.protocol.as_str().to_lowercase()));
-        }
-    }
-    if !ports.is_empty() {
-        let ports = first_names(ports, NAMED_MAX);
-        plan.warn(
-            WarningReason::AlwaysOpen,
-            format!("no rule closes {ports}: the FelixConfiguration has it as a failsafe port"),
+            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`",
         );
     }
 }
@@ -175,15 +127,6 @@ fn is_open_to_all(host: &Host, port: u16) -> bool {
     }
     let is_for_all =
         |open: &ProtoPort| open.net.as_deref().and_then(parse_net).is_none_or(|net| net.prefix_len() == 0);
-    failsafes(host, PolicyType::Ingress)
-        .iter()
-        .any(|open| open.port == port && open.interface.is_none() && is_for_all(open))
-}
-
-fn failsafes(host: &Host, direction: PolicyType) -> &[ProtoPort] {
-    let ports = match direction {
-        PolicyType::Ingress => &host.settings.failsafe_inbound_host_ports,
-        PolicyType::Egress => &host.settings.failsafe_outbound_host_ports,
-    };
-    ports.as_deref().unwrap_or_default()
+    let mut failsafes = host.settings.failsafe_inbound_host_ports.iter().flatten();
+    failsafes.any(|open| open.port == port && open.interface.is_none() && is_for_all(open))
 }

@@ -26,7 +26,7 @@ use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
 use crate::{block, unprotect};
 
-/// The new lines that are compared with all other rules. Each comparison reads all of them.
+/// The new lines that are compared with the hosts, their networks and the blocks. Each comparison reads all of them.
 const COMPARED_MAX: usize = 20;
 
 /// Objects in YAML that the warning names.
@@ -190,6 +190,7 @@ impl<'a> Planner<'a> {
             for id in &new {
                 on_line(*line, self.put_rule(id, &ends, wanted))?;
             }
+            on_line(*line, rules.state(&ends, &mut self.plan))?;
             changed.push((rules, ends));
         }
         // Nothing is looked up here, so a mistyped host would otherwise pass without a sign.
@@ -252,11 +253,13 @@ impl<'a> Planner<'a> {
         let mut periods = Periods::of(policy);
         periods.remove_ended(self.now);
         periods.set_permanent(None);
+
+        let ends = id.ends_in(policy)?;
         if periods.end().is_none() {
             self.plan.delete(policy);
+            rule::state_removal(id, &ends, &mut self.plan);
             return Ok(());
         }
-        let ends = id.ends_in(policy)?;
         self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
         Ok(())
     }
@@ -326,8 +329,7 @@ impl<'a> Planner<'a> {
         }
         if rules.len() > COMPARED_MAX {
             let message = format!(
-                "only the first {COMPARED_MAX} of {} new lines were compared with the other rules; `appliance ctl status` marks \
-                 rules without an effect",
+                "only the first {COMPARED_MAX} of {} new lines were compared with the hosts, their networks and the blocks",
                 rules.len()
             );
             self.plan.warn(WarningReason::Other, message);

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use appliance_analysis::tracer::{Member, Tracer};
 use appliance_planner::source::{PlanError, Source};
+use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, patch};
+use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey, Unknown, patch};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
@@ -97,6 +100,31 @@ impl Cluster {
         let deleted = before.keys().filter(|key| !after.contains_key(key));
         let written = after.keys().filter(|key| before.get(key) != after.get(key));
         deleted.chain(written).cloned().collect()
+    }
+
+    /// The policy that the hosts enforce, prepared for the evaluator.
+    pub(crate) fn tracer(&self, now: Time) -> Tracer {
+        /// The ports of the API and of Raft.
+        const CLUSTER_PORTS: [u16; 2] = [6443, 2380];
+
+        let mut reported = ReportedAddresses::default();
+        let mut members = Vec::new();
+        for name in self.members.keys() {
+            let host = Host::named(name);
+            let network = host.network.clone().unwrap_or_default();
+            let addresses = network
+                .interfaces
+                .keys()
+                .map(|interface| (interface.clone(), host.addresses(interface).into_iter().collect()));
+            reported.set(name, addresses.collect::<BTreeMap<_, _>>().into());
+
+            let always_open = AlwaysOpen::for_node(CLUSTER_PORTS.into(), Default::default());
+            members.push(Member { name: name.clone(), always_open, network, ..Member::default() });
+        }
+
+        let stored = Tracer::new(self.objects.values().cloned().collect(), &reported, members);
+        let in_force = stored.with_changes(self.on_trial.clone());
+        in_force.at(now).unwrap_or(in_force)
     }
 
     fn member(&self, name: &str) -> Option<&'static Host> {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_analysis::effects;
 use appliance_planner::as_command::{self, Change, Line};
 use appliance_planner::list::List;
 use appliance_planner::list_source::{self, Origin};
@@ -88,7 +89,9 @@ impl Case {
             cluster.objects.extend(self.local.clone());
         }
 
-        let plan = self.plan(&spec, &cluster)?;
+        let mut plan = self.plan(&spec, &cluster)?;
+        self.check_effects(&spec, &cluster, &mut plan)?;
+
         let changes = checked_changes(&plan, &cluster.objects)?;
         let mut output = [print::statements(&plan), print::steps(&plan, &cluster.objects)].concat();
 
@@ -107,9 +110,25 @@ impl Case {
     }
 
     fn plan(&self, spec: &CommandSpec, cluster: &Cluster) -> Result<Plan, String> {
-        let mut request = Request::parse(spec, Defaults { host: self.socket.as_deref(), now: self.now })?;
+        let mut request = self.parse(spec)?;
         self.complete(&mut request, spec.local);
         request.plan(cluster, self.now, spec.trial.is_some()).map_err(|error| error.to_string())
+    }
+
+    fn parse(&self, spec: &CommandSpec) -> Result<Request, String> {
+        Request::parse(spec, Defaults { host: self.socket.as_deref(), now: self.now })
+    }
+
+    /// Adds the warnings of the evaluator.
+    fn check_effects(&self, spec: &CommandSpec, cluster: &Cluster, plan: &mut Plan) -> Result<(), String> {
+        if self.parse(spec)?.can_have_side_effects() {
+            for warning in
+                effects::warnings(&cluster.tracer(self.now), effects::Change::of_plan(plan), &|| true)
+            {
+                plan.warn(warning.reason, warning.message);
+            }
+        }
+        Ok(())
     }
 
     /// Adds what the planner cannot read from its source.

@@ -1,0 +1,76 @@
+//! Asks the evaluator where a change does more or less than its author has named.
+//!
+//! The answer is only advice. If the comparison fails or takes too long, the change goes on, and a warning says so.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_analysis::effects::{self, Change};
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::Tracer;
+use appliance_planner::plan::Plan;
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_resources::command::CommandWarning;
+use appliance_resources::expiry::Time;
+use tokio::time::{Instant, timeout};
+
+use crate::queries;
+
+/// How long a change waits for the comparison. A build for the tests is not optimised, and shares its machine with many nodes.
+const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 30 } else { 2 });
+
+/// The policy that the hosts enforce before a change.
+pub(crate) struct Baseline {
+    /// `None` if the policy could not be read in time.
+    stored: Option<Arc<Tracer>>,
+    /// The objects that are in force without being stored: those of the open trial, and local rules.
+    unstored: Changes,
+    now: Time,
+    time_left: Duration,
+}
+
+impl Baseline {
+    /// Reads the policy. `local` has the rules of this host, for a change that only this host enforces.
+    pub(crate) async fn read(registry: &Registry, local: Changes, now: Time) -> Baseline {
+        let start = Instant::now();
+        let policy = timeout(TIME_LIMIT, registry.policy()).await;
+        let stored = policy.ok().and_then(Result::ok).map(|policy| Arc::clone(&policy.tracer));
+
+        let mut unstored = on_trial(registry).unwrap_or_default();
+        unstored.extend(local);
+        Baseline { stored, unstored, now, time_left: TIME_LIMIT.saturating_sub(start.elapsed()) }
+    }
+
+    /// Adds the warnings about the effect of a command to its plan.
+    pub(crate) async fn check(self, plan: &mut Plan) {
+        for warning in self.warnings(Change::of_plan(plan)).await {
+            plan.warn(warning.reason, warning.message);
+        }
+    }
+
+    pub(crate) async fn warnings(self, change: Change) -> Vec<CommandWarning> {
+        let Baseline { stored, unstored, now, time_left } = self;
+        if change.is_empty() {
+            return Vec::new();
+        }
+        let Some(stored) = stored else { return vec![effects::not_checked()] };
+
+        let comparison = queries::calculate(move |may_continue| {
+            let in_force = if unstored.is_empty() { stored } else { Arc::new(stored.with_changes(unstored)) };
+            let at_command = in_force.at(now);
+            effects::warnings(at_command.as_ref().unwrap_or(&in_force), change, may_continue)
+        });
+        match timeout(time_left, comparison).await {
+            Ok(Ok(warnings)) => warnings,
+            Ok(Err(_)) | Err(_) => vec![effects::not_checked()],
+        }
+    }
+}
+
+fn on_trial(registry: &Registry) -> Result<Changes, ApiError> {
+    match registry.open_trial_name()? {
+        Some(name) => registry.trial_changes(&name),
+        None => Ok(Changes::new()),
+    }
+}

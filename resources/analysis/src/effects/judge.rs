@@ -1,0 +1,317 @@
+//! Compares what happens to one packet with what a change has named.
+
+use appliance_planner::as_command::is_shared;
+use appliance_resources::packet::{ConnectionState, Packet, Path, TCP};
+use appliance_resources::protection::{LOCAL_TIER, SSH_PORT, Ssh, configuration_key};
+use appliance_resources::rule::options::RuleOptions;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, AnyResource, ResourceKey};
+
+use super::statement::{Claim, Statement};
+use crate::evaluator::{Evaluator, Explanation, MatchingRule, Reason};
+use crate::tracer::Tracer;
+
+/// A difference between a change and its statement. The order of the variants is that of the warnings.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Finding {
+    /// Connections get this verdict, although the change does not name them.
+    SideEffect { verdict: Verdict, cause: Cause },
+    /// A new rule takes these connections from an earlier one, which its author has probably meant to keep.
+    Overrules { verdict: Verdict, new: ResourceKey, earlier: ResourceKey },
+    /// An added rule does not decide, because this policy comes first.
+    Overridden(ResourceKey),
+    /// An added Allow does not decide, because this tier comes first and denies at its end.
+    ClosedTier(String),
+    /// An added Allow does not decide, because the host denies the connections before all rules.
+    AlwaysClosed(Obstacle),
+    /// A Deny, or the removal of an Allow, has no effect.
+    AlwaysOpen(Exemption),
+    /// This policy gives the connections of a removed rule the same verdict.
+    Remains { verdict: Verdict, policy: ResourceKey },
+    /// This policy comes first with the same action, so its option applies instead of the stated one.
+    OtherOption(ResourceKey),
+    /// This policy comes first with a limit, and the command names no option.
+    OtherLimit(ResourceKey),
+}
+
+/// Why a verdict changes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    RuleEnds(ResourceKey),
+    RuleBegins(ResourceKey),
+    /// Another rule of the same policy matches.
+    OtherRule(ResourceKey),
+    /// The default action of this tier decides before or after the change.
+    EndOfTier(String),
+    /// The settings of the host, or the order of the policies.
+    Other,
+}
+
+/// Why a host accepts a packet before all rules.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Exemption {
+    /// With the clients and the interfaces that `protect` admits, and whether the rule names interfaces.
+    Ssh {
+        from: Vec<String>,
+        on: Vec<String>,
+        names_interfaces: bool,
+    },
+    Cluster,
+    Failsafe,
+    Dhcp,
+    GuestService,
+    Resolver,
+}
+
+/// Why a host denies a packet before all rules.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    ClusterAccess,
+    Unusable(ResourceKey),
+}
+
+/// The judge for the packets of one host.
+pub(super) struct Judge<'a> {
+    host: &'a str,
+    statement: &'a Statement,
+    /// The objects after the change.
+    objects: &'a Tracer,
+    before: &'a Evaluator,
+    after: &'a Evaluator,
+    with_stated: &'a Evaluator,
+    ssh: Ssh,
+}
+
+impl<'a> Judge<'a> {
+    pub(super) fn new(
+        host: &'a str,
+        statement: &'a Statement,
+        objects: &'a Tracer,
+        [before, after, with_stated]: [&'a Evaluator; 3],
+    ) -> Judge<'a> {
+        let mut ssh = match objects.objects().get(&configuration_key(host)) {
+            Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
+            _ => Ssh::default(),
+        };
+        if ssh.ports.is_empty() {
+            ssh.ports.insert(SSH_PORT);
+        }
+        Judge { host, statement, objects, before, after, with_stated, ssh }
+    }
+
+    /// The findings for the connection that begins with this packet.
+    pub(super) fn findings(&self, packet: &Packet) -> Vec<Finding> {
+        if packet.connection == ConnectionState::Invalid {
+            return Vec::new();
+        }
+        let stated =
+            self.with_stated.matching_rules(packet, |policy| self.statement.rules.contains_key(policy));
+        let has_changed = self.before.verdict(packet) != self.after.verdict(packet);
+        if stated.is_empty() && !has_changed {
+            return Vec::new();
+        }
+
+        let after = self.after.explain(packet);
+        let mut findings: Vec<Finding> =
+            stated.iter().filter_map(|rule| self.shortfall(rule, &after, packet)).collect();
+        if has_changed {
+            let before = self.before.explain(packet);
+            findings.extend(self.side_effect(&before, &after, packet));
+
+            let deciding = stated.iter().find(|rule| Some(rule.policy) == after.policy());
+            findings.extend(deciding.into_iter().flat_map(|rule| self.overruled(rule, packet)));
+        }
+
+        findings.sort();
+        findings.dedup();
+        findings
+    }
+
+    /// Why a stated rule does not have its effect on this packet.
+    fn shortfall(
+        &self,
+        rule: &MatchingRule<'_>,
+        after: &Explanation<'_>,
+        packet: &Packet,
+    ) -> Option<Finding> {
+        let has_its_verdict = (rule.action() == Action::Allow) == (after.verdict == Verdict::Allow);
+
+        match (*self.statement.rules.get(rule.policy)?, has_its_verdict) {
+            (Claim::Added { sets_option }, true) => self.other_option(rule, after, sets_option),
+            (Claim::Added { .. }, false) => {
+                overriding(rule, after).or_else(|| self.exemption(rule, after, packet))
+            }
+            (Claim::Removed, true) => match after.policy() {
+                // A rules file often replaces a rule by a narrower one.
+                Some(policy) if self.statement.names_policy(policy) => None,
+                Some(policy) => Some(Finding::Remains { verdict: after.verdict, policy: policy.clone() }),
+                None => self.exemption(rule, after, packet),
+            },
+            (Claim::Removed, false) => None,
+        }
+    }
+
+    /// Where an earlier rule with the same action decides, its option applies.
+    fn other_option(
+        &self,
+        rule: &MatchingRule<'_>,
+        after: &Explanation<'_>,
+        sets_option: bool,
+    ) -> Option<Finding> {
+        let (policy, other) = after.last_match?;
+        if policy == rule.policy || other.action != rule.action() {
+            return None;
+        }
+
+        let option = |options: RuleOptions| (options.limit, options.rejects);
+        if option(other.options) == option(rule.options()) {
+            None
+        } else if sets_option {
+            Some(Finding::OtherOption(policy.clone()))
+        } else {
+            other.options.limit.map(|_| Finding::OtherLimit(policy.clone()))
+        }
+    }
+
+    /// The author of a rule for many ports does not think of DHCP or DNS, so only a rule for such a port is told about them.
+    fn exemption(
+        &self,
+        rule: &MatchingRule<'_>,
+        after: &Explanation<'_>,
+        packet: &Packet,
+    ) -> Option<Finding> {
+        let is_ssh = matches!(packet.path, Path::In { .. })
+            && packet.protocol == TCP
+            && self.ssh.ports.contains(&packet.destination.port());
+
+        let exemption = match after.reason {
+            Reason::ClusterConnection => Exemption::Cluster,
+            Reason::Failsafe if is_ssh => Exemption::Ssh {
+                from: self.ssh.from.clone(),
+                on: self.ssh.on.clone(),
+                names_interfaces: rule.names_arriving_interfaces(),
+            },
+            Reason::Failsafe if !after.is_dhcp => Exemption::Failsafe,
+            _ if !rule.has_single_port() => return None,
+            Reason::Failsafe => Exemption::Dhcp,
+            Reason::BridgeService => Exemption::GuestService,
+            Reason::Resolver => Exemption::Resolver,
+            _ => return None,
+        };
+        Some(Finding::AlwaysOpen(exemption))
+    }
+
+    /// The finding for a changed verdict, unless the change names its cause.
+    fn side_effect(
+        &self,
+        before: &Explanation<'_>,
+        after: &Explanation<'_>,
+        packet: &Packet,
+    ) -> Option<Finding> {
+        let mut deciding = [before, after].into_iter().filter_map(|state| Some(state.last_match?.0));
+        if deciding.any(|policy| self.statement.names_policy(policy)) {
+            return None;
+        }
+
+        let cause = self.cause(before, after, packet);
+        let is_setting = match &cause {
+            Cause::RuleEnds(policy) | Cause::RuleBegins(policy) => self.is_setting_of_protect(policy),
+            Cause::OtherRule(_) | Cause::EndOfTier(_) => false,
+            Cause::Other => true,
+        };
+        if is_setting && self.statement.names_settings_of(self.host) {
+            return None;
+        }
+        Some(Finding::SideEffect { verdict: after.verdict, cause })
+    }
+
+    fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, packet: &Packet) -> Cause {
+        if comes_before_rules(before.reason) || comes_before_rules(after.reason) {
+            return Cause::Other;
+        }
+
+        let is_absent = |state: &Evaluator, policy: &ResourceKey| {
+            state.matching_rules(packet, |key| key == policy).is_empty()
+        };
+        if let Some((policy, _)) = before.last_match
+            && is_absent(self.after, policy)
+        {
+            return Cause::RuleEnds(policy.clone());
+        }
+        if let Some((policy, _)) = after.last_match
+            && is_absent(self.before, policy)
+        {
+            return Cause::RuleBegins(policy.clone());
+        }
+        if let Some(policy) = after.policy()
+            && before.policy() == Some(policy)
+        {
+            return Cause::OtherRule(policy.clone());
+        }
+
+        match (before.reason, after.reason) {
+            (Reason::TierDefault { tier, .. }, _) | (_, Reason::TierDefault { tier, .. }) => {
+                Cause::EndOfTier(tier.to_owned())
+            }
+            _ => Cause::Other,
+        }
+    }
+
+    /// `protect --outgoing` decides whether one of the shared policies selects a host.
+    fn is_setting_of_protect(&self, policy: &ResourceKey) -> bool {
+        !self.statement.changed.contains(policy) && self.objects.objects().get(policy).is_some_and(is_shared)
+    }
+
+    /// The rules that a new one takes this packet from. A Deny for a part of an Allow is an ordinary exception. But an Allow for a
+    /// part of a Deny is how other firewalls admit one client, and here the Deny wins.
+    fn overruled(&self, new: &MatchingRule<'_>, packet: &Packet) -> Vec<Finding> {
+        let is_local = self.objects.objects().get(new.policy).and_then(AnyResource::tier) == Some(LOCAL_TIER);
+        let verdict = if new.action() == Action::Allow { Verdict::Allow } else { Verdict::Deny };
+        let is_lost = |earlier: &MatchingRule<'_>| match (new.action(), earlier.action()) {
+            (Action::Deny, Action::Allow) => earlier.is_narrower_than(new),
+            // A local rule exists to correct the rules of the cluster.
+            (Action::Allow, Action::Deny) => !is_local,
+            _ => false,
+        };
+
+        let is_of_user = |policy: &ResourceKey| {
+            !self.statement.names_policy(policy) && !self.is_setting_of_protect(policy)
+        };
+        let lost = self.after.matching_rules(packet, is_of_user).into_iter().filter(is_lost);
+        lost.map(|earlier| Finding::Overrules {
+            verdict,
+            new: new.policy.clone(),
+            earlier: earlier.policy.clone(),
+        })
+        .collect()
+    }
+}
+
+/// What gives a packet of an added rule the other verdict, unless the packet is exempt from all rules.
+fn overriding(rule: &MatchingRule<'_>, after: &Explanation<'_>) -> Option<Finding> {
+    let passed_by = after.last_match.filter(|(_, matched)| matched.action == Action::Pass);
+
+    match after.reason {
+        Reason::Rule => Some(Finding::Overridden(after.policy()?.clone())),
+        Reason::TierDefault { tier, .. } if passed_by.is_none() => Some(Finding::ClosedTier(tier.to_owned())),
+        Reason::ClusterAccess if rule.has_single_port() => {
+            Some(Finding::AlwaysClosed(Obstacle::ClusterAccess))
+        }
+        Reason::Unusable(object) => Some(Finding::AlwaysClosed(Obstacle::Unusable(object.clone()))),
+        _ => passed_by.map(|(policy, _)| Finding::Overridden(policy.clone())),
+    }
+}
+
+/// Whether a packet with this reason meets no rule.
+fn comes_before_rules(reason: Reason<'_>) -> bool {
+    !matches!(
+        reason,
+        Reason::Rule
+            | Reason::TierDefault { .. }
+            | Reason::NothingAllows
+            | Reason::Undecided
+            | Reason::ForwardingClosed
+            | Reason::ContainerAddress
+            | Reason::OwnContainer
+    )
+}

@@ -1,0 +1,183 @@
+//! What the author of a change has named. Any other change of a verdict is a side effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_planner::as_command::is_shared;
+use appliance_planner::plan::{Operation, Plan, StatedRule};
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+
+use crate::evaluator::Changes;
+use crate::tracer::{KINDS, Tracer};
+
+/// A change of objects, with what its author says about it.
+pub struct Change {
+    objects: Changes,
+    rules: Vec<StatedRule>,
+    origin: Origin,
+}
+
+/// How the author has written a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Command,
+    Manifests,
+}
+
+/// What a command says about one of its rules.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// The rule decides about its connections.
+    Added { sets_option: bool },
+    /// Its connections no longer get its verdict.
+    Removed,
+}
+
+/// What a change names.
+pub(super) struct Statement {
+    pub(super) origin: Origin,
+    /// The policies of the rules of `allow` and `deny`.
+    pub(super) rules: BTreeMap<ResourceKey, Claim>,
+    /// All objects that change.
+    pub(super) changed: BTreeSet<ResourceKey>,
+    /// The policies and profiles that change, except those that all protected hosts share.
+    policies: BTreeSet<ResourceKey>,
+    /// The hosts whose endpoints or settings change.
+    hosts: BTreeSet<String>,
+    /// Whether settings change that can apply to any host.
+    has_common_settings: bool,
+}
+
+/// The objects of a change, by their part in the comparison.
+#[derive(Default)]
+pub(super) struct SplitChanges {
+    /// The manifest of a network set names its addresses for all rules that use it. So both states get this change.
+    pub(super) of_named_sets: Changes,
+    pub(super) others: Changes,
+    /// The policies that the removed rules would have.
+    pub(super) removed_rules: Changes,
+}
+
+impl Change {
+    /// The change of a command.
+    pub fn of_plan(plan: &Plan) -> Change {
+        let mut objects = Changes::new();
+        for step in plan.changes().filter(|step| KINDS.contains(&step.key.kind)) {
+            // A block can be large, and the comparison leaves it out.
+            let object = match &step.operation {
+                Operation::Put(object) if object.block().is_none() => Some(object.clone()),
+                _ => None,
+            };
+            objects.insert(step.key.clone(), object);
+        }
+        Change { objects, rules: plan.stated_rules.clone(), origin: Origin::Command }
+    }
+
+    /// The change of a write in YAML.
+    pub fn of_manifests(objects: Changes) -> Change {
+        Change { objects, rules: Vec::new(), origin: Origin::Manifests }
+    }
+
+    /// Whether there is nothing to compare.
+    pub fn is_empty(&self) -> bool {
+        self.objects.is_empty() && self.rules.is_empty()
+    }
+
+    /// The objects that change.
+    pub fn into_objects(self) -> Changes {
+        self.objects
+    }
+}
+
+impl Statement {
+    pub(super) fn new(stored: &Tracer, change: Change) -> (Statement, SplitChanges) {
+        let mut statement = Statement {
+            origin: change.origin,
+            rules: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            policies: BTreeSet::new(),
+            hosts: BTreeSet::new(),
+            has_common_settings: false,
+        };
+        let mut changes = SplitChanges::default();
+
+        for (key, mut object) in change.objects {
+            let earlier = stored.objects().get(&key);
+            if let (None, Some(AnyResource::HostEndpoint(new))) = (earlier, &mut object) {
+                assume_addresses(new, stored);
+            }
+
+            if change.origin == Origin::Manifests && sets_only_addresses(earlier, object.as_ref()) {
+                changes.of_named_sets.insert(key, object);
+            } else if !has_same_rules(earlier, object.as_ref()) {
+                earlier.into_iter().chain(&object).for_each(|version| statement.name(version));
+                statement.changed.insert(key.clone());
+                changes.others.insert(key, object);
+            }
+        }
+
+        for rule in change.rules {
+            match rule {
+                StatedRule::Added { policy, sets_option } => {
+                    statement.rules.insert(policy, Claim::Added { sets_option });
+                }
+                StatedRule::Removed(policy) => {
+                    statement.rules.insert(policy.key(), Claim::Removed);
+                    changes.removed_rules.insert(policy.key(), Some(*policy));
+                }
+            }
+        }
+        (statement, changes)
+    }
+
+    pub(super) fn names_policy(&self, key: &ResourceKey) -> bool {
+        self.policies.contains(key) || self.rules.contains_key(key)
+    }
+
+    /// Whether the change names what this host accepts or denies without a rule.
+    pub(super) fn names_settings_of(&self, host: &str) -> bool {
+        self.has_common_settings || self.hosts.contains(host)
+    }
+
+    fn name(&mut self, object: &AnyResource) {
+        let name = &object.meta().name;
+        let host = match object {
+            AnyResource::HostEndpoint(endpoint) => Some(endpoint.spec.node.as_str()),
+            AnyResource::WorkloadEndpoint(endpoint) => Some(endpoint.spec.node.as_str()),
+            AnyResource::FelixConfiguration(_) => name.strip_prefix(NODE_PREFIX),
+            _ => None,
+        };
+
+        if let Some(host) = host {
+            self.hosts.insert(host.to_owned());
+        } else if matches!(object.kind(), Kind::FelixConfiguration | Kind::ClusterAccess) {
+            self.has_common_settings = true;
+        } else if !is_shared(object) {
+            self.policies.insert(object.key());
+        }
+    }
+}
+
+/// A host reports its addresses only once it has an endpoint. Until then, those that the cluster uses for it stand for them.
+fn assume_addresses(endpoint: &mut HostEndpoint, stored: &Tracer) {
+    if endpoint.is_protected() && endpoint.spec.expected_ips.is_empty() {
+        endpoint.spec.expected_ips =
+            stored.addresses_of(&endpoint.spec.node).iter().map(ToString::to_string).collect();
+    }
+}
+
+/// Whether a network set is created, or keeps the labels by which rules find it.
+fn sets_only_addresses(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
+    let Some(later) = later else { return false };
+    let is_set = matches!(later.kind(), Kind::GlobalNetworkSet | Kind::NetworkSet);
+
+    is_set && earlier.is_none_or(|earlier| earlier.meta().labels == later.meta().labels)
+}
+
+/// `apply` of a folder sends the unchanged policies too. They must not hide the effect of the other objects.
+fn has_same_rules(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
+    match (earlier, later) {
+        (Some(earlier), Some(later)) => earlier.policy().is_some() && earlier.policy() == later.policy(),
+        (earlier, later) => earlier.is_none() && later.is_none(),
+    }
+}

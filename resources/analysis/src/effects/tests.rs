@@ -1,0 +1,87 @@
+//! The effects of writes in YAML. Those of commands are in the golden files of the planner.
+
+use appliance_resources::ReportedAddresses;
+
+use super::*;
+use crate::evaluator::Changes;
+use crate::evaluator::tests::objects;
+
+const STORED: &str = "
+    HostEndpoint | name: h1, labels: {role: db} | node: h1, interfaceName: eth0, profiles: [ssh]
+    Profile | name: ssh | ingress: [{action: Allow, protocol: TCP, destination: {ports: [2222]}}]
+    GlobalNetworkSet | name: guests, labels: {who: guest} | nets: [192.0.2.0/24]";
+
+const DATABASE: &str = r#"GlobalNetworkPolicy | name: db | selector: role == 'db', ingress: [{action: Deny, source: {selector: who == 'guest'}}, {action: Allow}]"#;
+
+/// The warnings for writing some objects, and deleting others.
+fn warnings_for(stored: &str, written: &str, deleted: &[&str]) -> Vec<String> {
+    let stored = objects(stored);
+    let deleted = stored.iter().filter(|object| deleted.contains(&object.meta().name.as_str()));
+    let mut changes: Changes = deleted.map(|object| (object.key(), None)).collect();
+    changes.extend(objects(written).into_iter().map(|object| (object.key(), Some(object))));
+
+    let tracer = Tracer::new(stored, &ReportedAddresses::default(), Vec::new());
+    let warnings = warnings(&tracer, Change::of_manifests(changes), &|| true);
+    warnings
+        .into_iter()
+        .map(|warning| warning.message.replace(". `appliance ctl rollback` restores an earlier state", ""))
+        .collect()
+}
+
+#[test]
+fn first_policy_of_a_tier_closes_what_a_profile_has_allowed() {
+    let web = "GlobalNetworkPolicy | name: web | ingress: [{action: Allow, protocol: TCP, destination: {ports: [80]}}]";
+
+    assert_eq!(
+        warnings_for(STORED, web, &[]),
+        [
+            "this also closes 2222/tcp from anywhere to h1: the tier default applies now, and denies what none of its rules allows or passes on"
+        ]
+    );
+}
+
+#[test]
+fn deleted_set_opens_what_a_rule_has_denied_with_it() {
+    let warnings = warnings_for(&format!("{STORED}\n{DATABASE}"), "", &["guests"]);
+
+    assert_eq!(
+        warnings,
+        [
+            "this also opens most ports from 192.0.2.0/24 to h1: GlobalNetworkPolicy(db) decides differently now, because GlobalNetworkSet(guests) is deleted"
+        ]
+    );
+}
+
+#[test]
+fn new_addresses_of_a_set_and_new_rules_of_a_policy_are_named() {
+    let stored = format!("{STORED}\n{DATABASE}");
+    let set = "GlobalNetworkSet | name: guests, labels: {who: guest} | nets: [198.51.100.0/24]";
+    let policy = "GlobalNetworkPolicy | name: db | selector: role == 'db', ingress: [{action: Deny}]";
+
+    assert_eq!(warnings_for(&stored, set, &[]), [""; 0]);
+    assert_eq!(warnings_for(&stored, policy, &[]), [""; 0]);
+}
+
+#[test]
+fn unchanged_policy_in_the_same_write_does_not_hide_the_effect_of_a_label() {
+    let relabelled =
+        "HostEndpoint | name: h1, labels: {role: web} | node: h1, interfaceName: eth0, profiles: [ssh]";
+    let warnings = warnings_for(&format!("{STORED}\n{DATABASE}"), &format!("{relabelled}\n{DATABASE}"), &[]);
+
+    let cause = "GlobalNetworkPolicy(db) no longer applies, because HostEndpoint(h1) changes";
+    assert_eq!(
+        warnings,
+        [
+            format!("this also opens 2222/tcp from 192.0.2.0/24 to h1: {cause}"),
+            format!("this also closes most ports from most addresses to h1: {cause}"),
+        ]
+    );
+}
+
+#[test]
+fn comparison_that_is_cut_short_says_so() {
+    let tracer = Tracer::new(objects(STORED), &ReportedAddresses::default(), Vec::new());
+    let changes = objects(DATABASE).into_iter().map(|object| (object.key(), Some(object))).collect();
+
+    assert_eq!(warnings(&tracer, Change::of_manifests(changes), &|| false), [not_checked()]);
+}

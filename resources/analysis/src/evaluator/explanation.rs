@@ -1,0 +1,136 @@
+//! What decides about a connection, and which other rules match it. The effects of a change are found with these answers.
+
+use appliance_resources::packet::stage::Stage;
+use appliance_resources::packet::{Packet, UNPOLICED};
+use appliance_resources::rule::options::RuleOptions;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, PolicyType, ResourceKey};
+
+use super::Evaluator;
+use super::rule::{Rule, Seen};
+use super::trace::{Reason, RuleResult, StageTrace};
+use super::visit::is_dhcp;
+
+/// The verdict for a connection, with its cause.
+pub(crate) struct Explanation<'a> {
+    pub(crate) verdict: Verdict,
+    pub(crate) reason: Reason<'a>,
+    /// The last rule that has matched in the deciding stage. Unless the reason is `Rule`, that is a Pass, or the limit of a
+    /// failsafe port.
+    pub(crate) last_match: Option<(&'a ResourceKey, RuleResult)>,
+    /// Whether the packet belongs to the DHCP client of the host, which has the reason `Failsafe` too.
+    pub(crate) is_dhcp: bool,
+}
+
+/// The first rule of a policy that matches a packet, whether or not the packet gets that far.
+#[derive(Clone, Copy)]
+pub(crate) struct MatchingRule<'a> {
+    pub(crate) policy: &'a ResourceKey,
+    direction: PolicyType,
+    rule: &'a Rule,
+}
+
+impl Evaluator {
+    /// Whether the host has an endpoint that can deny packets.
+    pub(crate) fn filters(&self) -> bool {
+        self.endpoints.values().any(|endpoint| !endpoint.is_observed)
+    }
+
+    /// Explains the verdict for the connection that begins with this packet.
+    pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
+        let connection = self.evaluate_connection(first);
+        let denied_reply = connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny);
+        let evaluation = denied_reply.unwrap_or(&connection.request);
+
+        let Some(stage) = evaluation.decided_by() else {
+            let has_endpoint = evaluation.stages.iter().any(|stage| stage.endpoint.is_some());
+            let reason = if has_endpoint { Reason::Undecided } else { Reason::NoEndpoint };
+            return Explanation { verdict: evaluation.verdict, reason, last_match: None, is_dhcp: false };
+        };
+        Explanation {
+            verdict: evaluation.verdict,
+            reason: stage.reason,
+            last_match: last_match(stage),
+            is_dhcp: is_dhcp(
+                first.protocol,
+                first.source,
+                first.destination,
+                stage.stage.info().is_ingress(),
+            ),
+        }
+    }
+
+    /// One rule for each wanted policy or profile that matches this packet on its path.
+    pub(crate) fn matching_rules(
+        &self,
+        packet: &Packet,
+        is_wanted: impl Fn(&ResourceKey) -> bool,
+    ) -> Vec<MatchingRule<'_>> {
+        let mut found = Vec::new();
+        for stage in Stage::ALL {
+            let info = stage.info();
+            if !packet.path.hooks().contains(&info.hook) || !self.meets(packet, info.packets) {
+                continue;
+            }
+            let interface = packet.path.interface(info.interface).filter(|name| *name != UNPOLICED);
+            let endpoint = interface.and_then(|name| self.endpoints_at(name).into_iter().flatten().next());
+            let Some(endpoint) = endpoint else { continue };
+
+            let seen = Seen::new(packet, &info);
+            let direction = info.direction();
+            let matches = |rule: &&Rule| {
+                rule.action != Action::Log
+                    && !rule.excludes_port(seen.destination.port())
+                    && rule.mismatch(&seen).is_none()
+            };
+            for policy in endpoint.rules(stage) {
+                if let Some(rule) = policy.of(direction).iter().find(matches)
+                    && is_wanted(&policy.key)
+                {
+                    found.push(MatchingRule { policy: &policy.key, direction, rule });
+                }
+            }
+        }
+        found
+    }
+}
+
+impl<'a> Explanation<'a> {
+    /// The policy or profile whose rule has decided.
+    pub(crate) fn policy(&self) -> Option<&'a ResourceKey> {
+        let (policy, _) = self.last_match?;
+        (self.reason == Reason::Rule).then_some(policy)
+    }
+}
+
+impl MatchingRule<'_> {
+    pub(crate) fn action(&self) -> Action {
+        self.rule.action
+    }
+
+    pub(crate) fn options(&self) -> RuleOptions {
+        self.rule.options
+    }
+
+    pub(crate) fn has_single_port(&self) -> bool {
+        self.rule.only_port().is_some()
+    }
+
+    /// Whether the rule is only for connections that arrive at some interfaces.
+    pub(crate) fn names_arriving_interfaces(&self) -> bool {
+        let [arriving, _] = self.rule.interfaces();
+        !arriving.is_empty()
+    }
+
+    /// Whether this rule reads as an exception to the other one.
+    pub(crate) fn is_narrower_than(&self, other: &MatchingRule<'_>) -> bool {
+        self.direction == other.direction && self.rule.is_narrower_than(other.rule, self.direction)
+    }
+}
+
+fn last_match<'a>(stage: &StageTrace<'a>) -> Option<(&'a ResourceKey, RuleResult)> {
+    stage.steps.iter().rev().find_map(|step| {
+        let rule = step.rule.filter(|rule| rule.mismatch.is_none() && rule.action != Action::Log)?;
+        Some((step.policy, rule))
+    })
+}

@@ -1,0 +1,161 @@
+//! Checks that a command warns of each verdict that it changes without naming it, and that it warns of no others.
+
+use appliance_cli::testing::Output;
+
+use crate::facts::{Facts, Subject};
+use crate::model::Model;
+use crate::step::{Action, Command, Rule, Who};
+use crate::verdicts::{NO_RULE, Probe, Verdict};
+
+/// The causes of a verdict that `protect` and `unprotect` set for their hosts, whatever the rules say.
+const BEFORE_RULES: [&str; 3] = ["not protected", "observed", "SSH"];
+
+/// The causes that the settings of `protect` give to a connection for which no rule decides.
+const WITHOUT_RULE: [&str; 3] = [NO_RULE, "outgoing", "forwarding"];
+
+/// One state of the model. Blocks are left out, because they change only what they name.
+struct State<'a> {
+    model: &'a Model,
+    facts: Facts,
+}
+
+/// A connection whose verdict has changed.
+#[derive(Debug)]
+struct Changed {
+    probe: Probe,
+    is_open: bool,
+    /// The causes of the verdicts before and after the command.
+    causes: [&'static str; 2],
+}
+
+/// Compares the verdicts before and after a command that has succeeded with its warnings.
+pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &Output) -> Result<(), String> {
+    let [before, after] = [before, after].map(State::new);
+    if !is_judged(command, &before, &after) {
+        return Ok(());
+    }
+
+    let changed = changed_verdicts(&before, &after);
+    for (verb, is_open) in [("opens", true), ("closes", false)] {
+        let beginning = format!("Warning: this also {verb} ");
+        let warnings: Vec<&str> = output.err.lines().filter(|line| line.starts_with(&beginning)).collect();
+        let changed: Vec<&Changed> = changed.iter().filter(|one| one.is_open == is_open).collect();
+
+        let unnamed: Vec<&&Changed> = changed.iter().filter(|one| !is_named(one, &before, &after)).collect();
+        let overruled = changed.iter().filter(|one| ends_exception(one, command, &before));
+        for one in unnamed.iter().copied().chain(overruled) {
+            if !output.err.contains("are left out")
+                && !warnings.iter().any(|warning| covers(warning, one.probe))
+            {
+                return Err(format!("no warning says that the command also {verb} {one:?}"));
+            }
+        }
+
+        // A warning about an earlier rule is about connections that the command has named.
+        let is_about_earlier_rule =
+            |warning: &str| warning.contains("deny wins over allow") || warning.contains("spec.order");
+        let is_wrong = |warning: &&&str| {
+            if is_about_earlier_rule(warning) { changed.is_empty() } else { unnamed.is_empty() }
+        };
+        if let Some(warning) = warnings.iter().find(is_wrong) {
+            return Err(format!("the command does what it says, but warns: {warning}"));
+        }
+    }
+    Ok(())
+}
+
+impl State<'_> {
+    fn new(model: &Model) -> State<'_> {
+        let mut facts = model.in_force();
+        facts.retain(|subject, _| {
+            !matches!(
+                subject,
+                Subject::Block(_) | Subject::Ban(_) | Subject::List(_) | Subject::LocalBlock(_)
+            )
+        });
+        State { model, facts }
+    }
+
+    fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.facts.keys().filter_map(|subject| match subject {
+            Subject::Rule(rule) | Subject::LocalRule(rule) => Some(rule),
+            _ => None,
+        })
+    }
+}
+
+/// Whether the node can know all that the model knows about the effect of this command.
+fn is_judged(command: &Command, before: &State<'_>, after: &State<'_>) -> bool {
+    // The start of a trial has told its effect, and a join or a leave has no response with warnings.
+    let has_warnings = !matches!(
+        command.action,
+        Action::Confirm | Action::Abort | Action::Join { .. } | Action::Leave(_) | Action::DeleteNode(_)
+    );
+
+    // Only the hosts know the addresses of DNS names, and the leader updates those of sites after the command.
+    let is_resolved_later = |who: &Who| matches!(who, Who::Domain(_) | Who::SiteOf(_));
+    let has_unknown_addresses =
+        before.rules().chain(after.rules()).any(|rule| rule.other.iter().any(is_resolved_later));
+
+    // The comparison for a change of the cluster leaves out the local rules, which have a warning of their own.
+    let is_local = matches!(command.action, Action::LocalRule { .. });
+    let has_local_rules = before.facts.keys().any(|subject| matches!(subject, Subject::LocalRule(_)));
+
+    // The model has no probes for a protected host that has left the cluster.
+    let is_former_member = |subject: &Subject| matches!(subject, Subject::Protection(host) if !after.model.members.contains_key(host));
+    let has_former_member = before.facts.keys().chain(after.facts.keys()).any(is_former_member);
+
+    has_warnings && !has_unknown_addresses && (is_local || !has_local_rules) && !has_former_member
+}
+
+fn changed_verdicts(before: &State<'_>, after: &State<'_>) -> Vec<Changed> {
+    let compare = |probe: Probe| {
+        let [earlier, later] = [before, after].map(|state| state.model.decide(&state.facts, probe));
+        let [was_open, is_open] = [earlier, later].map(|(verdict, _)| verdict != Verdict::Closed);
+
+        (was_open != is_open).then_some(Changed { probe, is_open, causes: [earlier.1, later.1] })
+    };
+    after.model.probes().into_iter().filter_map(compare).collect()
+}
+
+/// Whether the command has changed a rule for this connection, or the setting of its host that decides.
+fn is_named(changed: &Changed, before: &State<'_>, after: &State<'_>) -> bool {
+    let Changed { probe, causes, .. } = *changed;
+    let subjects = before.facts.keys().chain(after.facts.keys());
+    let mut subjects = subjects.filter(|subject| before.facts.get(subject) != after.facts.get(subject));
+
+    subjects.any(|subject| match subject {
+        Subject::Rule(rule) | Subject::LocalRule(rule) => [before, after].iter().any(|state| {
+            state.facts.contains_key(subject)
+                && state.model.names(rule, probe, &state.facts)
+                && state.model.knows_other(rule, probe.other, &state.facts)
+        }),
+        Subject::GitWeb => causes.contains(&"git-web"),
+        Subject::GitDatabase => causes.contains(&"git-database"),
+        Subject::Protection(host) | Subject::Ssh(host) if *host == probe.host => {
+            causes.iter().any(|cause| BEFORE_RULES.contains(cause))
+                || causes.iter().all(|cause| WITHOUT_RULE.contains(cause))
+        }
+        _ => false,
+    })
+}
+
+/// Whether a `deny` for everybody cuts off a client that an earlier `allow` has named.
+fn ends_exception(changed: &Changed, command: &Command, before: &State<'_>) -> bool {
+    let Action::Add { rule: deny, .. } = *command.action.edit() else { return false };
+    if deny.allows || !deny.other.is_empty() || changed.is_open || changed.causes[0] != "allow" {
+        return false;
+    }
+
+    before.model.rules(&before.facts).iter().any(|(allow, _)| {
+        allow.allows
+            && !allow.other.is_empty()
+            && before.model.names(allow, changed.probe, &before.facts)
+            && before.model.knows_other(allow, changed.probe.other, &before.facts)
+    })
+}
+
+fn covers(warning: &str, probe: Probe) -> bool {
+    let has_port = warning.contains(&format!("{}/tcp", probe.port)) || warning.contains(" ports");
+    has_port && warning.contains(probe.host)
+}
