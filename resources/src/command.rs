@@ -4,6 +4,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::name_list::{NAMED_MAX, first_names};
+use crate::schema::empty_lists::EmptyLists;
 use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
 use crate::{Labels, ResourceKey, Rule, TrialDeletion};
 
@@ -64,6 +66,7 @@ object! {
     /// The hosts to protect. A setting that is omitted stays as it is.
     pub struct ProtectSpec {
         /// The names of members. If omitted at the socket of a host, that host.
+        #[if_empty(Refuse)]
         "hosts" => hosts: Option<Vec<String>>,
         /// All members.
         "all" => all: bool,
@@ -72,6 +75,7 @@ object! {
         /// Ports to open for everybody, such as 443/tcp or https.
         "allow" => allow: Vec<String>,
         /// The only addresses and networks that can reach SSH, or any.
+        #[if_empty(Refuse)]
         "sshFrom" => ssh_from: Option<Vec<String>>,
         /// The only interfaces at which SSH is open, or any.
         "sshOn" => ssh_on: Option<Vec<String>>,
@@ -146,17 +150,21 @@ object! {
     /// The hosts to open.
     pub struct UnprotectSpec {
         /// The names of hosts. If omitted at the socket of a host, that host.
+        #[if_empty(Refuse)]
         "hosts" => hosts: Option<Vec<String>>,
     }
 
     /// One rule for each port. An option that is omitted stays as it is.
     pub struct RuleSpec {
         /// Such as 443/tcp, 53, 6000-6007/udp, https, vrrp, proto/103 or any.
+        #[if_empty(Refuse)]
         "ports" => ports: Vec<String>,
         /// The clients: addresses, networks, hosts, lists, labels such as role=web, all or any. If omitted, everybody; with out,
         /// the host of the socket.
+        #[if_empty(Refuse)]
         "from" => from: Option<Vec<String>>,
         /// The servers, in the same form. If omitted, the host of the socket; with out, everybody.
+        #[if_empty(Refuse)]
         "to" => to: Option<Vec<String>>,
         /// The rule is for the outgoing connections of the clients.
         "out" => out: bool,
@@ -244,6 +252,7 @@ object! {
         /// The revision.
         "revision" => revision: u64,
         /// Restores only these objects.
+        #[if_empty(Refuse)]
         "only" => only: Option<Vec<ObjectName>>,
         /// Restores only the objects that the revision has changed, as they were before it.
         "undo" => undo: bool,
@@ -332,6 +341,23 @@ string_enum! {
 }
 
 impl Command {
+    /// Refuses a request with an empty or null list that would count as omitted, or returns a warning if its field accepts that.
+    pub fn check_empty_lists(value: &Value) -> Result<Option<CommandWarning>, String> {
+        let found = EmptyLists::find(value, &Command::SHAPE);
+        if let Some(path) = found.refused.first() {
+            return Err(format!("{path} is empty; to get its default, omit it"));
+        }
+        if found.warned.is_empty() {
+            return Ok(None);
+        }
+
+        let paths = first_names(&found.warned, NAMED_MAX);
+        let message = format!(
+            "these lists are empty or null, and count as omitted, which can mean \"all\": {paths}. If you mean that, omit them"
+        );
+        Ok(Some(CommandWarning { reason: WarningReason::Other, message }))
+    }
+
     /// Checks the fields of a request. The error names each wrong one.
     pub fn from_value(value: Value) -> Result<Command, String> {
         let (Value::Object(mut object), Shape::Object(fields)) = (value, Command::SHAPE) else {
@@ -366,5 +392,64 @@ impl From<&ResourceKey> for ObjectName {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The text of the warning, which is empty if there is none.
+    fn check(spec: Value) -> Result<String, String> {
+        let warning = Command::check_empty_lists(&json!({"spec": spec}))?;
+        Ok(warning.map(|warning| warning.message).unwrap_or_default())
+    }
+
+    #[test]
+    fn empty_list_is_refused_in_nested_commands_too() {
+        for (spec, path) in [
+            (json!({"protect": {"sshFrom": null}}), "spec.protect.sshFrom"),
+            (json!({"protect": {"with": {"deny": [{"to": []}]}}}), "spec.protect.with.deny[0].to"),
+            (json!({"sync": {"lines": [{}, {"allow": {"from": null}}]}}), "spec.sync.lines[1].allow.from"),
+        ] {
+            assert_eq!(check(spec), Err(format!("{path} is empty; to get its default, omit it")));
+        }
+    }
+
+    #[test]
+    fn accepted_list_that_counts_as_omitted_gets_a_warning() {
+        let ordered = json!([{"action": "Allow", "source": {"nets": []}}]);
+        for (spec, path) in [
+            (json!({"allow": {"on": null}}), "spec.allow.on"),
+            (json!({"deny": {"outOn": null, "at": null}}), "spec.deny.at, spec.deny.outOn"),
+            (json!({"sync": {"agreed": null}}), "spec.sync.agreed"),
+            (json!({"sync": {"lines": [{"protect": {"sshOn": null}}]}}), "spec.sync.lines[0].protect.sshOn"),
+            (json!({"protect": {"with": {"allow": [{"on": null}]}}}), "spec.protect.with.allow[0].on"),
+            (json!({"protect": {"with": {"ingress": ordered}}}), "spec.protect.with.ingress[0].source.nets"),
+        ] {
+            let warning = check(spec).unwrap();
+            assert!(warning.contains(path), "{path}: {warning}");
+        }
+    }
+
+    #[test]
+    fn list_that_means_no_items_gets_no_warning() {
+        let spec = json!({"protect": {"allow": null, "with": {"lists": [], "deny": null}}, "allow": null});
+        assert_eq!(check(spec), Ok(String::new()));
+    }
+
+    /// `ctl` serializes these types, and agrees to an empty difference with an empty list.
+    #[test]
+    fn serialized_command_gets_no_warning() {
+        let batch = BatchSpec { ingress: vec![Rule::default()], ..BatchSpec::default() };
+        let spec = CommandSpec {
+            protect: Some(ProtectSpec { with: Some(batch), ..ProtectSpec::default() }),
+            allow: Some(RuleSpec::default()),
+            sync: Some(SyncSpec { agreed: Some(Vec::new()), ..SyncSpec::default() }),
+            ..CommandSpec::default()
+        };
+        assert_eq!(check(json!(spec)), Ok(String::new()));
     }
 }

@@ -87,6 +87,7 @@ object! {
     /// names begin with "not".
     pub struct EntityRule {
         /// Address ranges, for example 192.0.2.0/24. All ranges of a rule must have the same IP version.
+        #[if_empty(Warn)]
         "nets" => nets: Vec<String>,
         /// Matches the addresses of all endpoints and network sets with these labels, for example: role == 'database'.
         "selector" => selector: String,
@@ -95,6 +96,7 @@ object! {
         /// A Kubernetes service. Policies that are enforced cannot have it, because there are no services here.
         "services" => services: Option<ServiceMatch>,
         /// Ports: numbers, ranges such as "8000:8080", or names of endpoint ports. The rule needs a protocol with ports.
+        #[if_empty(Warn)]
         "ports" => ports: Vec<Port>,
         /// Matches no packet with an address in these ranges.
         "notNets" => not_nets: Vec<String>,
@@ -107,6 +109,7 @@ object! {
         /// Interfaces of the host, as names or as prefixes such as "wg*": for the source where the packet arrives, for the destination
         /// where it leaves. An ingress rule with interfaces of the destination matches only forwarded packets, and so does an egress
         /// rule with those of the source. Calico lacks this field.
+        #[if_empty(Warn)]
         "interfaces" => interfaces: Vec<String>,
         /// DNS names, in an Allow rule for the host's own connections. The destination of an egress rule can have exact names and
         /// patterns such as "*.example.org", as in Calico Enterprise; it matches the addresses in the responses of the host's
@@ -127,6 +130,7 @@ object! {
     #[derive(Eq)]
     pub struct ServiceAccountMatch {
         /// The names of service accounts.
+        #[if_empty(Warn)]
         "names" => names: Vec<String>,
         /// Selects service accounts by their labels.
         "selector" => selector: String,

@@ -12,6 +12,8 @@ pub(crate) trait FieldType {
     const SHAPE: Shape;
     /// What a missing field means.
     const MISSING: Missing = Missing::Empty;
+    /// What an empty or null list causes, unless the field declares something else.
+    const IF_EMPTY: IfEmpty = IfEmpty::Accept;
 }
 
 /// What a missing field means.
@@ -24,6 +26,19 @@ pub(crate) enum Missing {
     Error,
 }
 
+/// What an empty or null list causes in a Command. Stored objects accept both, as in Calico.
+#[derive(Clone, Copy)]
+pub(crate) enum IfEmpty {
+    /// Nothing happens, because the field stands for no items.
+    Accept,
+    /// Null gets a warning, because it counts as an omitted field, which has another meaning than an empty list.
+    WarnOfNull,
+    /// Both get a warning, because a condition without items matches everything.
+    Warn,
+    /// The request is refused.
+    Refuse,
+}
+
 /// Whether a field is not written.
 pub(crate) fn is_omitted<T: FieldType + Default + PartialEq>(value: &T) -> bool {
     matches!(T::MISSING, Missing::Empty) && *value == T::default()
@@ -31,6 +46,10 @@ pub(crate) fn is_omitted<T: FieldType + Default + PartialEq>(value: &T) -> bool 
 
 impl<T: FieldType> FieldType for Option<T> {
     const SHAPE: Shape = T::SHAPE;
+    const IF_EMPTY: IfEmpty = match T::SHAPE {
+        Shape::List(_) => IfEmpty::WarnOfNull,
+        _ => IfEmpty::Accept,
+    };
 }
 
 impl<T: FieldType> FieldType for Vec<T> {
@@ -75,8 +94,9 @@ numbers! {
 
 /// Declares structs for objects in JSON, with their schema.
 ///
-/// Each field has its name in JSON, and a description that `kubectl explain` prints. `as` restricts the values. The names in a list
-/// after the struct are accepted with any value; the fields after the list have no schema of their own.
+/// Each field has its name in JSON, and a description that `kubectl explain` prints. `as` restricts the values, and `if_empty` names
+/// the [`IfEmpty`] of a list. The names in a list after the struct are accepted with any value; the fields after the list have no
+/// schema of their own.
 macro_rules! object {
     ($(
         $(#[doc = $about:literal])+
@@ -85,6 +105,7 @@ macro_rules! object {
             $(
                 $(#[doc = $doc:literal])+
                 $(#[serde($($serde:tt)+)])?
+                $(#[if_empty($if_empty:ident)])?
                 $json:literal => $field:ident: $type:ty $(as $shape:expr)?
             ),* $(,)?
         }
@@ -107,7 +128,9 @@ macro_rules! object {
         impl crate::schema::FieldType for $name {
             const SHAPE: crate::schema::Shape = crate::schema::Shape::Object(crate::schema::Fields {
                 declared: &[$(
-                    crate::schema::Field::new::<$type>($json, concat!($($doc),+))$(.accepting($shape))?
+                    crate::schema::Field::new::<$type>($json, concat!($($doc),+))
+                        $(.accepting($shape))?
+                        $(.with_if_empty(crate::schema::IfEmpty::$if_empty))?
                 ),*],
                 absent: &[],
                 others: &[$($others)?],

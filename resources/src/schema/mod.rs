@@ -7,6 +7,7 @@
 //! the object so that serde accepts it: it removes unknown fields and nulls, corrects the case of field names if the caller
 //! allows it, and replaces wrong values by placeholders.
 
+pub(crate) mod empty_lists;
 pub(crate) mod field_path;
 mod field_type;
 pub(crate) mod shared_list;
@@ -17,7 +18,7 @@ use serde_json::{Map, Value};
 
 use self::unknown_fields::UnknownField;
 pub(crate) use self::{
-    field_type::{FieldType, Missing, is_omitted, object, string_enum},
+    field_type::{FieldType, IfEmpty, Missing, is_omitted, object, string_enum},
     text_check::is_correct_text,
 };
 use crate::field_error::{Cause, FieldErrors, ValueError, quoted_list};
@@ -86,18 +87,24 @@ pub(crate) struct Field {
     pub(crate) description: &'static str,
     pub(crate) shape: Shape,
     pub(crate) is_required: bool,
+    pub(crate) if_empty: IfEmpty,
 }
 
 impl Field {
     /// A field with a value of type `T`.
     pub(crate) const fn new<T: FieldType>(name: &'static str, description: &'static str) -> Field {
-        Field { name, description, shape: T::SHAPE, is_required: matches!(T::MISSING, Missing::Error) }
+        let is_required = matches!(T::MISSING, Missing::Error);
+        Field { name, description, shape: T::SHAPE, is_required, if_empty: T::IF_EMPTY }
     }
 
     /// Replaces the values that the field accepts.
     pub(crate) const fn accepting(self, shape: Shape) -> Field {
-        let Field { name, description, is_required, .. } = self;
-        Field { name, description, shape, is_required }
+        Field { shape, ..self }
+    }
+
+    /// Replaces what an empty or null list causes.
+    pub(crate) const fn with_if_empty(self, if_empty: IfEmpty) -> Field {
+        Field { if_empty, ..self }
     }
 }
 

@@ -31,13 +31,13 @@ use appliance_registry::write::command::{Command, Done, NewTrial};
 use appliance_registry::write::local::LocalCommand;
 use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
-use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
+use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -60,17 +60,13 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let options = call.write_options("CreateOptions")?;
     // After a refusal, a request with an id looks for its earlier result with a write, which a restricted host must not send.
     let mut author = if api.cluster().restricted { call.author()? } else { call.author_with_request_id()? };
-    let Parsed { mut request, now, trial, shows_objects, local } = parse(api, call, read_spec(call, body)?)?;
+    let Parsed { mut request, now, trial, shows_objects, local, warning } = parse(api, call, body)?;
     if let Request::Rules(rules) = &mut request {
         rules.own_host = describe_own_host(api).await;
     }
     if let Some(duration) = local {
         let command = LocalCommand { request: &request, now, duration, dry_run: options.dry_run };
-        return queries::created(
-            wire::KIND,
-            &json!({}),
-            &local_rules::run(api, call, &command, shows_objects).await?,
-        );
+        return respond(local_rules::run(api, call, &command, shows_objects).await?, warning);
     }
     // The members, the history and the warnings have no condition in the write.
     if let Err(error) = api.registry.wait_until_fresh(Freshness::Latest).await {
@@ -149,7 +145,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         api.wait_in_force(&trial.name, revision).await;
         status.trial = Some(trial.name);
     }
-    queries::created(wire::KIND, &json!({}), &status)
+    respond(status, warning)
 }
 
 /// A program that bans runs its commands one after the other, so retries without a quorum would delay its local bans. The node has
@@ -180,32 +176,20 @@ struct Parsed {
     shows_objects: bool,
     /// With `local`, how long its objects last.
     local: Option<Duration>,
+    /// The warning about empty lists in the request.
+    warning: Option<CommandWarning>,
 }
 
-fn read_spec(call: &Call<'_>, body: Bytes) -> Result<CommandSpec, ApiError> {
+fn read_spec(call: &Call<'_>, body: Bytes) -> Result<(CommandSpec, Option<CommandWarning>), ApiError> {
     let object = queries::read_object(call, wire::KIND, &body)?;
-    refuse_empty_lists(&object["spec"]).map_err(Status::bad_request)?;
-    Ok(wire::Command::from_value(object).map_err(Status::bad_request)?.spec)
+    let warning = wire::Command::check_empty_lists(&object).map_err(Status::bad_request)?;
+    let command = wire::Command::from_value(object).map_err(Status::bad_request)?;
+    Ok((command.spec, warning))
 }
 
-/// Go sends an empty list as null, which the decoder reads like an omitted field. For these lists, that would widen the command.
-fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
-    let commands = spec.as_object().into_iter().flatten().map(|(command, fields)| (command.as_str(), fields));
-    let in_batch =
-        ["allow", "deny"].into_iter().filter_map(|verb| spec["protect"]["with"][verb].as_array()).flatten();
-    let lines = spec["sync"]["lines"].as_array().into_iter().flatten().filter_map(Value::as_object);
-    let in_lines = lines.flat_map(|line| line.values()).map(|fields| ("sync.lines", fields));
-    for (command, fields) in commands.chain(in_batch.map(|rule| ("protect.with", rule))).chain(in_lines) {
-        for list in ["ports", "from", "to", "hosts", "sshFrom", "only"] {
-            if fields.get(list).is_some_and(|value| value.is_null() || *value == json!([])) {
-                return Err(format!("spec.{command}.{list} is empty; to get its default, omit it"));
-            }
-        }
-    }
-    Ok(())
-}
+fn parse(api: &Api, call: &Call<'_>, body: Bytes) -> Result<Parsed, ApiError> {
+    let (spec, warning) = read_spec(call, body)?;
 
-fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {
     let mut local = None;
     if spec.local {
         local_rules::authorise(call)?;
@@ -217,7 +201,13 @@ fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiErr
     };
     let request =
         Request::parse(&spec, Defaults { host: own_host(api, call), now }).map_err(Status::bad_request)?;
-    Ok(Parsed { request, now, trial: spec.trial, shows_objects: spec.show_objects, local })
+    Ok(Parsed { request, now, trial: spec.trial, shows_objects: spec.show_objects, local, warning })
+}
+
+/// The response, with the warning of [`Parsed`].
+fn respond(mut status: CommandStatus, warning: Option<CommandWarning>) -> Answer {
+    status.warnings.extend(warning);
+    queries::created(wire::KIND, &json!({}), &status)
 }
 
 /// The host on which the client runs, if it uses the socket.

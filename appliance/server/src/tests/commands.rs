@@ -96,6 +96,17 @@ async fn wrong_request_names_its_cause_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn null_list_of_interfaces_gives_a_warning() {
+    let api = protected().await;
+    let status = run(&api, json!({"allow": {"ports": ["80"], "on": null}})).await;
+    assert_warns(&status, "Other", "spec.allow.on");
+
+    let local = json!({"allow": {"ports": ["81"], "on": null, "forSeconds": 60}, "local": true});
+    let reply = api.post(&format!("{PATH}?dryRun=All"), json!({"spec": local})).await;
+    assert_warns(&reply.value()["status"], "Other", "spec.allow.on");
+}
+
+#[tokio::test]
 async fn unexpected_end_or_limit_gives_a_warning() {
     let api = protected().await;
     run(&api, json!({"allow": {"ports": ["81"], "forSeconds": 3_600}})).await;
