@@ -116,8 +116,8 @@ impl List {
         let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
         before.sort_unstable();
         let followed = list_source::find(source, name)?;
-        self.origin.plan(name, followed.as_ref(), plan)?;
-        let nets = self.without_omissions(source, plan, purpose, &before)?;
+        let download = self.origin.plan(name, followed.as_ref(), plan)?;
+        let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before)?;
         self.check_change(&before, &nets, followed.as_ref(), plan)?;
         plan.say(self.describe(&before, &nets, purpose));
         self.write_parts(source, plan, purpose, &nets, &stored)
@@ -129,9 +129,10 @@ impl List {
         source: &dyn Source,
         plan: &mut Plan,
         purpose: Purpose,
+        download: Option<&ListSourceSpec>,
         before: &[IpNet],
     ) -> Result<Vec<IpNet>, PlanError> {
-        let mut omissions = match self.origin.spec() {
+        let mut omissions = match download {
             Some(spec) if spec.block => vec![Omission::private(), Omission::ssh_clients(source)?],
             Some(spec) if spec.public_only => vec![Omission::private()],
             _ => Vec::new(),

@@ -40,25 +40,28 @@ impl Origin {
         }
     }
 
-    /// Plans the ListSource of a list, whose current state is `stored`.
+    /// Plans the ListSource of a list, whose current state is `stored`. Returns the settings that the download must follow.
     pub(crate) fn plan(
         &self,
         name: &str,
         stored: Option<&ListSource>,
         plan: &mut Plan,
-    ) -> Result<(), String> {
+    ) -> Result<Option<ListSourceSpec>, String> {
         let object = stored.cloned().map(AnyResource::from);
         match self {
             Origin::File if stored.is_some() => {
                 let delete = command_line(["delete", "listsource", name]);
-                return Err(format!(
+                Err(format!(
                     "the list {name} follows a URL, so its next download would undo this change. To end that: {delete}"
-                ));
+                ))
             }
             Origin::Refresh(spec) if stored.is_none_or(|stored| stored.spec != *spec) => {
-                return Err(format!("{} has changed during the download; try again", key(name)));
+                Err(format!("{} has changed during the download; try again", key(name)))
             }
-            Origin::File | Origin::Refresh(_) => plan.depend_on(key(name), object.as_ref()),
+            Origin::File | Origin::Refresh(_) => {
+                plan.depend_on(key(name), object.as_ref());
+                Ok(self.spec().cloned())
+            }
             Origin::Urls(spec) => {
                 let mut spec = spec.clone();
                 if spec.every.is_none() {
@@ -76,13 +79,12 @@ impl Origin {
                 if stored.is_none_or(|stored| stored.spec.urls != spec.urls) {
                     plan.warn(WarningReason::Other, READABLE);
                 }
-                plan.put(
-                    ListSource { metadata: metadata(name, object.as_ref()), spec }.into(),
-                    object.as_ref(),
-                );
+
+                let source = ListSource { metadata: metadata(name, object.as_ref()), spec: spec.clone() };
+                plan.put(source.into(), object.as_ref());
+                Ok(Some(spec))
             }
         }
-        Ok(())
     }
 }
 
