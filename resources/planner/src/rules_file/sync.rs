@@ -11,6 +11,7 @@ use appliance_resources::{AnyResource, ResourceKey};
 use ipnet::IpNet;
 
 use super::file::{NewList, Numbered, RulesFile, at_line};
+use super::kept_lists;
 use super::state::{Objects, PermanentRule, Protection, State};
 use crate::as_command::Settings;
 use crate::fleet::{self, Fleet};
@@ -340,7 +341,8 @@ impl<'a> Planner<'a> {
     fn finish(mut self) -> Result<Plan, PlanError> {
         let after = self.objects.state(&self.plan);
         let mut difference = difference(self.state, &after);
-        let left_alone = left_alone(&after);
+        let mut left_alone = left_alone(&after);
+        left_alone.extend(kept_lists::warnings(self.file, &after));
         // A download can have another content each time, and its URL is in a line of its own.
         if let Some(agreed) = &self.file.agreed
             && let Some(line) = difference.iter().find(|line| !agreed.contains(*line))
