@@ -144,6 +144,12 @@ impl Console {
         self.print_err(&format!("Warning: {}\n", printable(warning)));
     }
 
+    /// Prints a warning that has this reason in the result of `--json`.
+    pub(crate) fn warn_with_reason(&mut self, reason: WarningReason, warning: &str) {
+        self.outcome.record().note_warning(reason, warning);
+        self.warn(warning);
+    }
+
     /// The place where a client adds warnings from nodes.
     pub(crate) fn warnings(&self) -> Warnings {
         self.warnings.clone()

@@ -69,6 +69,8 @@ pub(crate) struct Environment {
     ssh_ports: fn() -> BTreeSet<u16>,
     /// The command that opens a file for editing.
     pub(crate) editor: String,
+    /// The words of the command line, whose order the parsed arguments do not keep.
+    pub(crate) words: Vec<String>,
     variables: EnvironmentVariables,
     flags: ConnectionFlags,
     pub(crate) reason: Option<String>,
@@ -99,6 +101,7 @@ impl Environment {
             ssh_ports: ssh::of_processes,
             counts_logins: counts_logins(args),
             editor: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_string()),
+            words: std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect(),
             variables: variables(),
             flags: args.connection.clone(),
             reason: args.general.reason.clone(),
@@ -134,6 +137,7 @@ impl Environment {
             ssh_ports: BTreeSet::new,
             counts_logins: false,
             editor: "false".to_string(),
+            words: Vec::new(),
             variables: EnvironmentVariables::default(),
             flags: args.connection.clone(),
             reason: args.general.reason.clone(),

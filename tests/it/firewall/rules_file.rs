@@ -193,6 +193,17 @@ fn file_as_people_save_it_means_the_same_and_a_bad_line_is_named() {
 }
 
 #[test]
+fn word_of_a_text_that_counts_as_a_port_gets_a_warning() {
+    let testbed = protected();
+    let node = &testbed.node;
+    let synced = sync(node, "--dry-run", "allow 80 --to h1\nallow 5432/tcp --to h1 --comment ticket 88\n");
+    assert_has(&synced.err, &["Warning: standard input, line 2:", "--comment 'ticket 88'"]);
+
+    let denied = json(&ctl(node, "deny 25/tcp --reason ticket 88 --dry-run --json"));
+    assert_eq!(denied["warnings"][0]["reason"], "ClosesMore", "{denied}");
+}
+
+#[test]
 fn sources_of_lists_are_in_the_file_and_are_not_downloaded_again() {
     let (testbed, server) = with_server();
     let node = &testbed.node;

@@ -2,10 +2,11 @@
 
 use appliance_planner::ports::Ports;
 use appliance_planner::request::NO_LIMIT;
+use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, RuleSpec};
 
 use super::send::{Command, if_given};
-use super::{list, name_check};
+use super::{list, name_check, stray_ports};
 use crate::args::firewall::{Allow, Deny, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -14,6 +15,8 @@ use crate::exit::{CommandError, ExitStatus};
 const SYSTEM_SERVICES: &str = "/etc/services";
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    stray_ports::warn(&mut env.console, &env.words, Action::Allow, &args.rule, None);
+
     let allow = Some(allow_spec(args, &system_services(), env)?);
     let spec = CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() };
     if !args.no_lookup {
@@ -23,6 +26,8 @@ pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitSta
 }
 
 pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    stray_ports::warn(&mut env.console, &env.words, Action::Deny, &args.rule, None);
+
     let deny = Some(deny_spec(args, &system_services(), env)?);
     Command::new(env, CommandSpec { deny, local: args.rule.local, ..CommandSpec::default() })?
         .run(env, &args.change)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_planner::rules_file::at_line;
 use appliance_resources::command::{SyncLine, UnprotectSpec};
-use appliance_resources::text;
+use appliance_resources::{Action, text};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches};
 
@@ -12,7 +12,7 @@ use super::words::{self, Line};
 use crate::args::firewall::{ChangeFlags, ListFlags};
 use crate::args::rules_file::FileCommand;
 use crate::commands::firewall::send::if_given;
-use crate::commands::firewall::{block, list, protect, rule};
+use crate::commands::firewall::{block, list, protect, rule, stray_ports};
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::usage::ufw;
@@ -45,7 +45,8 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
         Parser { commands: FileCommand::command(), folder: path.parent().unwrap_or(Path::new("")) };
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
     for Line { number, words, hint } in words::split(&text) {
-        match words.map_err(CommandError).and_then(|words| parser.line(&words, env)) {
+        let place = format!("{name}, line {number}");
+        match words.map_err(CommandError).and_then(|words| parser.line(&words, &place, env)) {
             Ok(line) => lines.push(SyncLine { number, ..line }),
             Err(CommandError(why)) => {
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -67,7 +68,13 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
 }
 
 impl Parser<'_> {
-    fn line(&mut self, words: &[String], env: &mut Environment) -> Result<SyncLine, CommandError> {
+    /// `place` names the file and the line for warnings.
+    fn line(
+        &mut self,
+        words: &[String],
+        place: &str,
+        env: &mut Environment,
+    ) -> Result<SyncLine, CommandError> {
         if let Some(reply) = ufw::translate(&Vec::from_iter(words.iter().map(String::as_str))) {
             return Err(one_line(&reply).into());
         }
@@ -86,11 +93,13 @@ impl Parser<'_> {
             FileCommand::Allow(mut args) => {
                 check_flags(&args.change, &[("--local", args.rule.local)])?;
                 self.locate(&mut args.rule.list)?;
+                stray_ports::warn(&mut env.console, words, Action::Allow, &args.rule, Some(place));
                 line.allow = Some(rule::allow_spec(&args, NO_SERVICES, env)?);
             }
             FileCommand::Deny(mut args) => {
                 check_flags(&args.change, &[("--local", args.rule.local), ("--sever", args.sever)])?;
                 self.locate(&mut args.rule.list)?;
+                stray_ports::warn(&mut env.console, words, Action::Deny, &args.rule, Some(place));
                 line.deny = Some(rule::deny_spec(&args, NO_SERVICES, env)?);
             }
             FileCommand::Block(mut args) => {
