@@ -64,7 +64,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             all(r#"POST /apis/appliance/v1/commands {"spec":{"refresh":{"list":"x"}}}; DELETE /apis/appliance/v1/listsources/x"#),
         ),
         ("change the Node of the own host, with its labels", all("PUT /apis/projectcalico.org/v3/nodes/n2")),
-        ("write settings, URLs of lists and other Nodes; run `protect`, `unprotect` and `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
+        ("write settings, URLs of lists and other Nodes; protect a new host or change its SSH options; run `unprotect` and `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
         ("write a Disarm through the API", all("PUT /apis/appliance/v1/disarms/n2; DELETE /apis/appliance/v1/disarms/n2")),
         (
             "manage members, tokens, credentials and the CA; download a snapshot; `recover`",

@@ -18,6 +18,12 @@ async fn protected() -> Harness {
 
 /// Adds a member with SSH on port 2222, and protects it.
 async fn join(api: &Harness, number: u64) -> Value {
+    let name = add_member(api, number).await;
+    run(api, json!({"protect": {"hosts": [name], "sshPorts": [2222]}})).await
+}
+
+/// Returns its name.
+async fn add_member(api: &Harness, number: u64) -> String {
     let (id, name) = (MemberId(number), format!("n{number}"));
     let member = MemberRecord::new(id, &name, OffsetDateTime::now_utc());
     let puts = [
@@ -30,7 +36,7 @@ async fn join(api: &Harness, number: u64) -> Value {
         .await
         .unwrap();
     create(api, "nodes", &name, json!({})).await;
-    run(api, json!({"protect": {"hosts": [name], "sshPorts": [2222]}})).await
+    name
 }
 
 /// Returns the revision.
@@ -146,6 +152,38 @@ async fn refusal_names_the_role_that_is_needed() {
     ] {
         let summary = api.as_role("user", role).post(PATH, json!({"spec": spec})).await.summary();
         assert!(summary.starts_with("403") && summary.contains(needed), "{summary}");
+    }
+}
+
+/// The manual has these forms in `docs/team/security.md`.
+#[tokio::test]
+async fn operator_can_run_protect_unless_it_changes_the_failsafe_ports() {
+    let api = protected().await;
+    let new_host = add_member(&api, 2).await;
+    let operator = api.as_role("user", Role::Operator);
+    let protect = |field: &str, value: Value| {
+        let mut spec = json!({"protect": {"hosts": ["n1"], "sshPorts": [2222]}});
+        spec["protect"][field] = value;
+        spec
+    };
+
+    for (field, value) in [
+        ("allow", json!(["https"])),
+        ("labels", json!({"role": "web"})),
+        ("outgoing", json!("closed")),
+        ("forward", json!("closed")),
+        ("guests", json!(["br9"])),
+        ("observe", json!(true)),
+        ("observe", json!(false)),
+    ] {
+        assert_eq!(run(&operator, protect(field, value)).await["changed"], true, "{field}");
+    }
+
+    for (field, value) in
+        [("hosts", json!([new_host])), ("sshPorts", json!([22])), ("sshFrom", json!(["192.0.2.1"]))]
+    {
+        let summary = operator.post(PATH, json!({"spec": protect(field, value)})).await.summary();
+        assert!(summary.starts_with("403") && summary.contains("the role admin"), "{field}: {summary}");
     }
 }
 
