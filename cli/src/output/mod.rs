@@ -6,6 +6,7 @@
 //! `status` and the `preview` of `protect` describe a host. They share `rule_table` and `service_lines`.
 
 pub(crate) mod boxed_table;
+pub(crate) mod closed_ports;
 pub(crate) mod cluster_status;
 pub(crate) mod columns;
 pub(crate) mod csv;

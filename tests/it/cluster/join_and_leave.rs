@@ -106,6 +106,18 @@ fn running_node_joins_in_the_same_process_and_stores_no_token() {
 }
 
 #[test]
+fn join_with_a_label_names_the_ports_that_it_closes() {
+    let two = TwoClusters::start();
+    let _ = two.other.ctl(&["allow", "8056/tcp", "--to", "role=db"]).success();
+    let token = two.other.ctl(&["token", "create", "--label", "role=db"]).success();
+
+    let printed = two.testbed.node.ctl_with(&["join", OTHER, "--json"], &token).success();
+    let result: serde_json::Value = serde_json::from_str(&printed).expect("the result is JSON");
+    assert_eq!(result["warnings"][0]["reason"], "ClosesMore", "{printed}");
+    assert!(printed.contains("8055/tcp") && !printed.contains("8056/tcp"), "{printed}");
+}
+
+#[test]
 fn refused_join_changes_nothing() {
     let two = TwoClusters::start();
     let node = &two.testbed.node;

@@ -3,25 +3,34 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::members::{MemberName, Switch};
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
+use appliance_resources::command::WarningReason;
 use appliance_resources::host::state::Protection;
 use appliance_resources::{EnforcementState, Kind, ResourceKey};
+use serde_json::json;
+use tokio::time::timeout;
 
 use super::args::Join;
 use super::{cluster_error, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::commands::firewall;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::output::closed_ports;
 use crate::response::decode;
 
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Time limit for the list of this host's ports, which must not hold up the join.
+const EXPOSURE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The beginning of each join token.
 const TOKEN_PREFIX: &str = "at1.";
@@ -60,18 +69,48 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
             .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
         return Ok(ExitStatus::Success);
     }
+
+    let before = own_exposure(&client).await.ok();
     let member: MemberName = decode(&post(&client, path::SWITCH, &request).await?)?;
-    env.console.outcome().record().changed = earlier.as_ref() != Some(&member.id);
+    let is_new_member = earlier.as_ref() != Some(&member.id);
+    env.console.outcome().record().changed = is_new_member;
     env.console.err(&format!("Accepted as {}; waiting for the policy\n", member.name));
     let status = wait_until_following(&client, &member).await?;
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     env.console.out(&format!("{name} is a member of cluster {cluster}, with {others} more.\n"));
+
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
     let state = report.ok().and_then(|report| host_states::of_report(&report, &[]));
     if state.is_some_and(|state| state.protection == Protection::Open && state.is_unprotected()) {
         env.console.out("No HostEndpoint applies to it, so it accepts all traffic. To protect it: appliance ctl protect\n");
     }
+    if is_new_member {
+        warn_of_closed_ports(env, &client, before.as_ref()).await;
+    }
     Ok(ExitStatus::Success)
+}
+
+/// The host has joined, so a failure of the query is only a warning.
+async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Option<&HostExposure>) {
+    match own_exposure(client).await {
+        Ok(after) => {
+            if let Some(warning) = closed_ports::warning(before, &after) {
+                env.console.warn_with_reason(WarningReason::ClosesMore, &warning);
+            }
+        }
+        Err(CommandError(why)) => env.console.warn(&format!(
+            "cannot check whether the join has closed listening ports: {why}; `appliance ctl status` lists them"
+        )),
+    }
+}
+
+async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
+    let Ok(response) = timeout(EXPOSURE_TIMEOUT, firewall::status::ask(client, json!({}))).await else {
+        return Err("the node does not respond in time".into());
+    };
+
+    let host = response?.hosts.into_iter().find(|host| host.answered);
+    host.ok_or_else(|| "the node has not listed its ports".into())
 }
 
 async fn wait_until_following(client: &Client, member: &MemberName) -> Result<ClusterStatus, String> {

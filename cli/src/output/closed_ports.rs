@@ -1,0 +1,94 @@
+//! The warning about the services of a host that its join has closed.
+
+use appliance_analysis::exposure::{Audience, HostExposure, Service};
+use appliance_planner::text::command_line;
+use appliance_resources::host::state::GapKind;
+
+use super::{first_names, service_lines};
+
+/// Services that the text describes. Its command has all of them.
+const SERVICES_MAX: usize = 12;
+
+/// `None` if the join has closed nothing. Without `before`, each service counts as open before the join.
+pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Option<String> {
+    if after.exposure.endpoints.is_empty() || after.state().has_gap(GapKind::Disabled) {
+        return None;
+    }
+
+    let was_closed = |service: &Service| {
+        let mut earlier = before.into_iter().flat_map(own_services);
+        earlier.any(|old| (old.protocol, old.port) == (service.protocol, service.port) && !is_open(old))
+    };
+    // Directly after the join, the kernel can still lack the policy, which counts as a gap.
+    let closes = |service: &&Service| (!is_open(service) || service.is_open_by_gap) && !was_closed(service);
+    let closed: Vec<&Service> = own_services(after).filter(closes).collect();
+    if closed.is_empty() {
+        return None;
+    }
+
+    let host = &after.name;
+    let described = first_names(closed.iter().copied().map(describe), SERVICES_MAX);
+    let ports = Vec::from_iter(closed.iter().copied().map(service_lines::name)).join(",");
+    let command = command_line(["allow", &ports, "--to", host]);
+    Some(format!(
+        "the join closes these listening ports of {host}: {described}. To open them for everybody, or with --from for some clients: {command}"
+    ))
+}
+
+/// The services that `allow` opens: neither the ports of the cluster, nor those of addresses that the host only forwards.
+fn own_services(host: &HostExposure) -> impl Iterator<Item = &Service> {
+    let exposure = &host.exposure;
+    let all = exposure.services.iter().chain(&exposure.protocols);
+    all.filter(move |service| {
+        service.forwarded_at.is_none() && !exposure.cluster_ports.contains(&service.port)
+    })
+}
+
+/// Whether other machines can connect. A protected host keeps DNS and DHCP open for its guests.
+fn is_open(service: &Service) -> bool {
+    service.is_open && service.audience != Some(Audience::Guests)
+}
+
+fn describe(service: &Service) -> String {
+    let name = service_lines::name(service);
+    if service.process.is_empty() { name } else { format!("{name} ({})", service.process) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn host(services: Value) -> HostExposure {
+        let host = json!({"name": "db1", "endpoints": [{}], "clusterPorts": [6443], "services": services});
+        serde_json::from_value(host).unwrap()
+    }
+
+    #[test]
+    fn only_ports_that_were_open_to_other_machines_are_named() {
+        let before = host(json!([
+            {"protocol": 17, "port": 67, "isOpen": true, "audience": "guests"},
+            {"protocol": 6, "port": 25},
+        ]));
+        let after = host(json!([
+            {"protocol": 6, "port": 22, "isOpen": true},
+            {"protocol": 6, "port": 25},
+            {"protocol": 17, "port": 53, "isOpen": true, "audience": "guests"},
+            {"protocol": 17, "port": 67, "isOpen": true, "audience": "guests"},
+            {"protocol": 6, "port": 5432, "process": "postgres"},
+            {"protocol": 6, "port": 6443},
+        ]));
+
+        let text = warning(Some(&before), &after).unwrap();
+        assert!(text.contains("of db1: 53/udp, 5432/tcp (postgres). "), "{text}");
+        assert!(text.ends_with("appliance ctl allow 53/udp,5432/tcp --to db1"), "{text}");
+        assert_eq!(warning(Some(&after), &after), None);
+    }
+
+    #[test]
+    fn port_is_named_before_the_kernel_has_the_policy() {
+        let after = host(json!([{"protocol": 6, "port": 5432, "isOpen": true, "isOpenByGap": true}]));
+        assert!(warning(None, &after).is_some());
+    }
+}
