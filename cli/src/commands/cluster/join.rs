@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use appliance_analysis::exposure::HostExposure;
+use appliance_analysis::exposure::{ExposureStatus, HostExposure};
 use appliance_protocol::members::{MemberName, Switch};
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
@@ -17,7 +17,6 @@ use super::args::Join;
 use super::{cluster_error, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::firewall;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::environment::Environment;
@@ -28,6 +27,8 @@ use crate::response::decode;
 
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);
+
+const EXPOSURES: &str = "/apis/appliance/v1/exposures";
 
 /// Time limit for the list of this host's ports, which must not hold up the join.
 const EXPOSURE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -105,11 +106,13 @@ async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Op
 }
 
 async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
-    let Ok(response) = timeout(EXPOSURE_TIMEOUT, firewall::status::ask(client, json!({}))).await else {
+    let query = json!({"spec": {}});
+    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.create(EXPOSURES, &query)).await else {
         return Err("the node does not respond in time".into());
     };
 
-    let host = response?.hosts.into_iter().find(|host| host.answered);
+    let status: ExposureStatus = decode(&response?["status"])?;
+    let host = status.hosts.into_iter().find(|host| host.answered);
     host.ok_or_else(|| "the node has not listed its ports".into())
 }
 

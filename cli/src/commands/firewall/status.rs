@@ -50,7 +50,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
 }
 
 /// Creates an Exposure with this `spec`.
-pub(crate) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
+pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
     let mut status: ExposureStatus = decode(&stored::query(client, "exposures", spec).await?)?;
     // An older node sends no state, and its list of ports ignores the gaps.
     for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {
