@@ -81,8 +81,8 @@ object! {
         "sshOn" => ssh_on: Option<Vec<String>>,
         /// The ports of SSH. If omitted, each host looks for its SSH server.
         "sshPorts" => ssh_ports: Vec<u16> as Shape::List(&Shape::Integer(1, 65_535)),
-        /// With closed, outgoing connections except DNS need a rule.
-        "outgoing" => outgoing: Option<String> as Shape::Enum(&["open", "closed"]),
+        /// With closed, outgoing connections except DNS need a rule. With observe, they pass, and the host records those without one.
+        "outgoing" => outgoing: Option<String> as Shape::Enum(&["open", "observe", "closed"]),
         /// With closed, forwarded connections need a rule, except those to published ports.
         "forward" => forward: Option<String> as Shape::Enum(&["open", "closed"]),
         /// The bridges of guests whose names are not well known, or none.

@@ -115,10 +115,10 @@ impl Model {
             let mut labels = labels(&self.stored, host).or(self.nodes.get(host)).cloned().unwrap_or_default();
             labels.extend(protect.labels.iter().copied());
             for (key, value) in [(OUTGOING, protect.outgoing), (FORWARD, protect.forward)] {
-                if value == Some("closed") {
-                    labels.insert(key, "closed");
-                } else if value.is_some() {
+                if value == Some("open") {
                     labels.remove(key);
+                } else if let Some(value) = value {
+                    labels.insert(key, value);
                 }
             }
 

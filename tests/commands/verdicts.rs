@@ -154,7 +154,7 @@ impl Model {
             (open, "allow")
         } else if way == Way::Forwarded && !labels.contains_key(FORWARD) {
             (Verdict::Open, "forwarding")
-        } else if way == Way::Out && !labels.contains_key(OUTGOING) {
+        } else if way == Way::Out && labels.get(OUTGOING) != Some(&"closed") {
             (Verdict::Open, "outgoing")
         } else {
             (Verdict::Closed, NO_RULE)

@@ -79,8 +79,8 @@ pub(crate) struct Protect {
     /// The port of SSH [default: those on which the host's SSH server listens]
     #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) ssh_port: Vec<u16>,
-    /// With `closed`, outgoing connections except DNS need `allow --out`
-    #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
+    /// With `closed`, outgoing connections except DNS need `allow --out`; with `observe`, they pass and are recorded
+    #[arg(long, value_name = "open|observe|closed", value_parser = ["open", "observe", "closed"], hide_possible_values = true)]
     pub(crate) outgoing: Option<String>,
     /// With `closed`, forwarded connections need `allow --forward`, also those of containers and other guests
     #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]

@@ -63,6 +63,9 @@ pub(crate) fn render(host: &HostExposure) -> String {
             "rootless containers and those in the host's network, which connect as the host",
         ));
     }
+    if exposure.endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) {
+        lines.push(line("Outgoing", "open, and recorded for `drops` and `suggest`"));
+    }
     lines.append(&mut advice);
     lines.extend(status::problems(host).iter().map(|problem| format!("Problem: {problem}")));
     let lines: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();

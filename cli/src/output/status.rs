@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
+use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED, observes_outgoing};
 
 use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
 use super::table::Table;
@@ -49,6 +49,11 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     head.extend(all_problems(host).iter().map(|problem| format!("Problem: {problem}")));
     if protection == Protection::Observed {
         head.push(format!("All ports are open. These rules apply after: appliance ctl protect {name}"));
+    }
+    if exposure.endpoints.iter().any(|endpoint| observes_outgoing(&endpoint.labels)) {
+        head.push(format!(
+            "Outgoing connections are only observed. To close them: appliance ctl suggest --to {name} --enforce"
+        ));
     }
     let mut tables = String::new();
     for endpoint in &exposure.endpoints {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::stage::PolicyClass;
-use appliance_resources::protection::{Bridge, Scope};
+use appliance_resources::protection::{Bridge, Outgoing, Scope};
 use appliance_resources::{PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 
@@ -73,6 +73,11 @@ impl Structure {
         self.policies.iter().chain(&self.profiles)
     }
 
+    /// The setting of `protect --outgoing`. Any other host counts as open.
+    pub(crate) fn outgoing(&self) -> Outgoing {
+        self.protected.as_ref().map_or(Outgoing::Open, |host| host.outgoing)
+    }
+
     /// Whether any packet can be rejected instead of dropped.
     pub(crate) fn rejects(&self) -> bool {
         self.settings.reject
@@ -88,8 +93,8 @@ pub struct Protected {
     pub scope: Scope,
     /// The bridges of its guests that have no endpoint.
     pub bridges: BTreeMap<String, Bridge>,
-    /// Whether its outgoing connections need a rule.
-    pub closes_outgoing: bool,
+    /// What happens to its outgoing connections without a rule. The policy enforces that, so only the records depend on this.
+    pub outgoing: Outgoing,
 }
 
 /// Which blocked addresses a set has.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
-use appliance_resources::protection::{self, Scope};
+use appliance_resources::protection::{Outgoing, Scope};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
@@ -105,8 +105,7 @@ impl NodePolicyInputs<'_> {
         let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
         let scope = Scope::of(any)?;
         let bridges = names.filter_map(|name| Some((name.clone(), scope.bridge(name)?))).collect();
-        let closes_outgoing = protection::closes_outgoing(&any.metadata.labels);
-        Some(Protected { scope, bridges, closes_outgoing })
+        Some(Protected { scope, bridges, outgoing: Outgoing::of(&any.metadata.labels) })
     }
 
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint<'_>> {

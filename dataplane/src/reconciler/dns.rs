@@ -12,6 +12,7 @@ use std::time::Duration;
 use appliance_host::network::resolvers;
 use appliance_resources::PolicyType;
 use appliance_resources::host::state::{Gap, GapKind};
+use appliance_resources::protection::Outgoing;
 use appliance_resources::rule::domain;
 use tokio::time::Instant;
 
@@ -76,7 +77,7 @@ pub(super) struct Dns {
 
 impl Needs {
     fn add(&mut self, structure: &Structure) {
-        self.explains |= structure.protected.as_ref().is_some_and(|host| host.closes_outgoing)
+        self.explains |= structure.outgoing() != Outgoing::Open
             || structure.endpoints.values().any(|endpoint| endpoint.is_observed);
         if !structure.policies.has_domains() {
             return;

@@ -13,7 +13,7 @@ use appliance_resources::packet::UDP;
 use appliance_resources::packet::stage::{
     AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo,
 };
-use appliance_resources::protection::is_tier_of_commands;
+use appliance_resources::protection::{Outgoing, is_tier_of_commands};
 use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
 
@@ -89,7 +89,8 @@ impl<'a> EndpointChain<'a, '_> {
         let structure = self.table.structure;
         let protected =
             if structure.any_interface.as_ref() == Some(key) { structure.protected.as_ref() } else { None };
-        if let (Some(host), Stage::Output | Stage::OutputTranslated) = (protected, stage) {
+        let is_outgoing = matches!(stage, Stage::Output | Stage::OutputTranslated);
+        if is_outgoing && let Some(host) = protected {
             if let Some(jump) = protected_host::needed_connections(self.table, host) {
                 self.push("DNS and DHCP", vec![jump]);
             }
@@ -98,7 +99,8 @@ impl<'a> EndpointChain<'a, '_> {
         if protected.is_some() && stage == Stage::ForwardIngress {
             self.push("bridged neighbour discovery", protected_host::bridged_discovery());
         }
-        if !endpoint.staged.is_empty() {
+        let observes_outgoing = protected.is_some_and(|host| host.outgoing == Outgoing::Observed);
+        if !endpoint.staged.is_empty() || (is_outgoing && observes_outgoing) {
             self.sample();
         }
         if let Some(staged) = staged_chains::render(self.table, stage, key, endpoint) {

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The mark names the rule: a denied packet does not need it any more. The counter of `denied` has the exact total, because no
-//! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections.
+//! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections,
+//! and a host with `--outgoing observe` sends its outgoing ones.
 
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::options::Limit;

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use appliance_resources::packet::live_trace::Step;
+use appliance_resources::protection::Outgoing;
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::live_trace::steps::built_in;
@@ -29,8 +30,12 @@ impl RuleNames {
         }
     }
 
-    /// Whether an endpoint is observed, or has staged policies.
+    /// Whether an endpoint is observed in any direction, or has staged policies.
     pub fn has_preview(&self) -> bool {
+        if self.structures.iter().any(|structure| structure.outgoing() == Outgoing::Observed) {
+            return true;
+        }
+
         let mut endpoints = self.structures.iter().flat_map(|structure| structure.endpoints.values());
         endpoints.any(|endpoint| {
             endpoint.is_observed || !endpoint.staged.is_empty() || !endpoint.replacing.is_empty()

@@ -10,7 +10,7 @@ use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
-use appliance_resources::protection::{self, COMMENT, FORWARD, OUTGOING, Ssh, comment_text};
+use appliance_resources::protection::{self, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{
     AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule,
@@ -77,7 +77,7 @@ pub struct Change {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Settings {
     pub(crate) labels: Labels,
-    pub(crate) closes_outgoing: bool,
+    pub(crate) outgoing: Outgoing,
     pub(crate) closes_forwarding: bool,
     pub(crate) guests: Vec<String>,
     pub(crate) observes: bool,
@@ -311,19 +311,23 @@ impl Settings {
     pub(crate) fn of(endpoint: &HostEndpoint) -> Settings {
         let mut labels = endpoint.metadata.labels.clone();
         labels.retain(|key, value| protection::check_label(key, value).is_ok());
-        let [closes_outgoing, closes_forwarding] =
-            [OUTGOING, FORWARD].map(|key| labels.remove(key).is_some_and(|value| value == "closed"));
-        let (guests, observes) = (endpoint.spec.guest_bridges.clone(), endpoint.is_observed());
-        Settings { labels, closes_outgoing, closes_forwarding, guests, observes }
+
+        // These two labels have flags of their own.
+        let outgoing = Outgoing::of(&labels);
+        labels.remove(OUTGOING);
+        let closes_forwarding = labels.remove(FORWARD).is_some_and(|value| value == "closed");
+
+        let guests = endpoint.spec.guest_bridges.clone();
+        Settings { labels, outgoing, closes_forwarding, guests, observes: endpoint.is_observed() }
     }
 
     pub(crate) fn flags(&self) -> Vec<String> {
         let mut flags = list_flag("--label", self.labels.iter().map(|(key, value)| format!("{key}={value}")));
-        for (flag, is_closed) in [("--outgoing", self.closes_outgoing), ("--forward", self.closes_forwarding)]
-        {
-            if is_closed {
-                flags.extend(words([flag, "closed"]));
-            }
+        if self.outgoing != Outgoing::Open {
+            flags.extend(words(["--outgoing", self.outgoing.value()]));
+        }
+        if self.closes_forwarding {
+            flags.extend(words(["--forward", "closed"]));
         }
         flags.extend(list_flag("--guests", self.guests.iter().cloned()));
         if self.observes {

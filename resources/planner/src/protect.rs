@@ -9,7 +9,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::network::{HostNetwork, NoPackets};
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, SSH_PORT, Ssh};
+use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Outgoing, SSH_PORT, Ssh};
 use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
@@ -46,7 +46,7 @@ pub struct Protect {
     /// Empty for all interfaces.
     pub(crate) ssh_on: Option<Vec<String>>,
     pub(crate) ssh_ports: BTreeSet<u16>,
-    pub(crate) closes_outgoing: Option<bool>,
+    pub(crate) outgoing: Option<Outgoing>,
     pub(crate) closes_forwarding: Option<bool>,
     pub(crate) guests: Option<Vec<String>>,
     pub(crate) observe: bool,
@@ -122,10 +122,12 @@ impl Protect {
 
     /// Gives each omitted setting its default instead of its stored value, as a line of a rules file does.
     pub(crate) fn set_defaults(&mut self) {
-        for (key, closes) in [(OUTGOING, &mut self.closes_outgoing), (FORWARD, &mut self.closes_forwarding)] {
-            let has_label = self.labels.remove(key).is_some_and(|value| value == "closed");
-            closes.get_or_insert(has_label);
-        }
+        // A line can also have these two settings as labels.
+        self.outgoing.get_or_insert(Outgoing::of(&self.labels));
+        self.labels.remove(OUTGOING);
+        let closes_forwarding = self.labels.remove(FORWARD).is_some_and(|value| value == "closed");
+        self.closes_forwarding.get_or_insert(closes_forwarding);
+
         self.ssh_from.get_or_insert_default();
         self.ssh_on.get_or_insert_default();
         self.guests.get_or_insert_default();
@@ -293,13 +295,16 @@ impl Protect {
             labels.retain(|key, value| protection::check_label(key, value).is_err());
         }
         labels.extend(self.labels.clone());
-        for (key, closes) in [(OUTGOING, self.closes_outgoing), (FORWARD, self.closes_forwarding)] {
-            if closes == Some(true) {
-                labels.insert(key.to_owned(), "closed".to_owned());
-            } else if closes == Some(false) {
-                labels.remove(key);
-            }
+
+        if let Some(outgoing) = self.outgoing {
+            outgoing.write(labels);
         }
+        if self.closes_forwarding == Some(true) {
+            labels.insert(FORWARD.to_owned(), "closed".to_owned());
+        } else if self.closes_forwarding == Some(false) {
+            labels.remove(FORWARD);
+        }
+
         if self.observe {
             labels.insert(OBSERVE.to_owned(), "true".to_owned());
         } else {

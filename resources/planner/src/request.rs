@@ -7,7 +7,7 @@ use appliance_resources::command::{
     SyncLine, SyncSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::protection::{COMMENT_MAX, check_label, comment_text};
+use appliance_resources::protection::{COMMENT_MAX, Outgoing, check_label, comment_text};
 use appliance_resources::{Action, Kind, PolicyType};
 
 use crate::batch::Batch;
@@ -228,7 +228,7 @@ impl Defaults<'_> {
             ssh_from: ssh_from.map(|from| from.nets),
             ssh_on: interfaces::parse("--ssh-on", spec.ssh_on.as_deref(), interfaces::ANY)?,
             ssh_ports: spec.ssh_ports.iter().copied().collect(),
-            closes_outgoing: spec.outgoing.as_ref().map(|outgoing| outgoing == "closed"),
+            outgoing: spec.outgoing.as_deref().map(Outgoing::from_value),
             closes_forwarding: spec.forward.as_ref().map(|forward| forward == "closed"),
             guests: interfaces::parse("--guests", spec.guests.as_deref(), interfaces::NONE)?,
             observe: spec.observe,

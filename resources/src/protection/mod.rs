@@ -8,12 +8,14 @@
 //! * No other network can reach a container by its own address, unless a policy with `applyOnForward` allows it.
 //! * The host reaches its containers unless a rule denies that, because Docker's proxy serves published ports in this way.
 
+mod outgoing;
 mod scope;
 
 use std::collections::BTreeSet;
 
 use sha2::{Digest as _, Sha256};
 
+pub use self::outgoing::{OUTGOING, Outgoing, closes_outgoing, observes_outgoing};
 pub use self::scope::{
     BRIDGE_SERVICES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER, GUESTS,
     LOCAL_TIER, Scope, is_tier_of_commands,
@@ -33,8 +35,6 @@ use crate::{
 
 /// The label with which rules name one protected host. Its value is [`host_label`].
 pub const HOST: &str = "appliance/host";
-/// With the value `closed`, the outgoing connections of a protected host need a rule.
-pub const OUTGOING: &str = "appliance/outgoing";
 /// The annotation of a policy that `ctl allow` or `ctl deny` has written, with that command. The policy is deleted when it has expired.
 pub const COMMAND: &str = "appliance/command";
 /// The annotation of a policy or of a rule with the text of `--comment`.
@@ -60,9 +60,12 @@ pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeO
 /// The maximum length of a label value.
 const VALUE_BYTES_MAX: usize = 63;
 
-/// Whether the outgoing connections of an endpoint with these labels need a rule.
-pub fn closes_outgoing(labels: &Labels) -> bool {
-    labels.get(OUTGOING).is_some_and(|value| value == "closed")
+/// Changes the labels of an endpoint so that it enforces what it has only observed, in both directions.
+pub fn end_observation(labels: &mut Labels) {
+    labels.remove(OBSERVE);
+    if observes_outgoing(labels) {
+        Outgoing::Closed.write(labels);
+    }
 }
 
 /// The value of [`HOST`]: the name of the node, or its beginning and a hash.

@@ -77,6 +77,7 @@ static OBJECTS: [Object; 4] = [
                 "protect host1 OTHER_SETTINGS",
                 "protect host1 --ssh-from any --ssh-on any --guests none --outgoing open --forward open",
                 "protect host1 --observe",
+                "protect host1 --outgoing observe",
                 "unprotect host1",
                 "label node host1 role=ROLE",
                 "label hep protected-host1 role=ROLE",

@@ -193,7 +193,7 @@ impl Generator {
         Protect {
             hosts: self.several(Self::host),
             labels: list(role.into_iter().chain(self.maybe(15, &[PRODUCTION]))),
-            outgoing: self.maybe(35, &["open", "closed"]),
+            outgoing: self.maybe(35, &["open", "observe", "closed", "closed"]),
             forward: self.maybe(30, &["open", "closed", "closed"]),
             guests: self.setting(10, &BRIDGES, NONE),
             ssh_ports: list(self.maybe(10, &[SECOND_SSH]).into_iter().chain([SSH])),

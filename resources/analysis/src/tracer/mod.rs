@@ -31,7 +31,7 @@ use std::sync::OnceLock;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::protection::OBSERVE;
+use appliance_resources::protection::end_observation;
 use appliance_resources::rule_text::RuleText;
 use ipnet::IpNet;
 
@@ -266,9 +266,10 @@ impl Tracer {
     pub fn as_if_enforced(&self, staged: &[AnyResource]) -> Tracer {
         let mut changes = Changes::new();
         for (key, object) in self.objects().of_kind(Kind::HostEndpoint) {
-            let mut object = object.clone();
-            if object.meta_mut().labels.remove(OBSERVE).is_some() {
-                changes.insert(key.clone(), Some(object));
+            let mut enforced = object.clone();
+            end_observation(&mut enforced.meta_mut().labels);
+            if enforced.meta().labels != object.meta().labels {
+                changes.insert(key.clone(), Some(enforced));
             }
         }
         changes.extend(

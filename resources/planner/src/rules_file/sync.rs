@@ -375,7 +375,7 @@ impl<'a> Planner<'a> {
 fn protection_of(protect: &Protect, earlier: &Ssh) -> Protection {
     let settings = Settings {
         labels: protect.labels.clone(),
-        closes_outgoing: protect.closes_outgoing == Some(true),
+        outgoing: protect.outgoing.unwrap_or_default(),
         closes_forwarding: protect.closes_forwarding == Some(true),
         guests: protect.guests.clone().unwrap_or_default(),
         observes: protect.observe,
