@@ -5,6 +5,8 @@
 //! A bit of the packet mark would disturb mangle rules and policy routing, so only a kernel without labels gets one: that of
 //! `output-translated`, which no arriving packet needs.
 
+use std::collections::BTreeSet;
+
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT};
@@ -82,25 +84,42 @@ pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
 
 /// The jump to the rules for the outgoing packets that no policy can deny.
 pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Option<Expr> {
-    let protocol = |protocol| Expr::L4Proto { op: Op::Eq, protocol };
+    let udp = Expr::L4Proto { op: Op::Eq, protocol: UDP };
     let mut rules = Vec::new();
     for name in host.bridges.keys() {
         for port in DHCP_SERVER_PORTS {
             rules.push(Rule::new(
                 FOR_GUESTS,
-                vec![protocol(UDP), Expr::port(Side::Source, port), to(name), Expr::accept()],
+                vec![udp.clone(), Expr::port(Side::Source, port), to(name), Expr::accept()],
             ));
         }
     }
-    for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
-        let (family, port) = (Expr::NfProto(Family::of(&net)), Expr::port(Side::Destination, DNS_PORT));
-        let address = Expr::Address { side: Side::Destination, op: Op::Eq, net };
-        rules.push(Rule::new(
-            "DNS server of the host",
-            vec![family, protocol(TCP), port, address, Expr::accept()],
-        ));
-    }
+    rules.extend(resolvers_over_tcp(table));
     jump_unless_empty(table, NEEDED, rules)
+}
+
+/// A client repeats a query over TCP if the response is large. So TCP is open wherever a failsafe port admits UDP to a resolver.
+fn resolvers_over_tcp(table: &Table<'_>) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
+        let admitting = table.structure.settings.failsafe_outbound.iter().filter(|open| {
+            (open.protocol, open.port) == (UDP, DNS_PORT) && open.net.is_none_or(|range| range.contains(&net))
+        });
+        let patterns: BTreeSet<Option<&str>> = admitting.map(|open| open.interface.as_deref()).collect();
+
+        for pattern in patterns {
+            let mut exprs = vec![
+                Expr::NfProto(Family::of(&net)),
+                Expr::L4Proto { op: Op::Eq, protocol: TCP },
+                Expr::port(Side::Destination, DNS_PORT),
+                Expr::Address { side: Side::Destination, op: Op::Eq, net },
+            ];
+            exprs.extend(pattern.map(|pattern| Expr::interfaces(Side::Destination, pattern)));
+            exprs.push(Expr::accept());
+            rules.push(Rule::new("DNS server of the host", exprs));
+        }
+    }
+    rules
 }
 
 /// The jump to the rules that accept connections from the host to its containers.

@@ -6,6 +6,7 @@
 //! * Its policy sees a port that a container publishes as a port of the host (the stage `published`).
 //! * Containers and virtual machines behind a [`Bridge`] can use the DNS and DHCP servers of the host.
 //! * No other network can reach a container by its own address, unless a policy with `applyOnForward` allows it.
+//! * Where a failsafe port opens outgoing DNS over UDP, the host also reaches its resolvers over TCP.
 //! * The host reaches its containers unless a rule denies that, because Docker's proxy serves published ports in this way.
 
 mod outgoing;
@@ -56,6 +57,9 @@ pub const SSH_PORT: u16 = 22;
 
 /// The names of the settings for failsafe ports.
 pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeOutboundHostPorts"];
+
+/// The outgoing failsafe port that the protection adds, because members can have names.
+const OUTGOING_DNS: ProtoPort = ProtoPort::open(ProtocolName::Udp, DNS_PORT);
 
 /// The maximum length of a label value.
 const VALUE_BYTES_MAX: usize = 63;
@@ -274,8 +278,7 @@ pub fn configuration(
         added.extend(own.spec.failsafe_inbound_host_ports.replace(ports).is_none().then_some(inbound));
     }
     if !merged.sources.contains_key(outbound) {
-        // Members can have names.
-        own.spec.failsafe_outbound_host_ports = Some(vec![ProtoPort::open(ProtocolName::Udp, DNS_PORT)]);
+        own.spec.failsafe_outbound_host_ports = Some(vec![OUTGOING_DNS]);
         added.push(outbound);
     }
     let ports: Vec<String> = ssh.ports.iter().map(u16::to_string).collect();
@@ -305,7 +308,8 @@ fn remove_protection(own: &mut FelixConfiguration) {
         .map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
     let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|added| added == setting));
     own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
-    own.spec.failsafe_outbound_host_ports.take_if(|_| outbound);
+    // An administrator has edited any other list. Replacing it would open the DNS that a VPN kill switch has closed.
+    own.spec.failsafe_outbound_host_ports.take_if(|ports| outbound && *ports == [OUTGOING_DNS]);
 }
 
 #[cfg(test)]
@@ -350,6 +354,18 @@ mod tests {
             json!([office, {"protocol": "TCP", "port": 2222, "net": "10.0.0.0/8"}])
         );
         assert_eq!(without_protection(own), Some(before));
+    }
+
+    #[test]
+    fn closed_outgoing_dns_stays_closed() {
+        let mut own = protect(&[], &[22]);
+        own.spec.failsafe_outbound_host_ports = Some(Vec::new());
+
+        let again = protect(std::slice::from_ref(&own), &[2222]);
+        assert_eq!(again.spec.failsafe_outbound_host_ports, Some(Vec::new()));
+
+        let unprotected = without_protection(own).unwrap();
+        assert_eq!(protect(&[unprotected], &[22]).spec.failsafe_outbound_host_ports, Some(Vec::new()));
     }
 
     #[test]

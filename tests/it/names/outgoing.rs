@@ -77,6 +77,25 @@ fn only_the_answer_to_the_question_teaches() {
 }
 
 #[test]
+fn closed_dns_stays_closed_until_a_rule_allows_it() {
+    let internet = Internet::closed();
+    let resolver = IpAddr::from(internet.dns.ipv4);
+    let answers = || {
+        let host = &internet.h1.namespace;
+        let over_udp = host.inside(|| ask(resolver, "deb.example.org", false)).is_some();
+        [over_udp, packets::open(host, resolver, 53).is_ok()]
+    };
+    assert_eq!(answers(), [true, true]);
+
+    internet.change(r#"patch felixconfig node.h1 -p {"spec":{"failsafeOutboundHostPorts":[]}}"#);
+    internet.change("protect --yes --now --ssh-port 22");
+    assert_eq!(answers(), [false, false]);
+
+    internet.change("allow dns --out --on eth0");
+    assert_eq!(answers(), [true, true]);
+}
+
+#[test]
 fn only_the_present_resolvers_of_the_host_teach() {
     let internet = with_names();
     let (other, address) = (IpAddr::from(internet.x.ipv6), "198.19.0.8".parse().unwrap());

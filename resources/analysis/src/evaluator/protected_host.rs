@@ -42,7 +42,6 @@ impl<'a> ProtectedHost<'a> {
     /// Accepts the outgoing packets that no policy can deny.
     pub(super) fn needed_connection(&self) -> Option<Decision<'static>> {
         let Seen { protocol, source, destination, leaving, .. } = self.seen;
-        let resolvers = &self.evaluator.host.always_open.resolvers;
         if !self.is_outgoing() {
             None
         } else if protocol == UDP
@@ -50,7 +49,7 @@ impl<'a> ProtectedHost<'a> {
             && self.bridge(leaving).is_some()
         {
             Some((Verdict::Allow, Reason::BridgeService))
-        } else if protocol == TCP && destination.port() == DNS_PORT && resolvers.contains(&destination.ip()) {
+        } else if protocol == TCP && destination.port() == DNS_PORT && self.is_to_open_resolver() {
             Some((Verdict::Allow, Reason::Resolver))
         } else {
             None
@@ -86,6 +85,15 @@ impl<'a> ProtectedHost<'a> {
 
     fn is_outgoing(&self) -> bool {
         matches!(self.stage, Stage::Output | Stage::OutputTranslated)
+    }
+
+    /// Whether the packet goes to a resolver of the host, and a failsafe port admits queries over UDP on the same way.
+    fn is_to_open_resolver(&self) -> bool {
+        let server = self.seen.destination.ip();
+        let failsafes = &self.evaluator.settings.failsafe_outbound;
+
+        self.evaluator.host.always_open.resolvers.contains(&server)
+            && failsafes.iter().any(|open| open.matches(UDP, DNS_PORT, server, self.seen.leaving))
     }
 
     fn is_to_container(&self) -> bool {
