@@ -96,7 +96,7 @@ pub(crate) enum Verdict {
     appliance ctl protect db1 db2 --label role=db --observe\n\n  \
     # A week later\n  appliance ctl suggest --to role=db --since 7d\n  \
     appliance ctl suggest --to role=db --since 7d --enforce\n\n\
-    Scans and attempts without an answer get no rule. Read the policy: it also allows what should not have happened.")]
+    Scans, blocked clients and attempts without an answer get no rule. Read the rules: they also allow what should not have happened.")]
 pub(crate) struct Suggest {
     /// The servers: hosts, labels (role=db), or `all` [default: this host]
     #[arg(long, value_name = "WHO")]
@@ -110,7 +110,7 @@ pub(crate) struct Suggest {
     /// Print the rules as lines for `sync`, instead of YAML
     #[arg(long, conflicts_with = "enforce")]
     pub(crate) commands: bool,
-    /// Apply the policy and end the observation of these hosts, on trial [default: for 5m]
+    /// Store the rules as `allow` does, and end the observation of these hosts, on trial [default: for 5m]
     #[arg(long)]
     pub(crate) enforce: bool,
     /// Do not ask, although a rule admits everybody or flows are missing

@@ -14,12 +14,13 @@
 //! | `--url`, `refresh` | also a ListSource ([`list_source`]). The caller downloads, and reads the files with [`list_file`] |
 //! | [`never_block`] | the SafetySettings |
 //! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
+//! | `suggest --enforce` ([`suggested_policy`]) | those of `allow`, the observed endpoints, and a policy with the other rules |
 //! | [`rollback`] | all kinds of policy |
 //! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny` and `block` |
 //!
 //! [`as_command`] goes the other way, from an object to its command.
 //!
-//! A node plans inside its write pipeline. `ctl` plans for a node that is too old for that, and for each undo on the web page.
+//! A node plans inside its write pipeline. `ctl` plans for a node that is too old for that, for `suggest --enforce`, and for each undo on the web page.
 
 pub mod as_command;
 mod batch;
@@ -43,6 +44,7 @@ pub mod rules_file;
 mod sharp_change;
 pub mod sites;
 pub mod source;
+pub mod suggested_policy;
 pub mod suggestion;
 pub mod text;
 mod unprotect;

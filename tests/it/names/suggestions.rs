@@ -6,6 +6,7 @@ use std::process::Stdio;
 use appliance_tests::ctl;
 use appliance_tests::dns::Internet;
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::packets;
 use appliance_tests::process::KillOnDrop;
 use serde_json::json;
 
@@ -42,7 +43,8 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     let _ = internet.h1.namespace.shell("conntrack -F");
 
     internet.start();
-    internet.change("protect --yes --observe --outgoing closed --ssh-port 22");
+    internet.change("protect --yes --now --outgoing observe --ssh-port 22");
+    assert_has(&internet.ctl("status").success(), &["Outgoing connections are only observed"]);
     assert!(!internet.h1.namespace.shell("nft list table inet appliance").contains("dns/hold"));
     for _ in 0..3 {
         assert!(apt(&internet) && curl(&internet, "api.example.com"));
@@ -55,6 +57,9 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     let commands = internet.ctl("suggest --commands").success();
     let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines, ["allow 8080/tcp --out --from h1 --to api.example.com,deb.example.org"], "{commands}");
+
+    // Incoming connections stay closed.
+    assert!(!packets::tcp(&internet.x.namespace, internet.h1.ipv4.into(), 443));
 
     // An older ctl would drop the names from these rules.
     let body = json!({"spec": {"selector": "all()", "seconds": 3600}});
@@ -74,11 +79,9 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     internet.node.stop();
     internet.node.run();
     internet.node.wait_enforced();
-    assert_has(
-        &internet.change("suggest --enforce --confirm 5m --detach --at-console"),
-        &["domains: - api.example.com - deb.example.org"],
-    );
+    assert_has(&internet.change("suggest --enforce --confirm 5m --detach --at-console"), &lines);
     internet.change("trial confirm --at-console");
+    assert_has(&internet.ctl("export").success(), &["protect h1 --outgoing closed", lines[0]]);
     for _ in 0..3 {
         assert!(apt(&internet) && curl(&internet, "api.example.com"));
     }
@@ -88,7 +91,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     assert!(!denied.contains("deb.example.org") && !denied.contains("api.example.com"), "{denied}");
     let flows = internet.ctl("flows --verdict allow").success();
     assert!(
-        flows.lines().any(|line| line.contains("deb.example.org (") && line.contains("suggested-h1")),
+        flows.lines().any(|line| line.contains("deb.example.org (") && line.contains("allow-8080-tcp")),
         "{flows}"
     );
 }

@@ -43,6 +43,14 @@ fn observed_host_is_closed_to_all_but_what_it_has_answered() {
     change(&bed.node, "trial confirm --at-console");
     TestHosts::of(&bed).check("confirmed", closed);
     assert_has(&ctl(&bed.node, "status").success(), &["h1 is protected"]);
+
+    change(&bed.node, "allow 8055/tcp --from 172.17.0.3 --to role=db --remove");
+    TestHosts::of(&bed).check("removed", "h2 → h1:8055 ✘, h2 → h1:53/udp ✔");
+
+    change(&bed.node, "block 172.17.0.3 --by fail2ban --for 1h");
+    let commands = ctl(&bed.node, "suggest --to role=db --commands").success();
+    assert_has(&commands, &["no rule for the blocked or banned clients 172.17.0.3"]);
+    assert!(!commands.contains("--from 172.17.0.3"), "{commands}");
 }
 
 #[test]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
-use appliance_analysis::traffic::{Filter, Names, Suggestion, TrafficStatus};
+use appliance_analysis::traffic::{Filter, Names, Observation, Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection;
+use appliance_resources::protection::Outgoing;
 use appliance_resources::{AnyResource, Kind, Selector, Status};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -133,13 +133,23 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     let spec: SuggestionSpec = queries::read_spec(call, "Suggestion", body)?;
     let selector: Selector =
         spec.selector.parse().map_err(|error| Status::bad_request(format!("spec.selector: {error}")))?;
-    let (stored, mut hosts, mut outgoing) = (api.registry.policy().await?, BTreeSet::new(), spec.outgoing);
+    let stored = api.registry.policy().await?;
+
+    let mut hosts = BTreeSet::new();
+    let mut with_incoming = BTreeSet::new();
+    let mut outgoing = spec.outgoing;
     for object in
         stored.tracer.of_kind(Kind::HostEndpoint).filter(|object| selector.matches(&object.meta().labels))
     {
         let AnyResource::HostEndpoint(endpoint) = object else { continue };
-        outgoing |= !endpoint.is_protected() || protection::closes_outgoing(&endpoint.metadata.labels);
+        let setting = Outgoing::of(&endpoint.metadata.labels);
+        outgoing |= !endpoint.is_protected() || setting != Outgoing::Open;
         hosts.insert(endpoint.spec.node.clone());
+
+        // A host that observes only its outgoing connections has its incoming rules already. Its records can be older than those.
+        if setting != Outgoing::Observed || endpoint.is_observed() {
+            with_incoming.insert(endpoint.spec.node.clone());
+        }
     }
     if hosts.is_empty() {
         let message = format!(
@@ -147,18 +157,27 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         );
         return Err(Status::bad_request(message).into());
     }
-    let (mut observations, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+
+    let mut observations = BTreeMap::new();
+    let mut unknown = BTreeMap::new();
     for (host, reply) in ask(api, hosts, Subject::Observation(spec.seconds)).await {
-        match reply {
-            Reply::Observation(observation) => drop(observations.insert(host, observation)),
-            other => drop(unknown.insert(host, problem(other))),
+        let Reply::Observation(mut observation) = reply else {
+            unknown.insert(host, problem(reply));
+            continue;
+        };
+        if !with_incoming.contains(&host) {
+            observation.flows.retain(|flow| flow.is_outgoing);
         }
+        observations.insert(host, observation);
     }
-    let suggestion = queries::calculate(move |_| Suggestion {
-        unknown,
-        ..Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing)
+
+    let reader = api.registry.reader().clone();
+    let suggestion = queries::calculate(move |_| {
+        let stored = stored.with_bans(&reader, observations.values().flat_map(Observation::clients))?;
+        let suggestion = Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing);
+        Ok::<_, ApiError>(Suggestion { unknown, ..suggestion })
     });
-    let mut suggestion = suggestion.await?;
+    let mut suggestion = suggestion.await??;
     if !takes_names(call.query) {
         suggestion.omit_names();
     }

@@ -1,17 +1,16 @@
-//! `suggest`: prints the policy for the flows that hosts have seen, or tries it.
+//! `suggest`: prints the rules for the flows that hosts have seen, or tries them.
 
 use std::time::Duration;
 
 use appliance_analysis::traffic::{SuggestedRule, Suggestion};
 use appliance_planner::as_command;
 use appliance_planner::peers::Peers;
-use appliance_planner::plan::Plan;
+use appliance_planner::suggested_policy::Enforcement;
 use appliance_planner::text::{quoted_words, rule_arguments, slug};
-use appliance_resources::protection::{OBSERVE, short_hash};
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::short_hash;
 use appliance_resources::rule_text::RuleText;
-use appliance_resources::{
-    AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Selector, yaml,
-};
+use appliance_resources::{AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, yaml};
 use serde_json::json;
 
 use super::flows::{age, warn_of_unknown};
@@ -36,8 +35,9 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     if args.trial.confirm.is_some() && !args.enforce {
         return Err("--confirm needs --enforce".into());
     }
-    let endpoints = stored::list(&client, Kind::HostEndpoint).await?;
     if args.to.is_empty() {
+        // The client learns the name of the node from any response, and this one is short.
+        stored::list(&client, Kind::Tier).await?;
         to = Peers::host(stored::this_host(&client, "name the hosts with --to")?);
     }
     let selector = RemoteSource::calculate(&client, |source| to.host_selector(source)).await?;
@@ -48,42 +48,50 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
         return Err("there is no policy without the data of these hosts".into());
     }
+
     if args.commands {
-        env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion)?));
+        env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion, &PolicySpec::default())?));
         return Ok(ExitStatus::Success);
     }
     let policy = policy(&to.values().concat(), &selector, &suggestion);
-    env.console.out(&with_comments(&policy, &suggestion));
     if !args.enforce {
+        env.console.out(&(head(&suggestion) + &as_manifest(&policy, &suggestion)));
         return Ok(ExitStatus::Success);
     }
 
-    let policy = AnyResource::from(policy);
-    let earlier = stored::find(&client, &policy.key()).await?;
-    if earlier.as_ref().and_then(AnyResource::policy).is_some_and(|spec| spec.selector != selector) {
-        return Err(format!(
-            "{} is for other hosts; save the output, change the name, and apply it",
-            policy.key()
-        )
-        .into());
+    let now = Time::from(env.now);
+    let enforcement =
+        RemoteSource::calculate(&client, |source| Enforcement::new(source, &to, &policy, now)).await?;
+    enforce(args, env, &to, &suggestion, &enforcement).await
+}
+
+/// Shows the rules as they will be stored, and tries them.
+async fn enforce(
+    args: &Suggest,
+    env: &mut Environment,
+    hosts: &Peers,
+    suggestion: &Suggestion,
+    Enforcement { plan, rest }: &Enforcement,
+) -> Result<ExitStatus, CommandError> {
+    let rules = match rest {
+        Some(policy) => as_commands(hosts, suggestion, &policy.spec)? + &as_manifest(policy, suggestion),
+        None => as_commands(hosts, suggestion, &PolicySpec::default())?,
+    };
+    env.console.out(&(head(suggestion) + &rules));
+    for warning in &plan.warnings {
+        env.console.warn(&warning.message);
     }
+
     if suggestion.needs_review && !args.yes {
         if env.interactive {
             env.console.err("Read the notes above. Continue? [y/N] ");
         }
         super::protect::read_consent(env)?;
     }
-    let (mut plan, selector) =
-        (Plan::default(), selector.parse::<Selector>().map_err(|error| error.to_string())?);
-    plan.put(policy, earlier.as_ref());
-    for endpoint in endpoints.iter().filter(|endpoint| selector.matches(&endpoint.meta().labels)) {
-        let mut enforced = endpoint.clone();
-        enforced.meta_mut().labels.remove(OBSERVE);
-        plan.put(enforced, Some(endpoint));
-    }
+
     let usual = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
     let flags = if args.trial.confirm.is_some() { &args.trial } else { &usual };
-    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &older_node::changes(&plan)).await
+    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &older_node::changes(plan)).await
 }
 
 fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {
@@ -122,10 +130,13 @@ fn comment(SuggestedRule { connections, last_seconds_ago, .. }: &SuggestedRule) 
     format!("# {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago))
 }
 
-/// The lines for a rules file.
-fn as_commands(hosts: &Peers, suggestion: &Suggestion) -> Result<String, String> {
-    let incoming = suggestion.ingress.iter().map(|rule| (rule, PolicyType::Ingress));
-    let outgoing = suggestion.egress.iter().flatten().map(|rule| (rule, PolicyType::Egress));
+/// The lines for a rules file, without the rules that are `in_policy`.
+fn as_commands(hosts: &Peers, suggestion: &Suggestion, in_policy: &PolicySpec) -> Result<String, String> {
+    let incoming = suggestion.ingress.iter().filter(|one| !in_policy.ingress.contains(&one.rule));
+    let outgoing = suggestion.egress.iter().flatten().filter(|one| !in_policy.egress.contains(&one.rule));
+    let incoming = incoming.map(|rule| (rule, PolicyType::Ingress));
+    let outgoing = outgoing.map(|rule| (rule, PolicyType::Egress));
+
     let mut text = String::new();
     for (suggested, direction) in incoming.chain(outgoing) {
         let spec = as_command::of_rule(&suggested.rule, direction, hosts).ok_or_else(|| {
@@ -136,19 +147,21 @@ fn as_commands(hosts: &Peers, suggestion: &Suggestion) -> Result<String, String>
     Ok(text)
 }
 
-/// The manifest, with the data of each rule before it.
-fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
-    let mut text = head(suggestion);
-    let mut head = policy.clone();
-    (head.spec.ingress, head.spec.egress) = (Vec::new(), Vec::new());
-    text += &yaml::write(&AnyResource::from(head).to_value());
-    for (direction, rules) in
-        [("ingress", &suggestion.ingress[..]), ("egress", suggestion.egress.as_deref().unwrap_or_default())]
-    {
+/// The manifest of a policy with some or all rules of the suggestion, with the data of each rule before it.
+fn as_manifest(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
+    let mut without_rules = policy.clone();
+    without_rules.spec.ingress.clear();
+    without_rules.spec.egress.clear();
+    let mut text = yaml::write(&AnyResource::from(without_rules).to_value());
+
+    for (direction, rules, all) in [
+        ("ingress", &policy.spec.ingress, &suggestion.ingress[..]),
+        ("egress", &policy.spec.egress, suggestion.egress.as_deref().unwrap_or_default()),
+    ] {
         text.extend((!rules.is_empty()).then(|| format!("  {direction}:\n")));
-        for suggested @ SuggestedRule { rule, .. } in rules {
+        for suggested in all.iter().filter(|suggested| rules.contains(&suggested.rule)) {
             text += &format!("  {}", comment(suggested));
-            text.extend(yaml::write(&json!([rule])).lines().map(|line| format!("  {line}\n")));
+            text.extend(yaml::write(&json!([suggested.rule])).lines().map(|line| format!("  {line}\n")));
         }
     }
     text

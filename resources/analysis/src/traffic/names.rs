@@ -56,15 +56,17 @@ impl<'a> Names<'a> {
         hosts.next().filter(|_| hosts.next().is_none())
     }
 
+    /// Whether a block, or a ban that the policy includes, has this address.
+    pub(super) fn is_blocked(&self, address: IpAddr) -> bool {
+        self.owner(address, true).is_some()
+    }
+
     /// Adds the texts.
     pub fn describe(&self, flow: &mut Flow) {
         // A restricted host can send any text.
         flow.domain.take_if(|name| !domain::is_name(name));
         // The host has evaluated the flow without the blocks.
-        if flow.allowed_now
-            && flow.direction != Direction::Outgoing
-            && self.owner(flow.key.source, true).is_some()
-        {
+        if flow.allowed_now && flow.direction != Direction::Outgoing && self.is_blocked(flow.key.source) {
             flow.allowed_now = false;
         }
         let is_blocked = flow.decision.is(Check::Blocked);

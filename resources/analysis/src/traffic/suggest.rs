@@ -1,4 +1,4 @@
-//! Finds few rules that admit the flows that were answered, and no scan.
+//! Finds few rules that admit the flows that were answered, and neither a scan nor a blocked client.
 //!
 //! The peers of each port are named by labels where most objects with a label were seen, and otherwise by their addresses. Servers
 //! that the host has found by DNS keep their names. Ports with the same peers share a rule.
@@ -14,7 +14,7 @@ use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::flow::{Flow, service};
+use super::flow::{Direction, Flow, service};
 use super::names::Names;
 
 /// A client is a scanner if it has tried this many ports of a host without an answer.
@@ -130,6 +130,15 @@ struct Peers {
     domains: Vec<String>,
 }
 
+impl Observation {
+    /// The clients that could get a rule. The policy for a [`Suggestion`] must include their bans.
+    pub fn clients(&self) -> impl Iterator<Item = IpAddr> {
+        let answered = self.flows.iter().filter(|flow| !flow.is_outgoing && flow.answered > 0);
+        let uncovered = self.uncovered.iter().filter(|flow| flow.direction != Direction::Outgoing);
+        answered.filter_map(|flow| flow.peer).chain(uncovered.map(|flow| flow.key.source))
+    }
+}
+
 impl Observed {
     /// For the flows of one peer at one host: its usual number of attempts at a port, if it is a scanner.
     pub fn scan_attempts<'a>(flows: impl Iterator<Item = &'a Observed>) -> Option<u64> {
@@ -152,6 +161,9 @@ impl Suggestion {
     pub fn new(names: &Names<'_>, hosts: &BTreeMap<String, Observation>, with_outgoing: bool) -> Suggestion {
         let mut suggestion = Suggestion::default();
         let scanners = scanners(hosts);
+        let mut blocked: BTreeSet<IpAddr> = hosts.values().flat_map(Observation::clients).collect();
+        blocked.retain(|client| names.is_blocked(*client));
+
         let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
         let (mut needed, mut named, mut unanswered) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (host, observation) in hosts {
@@ -170,7 +182,12 @@ impl Suggestion {
                 }
             }
             for flow in observation.flows.iter().filter(|flow| with_outgoing || !flow.is_outgoing) {
-                let usual = flow.peer.filter(|_| !flow.is_outgoing).and_then(|peer| scanners.get(&peer));
+                let client = if flow.is_outgoing { None } else { flow.peer };
+                if client.is_some_and(|client| blocked.contains(&client)) {
+                    continue;
+                }
+
+                let usual = client.and_then(|client| scanners.get(&client));
                 match usual {
                     _ if flow.is_needed(usual.copied()) => needed.push(*flow),
                     Some(_) => {}
@@ -187,10 +204,13 @@ impl Suggestion {
         }
 
         suggestion.note("no rule for the scans of", scanners.keys().map(name).collect());
+        suggestion.note("no rule for the blocked or banned clients", blocked.iter().map(name).collect());
         suggestion.note("no rule, because nothing was answered:", unanswered.into_iter().collect());
-        let scanners: Vec<IpAddr> = scanners.into_keys().collect();
+
+        // A network or a label would admit a banned client when its ban ends.
+        let unwanted: Vec<IpAddr> = scanners.into_keys().chain(blocked.iter().copied()).collect();
         let (outgoing, incoming): (Vec<_>, Vec<_>) = needed.into_iter().partition(|flow| flow.is_outgoing);
-        suggestion.ingress = rules(by_address(names, &incoming, &scanners));
+        suggestion.ingress = rules(by_address(names, &incoming, &unwanted));
         suggestion.egress =
             with_outgoing.then(|| rules([by_address(names, &outgoing, &[]), by_name(&named)].concat()));
         let (mut public, is_open) = (Vec::new(), |peers: &EntityRule| {
@@ -216,7 +236,7 @@ impl Suggestion {
             "many addresses of the internet were seen, which can be scanners; check that you want",
             public,
         );
-        suggestion.note_uncovered(names, hosts);
+        suggestion.note_uncovered(names, hosts, &blocked);
         suggestion
     }
 
@@ -230,11 +250,17 @@ impl Suggestion {
         self.note("this client is too old for rules by name; upgrade it, or there is no rule for", names);
     }
 
-    fn note_uncovered(&mut self, names: &Names<'_>, hosts: &BTreeMap<String, Observation>) {
+    fn note_uncovered(
+        &mut self,
+        names: &Names<'_>,
+        hosts: &BTreeMap<String, Observation>,
+        blocked: &BTreeSet<IpAddr>,
+    ) {
         let mut commands = BTreeSet::new();
         for (host, observation) in hosts {
             let remedy = |flow: &Flow| names.remedy(&Flow { host: host.clone(), ..flow.clone() });
-            commands.extend(observation.uncovered.iter().filter_map(remedy));
+            let wanted = observation.uncovered.iter().filter(|flow| !blocked.contains(&flow.key.source));
+            commands.extend(wanted.filter_map(remedy));
         }
         self.needs_review |= !commands.is_empty();
         for command in commands.iter().take(NOTES_MAX) {
@@ -281,12 +307,12 @@ struct Group<'f> {
 }
 
 /// The groups of flows with addresses, in the order of their ports.
-fn by_address<'f>(names: &Names<'_>, flows: &'f [Observed], scanners: &[IpAddr]) -> Vec<Group<'f>> {
+fn by_address<'f>(names: &Names<'_>, flows: &'f [Observed], unwanted: &[IpAddr]) -> Vec<Group<'f>> {
     let mut by_port = BTreeMap::<(u8, u16), Vec<&Observed>>::new();
     flows.iter().for_each(|flow| by_port.entry((flow.protocol, flow.port)).or_default().push(flow));
     let mut groups = Vec::new();
     for ((protocol, port), flows) in by_port {
-        groups.extend(group(names, flows, scanners).into_iter().map(|(peers, flows)| Group {
+        groups.extend(group(names, flows, unwanted).into_iter().map(|(peers, flows)| Group {
             protocol,
             port,
             peers,
@@ -362,16 +388,16 @@ fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
     rules
 }
 
-/// Divides the flows of one port among the peers of its rules.
+/// Divides the flows of one port among the peers of its rules. The `unwanted` addresses are the scanners and the blocked clients.
 fn group<'f>(
     names: &Names<'_>,
     mut flows: Vec<&'f Observed>,
-    scanners: &[IpAddr],
+    unwanted: &[IpAddr],
 ) -> Vec<(Peers, Vec<&'f Observed>)> {
     let mut addresses = BTreeSet::new();
     addresses.extend(flows.iter().filter_map(|flow| flow.peer));
     let forbidden: Vec<IpAddr> =
-        scanners.iter().copied().filter(|scanner| !addresses.contains(scanner)).collect();
+        unwanted.iter().copied().filter(|address| !addresses.contains(address)).collect();
     let mut left: Vec<IpAddr> = addresses.into_iter().collect();
     let labels = labels(names, &mut left, &forbidden);
     if flows.iter().any(|flow| flow.peer.is_none())
@@ -408,7 +434,7 @@ struct Candidate {
     seen_objects: usize,
     addresses: BTreeSet<IpAddr>,
     has_set: bool,
-    has_scanner: bool,
+    has_forbidden: bool,
 }
 
 /// Chooses labels, and removes their addresses from `left`. Each label is a term of a selector, with these addresses.
@@ -420,7 +446,7 @@ fn labels(
     let mut candidates = BTreeMap::<(&String, &String), Candidate>::new();
     for (object, addresses) in names.owners.iter().filter(|(object, _)| object.block().is_none()) {
         let seen: Vec<IpAddr> = left.iter().copied().filter(|address| addresses.contains(*address)).collect();
-        let has_scanner = forbidden.iter().any(|scanner| addresses.contains(*scanner));
+        let has_forbidden = forbidden.iter().any(|address| addresses.contains(*address));
         for label in object
             .meta()
             .labels
@@ -432,11 +458,11 @@ fn labels(
             candidate.seen_objects += usize::from(!seen.is_empty());
             candidate.addresses.extend(&seen);
             candidate.has_set |= matches!(object.kind(), Kind::GlobalNetworkSet | Kind::NetworkSet);
-            candidate.has_scanner |= has_scanner;
+            candidate.has_forbidden |= has_forbidden;
         }
     }
     candidates
-        .retain(|_, candidate| candidate.seen_objects * 2 > candidate.objects && !candidate.has_scanner);
+        .retain(|_, candidate| candidate.seen_objects * 2 > candidate.objects && !candidate.has_forbidden);
     let mut chosen = Vec::new();
     loop {
         // A set can have many more addresses than were seen. Of equal labels, that of the user reads better.
@@ -455,7 +481,7 @@ fn labels(
     }
 }
 
-/// The sorted addresses, and the private networks that have many of them and no scanner.
+/// The sorted addresses, and the private networks that have many of them and no forbidden one.
 fn networks(addresses: &[IpAddr], forbidden: &[IpAddr]) -> Vec<IpNet> {
     let network =
         |address: &IpAddr| IpNet::new_assert(*address, if address.is_ipv4() { 24 } else { 64 }).trunc();
@@ -464,7 +490,7 @@ fn networks(addresses: &[IpAddr], forbidden: &[IpAddr]) -> Vec<IpNet> {
         let whole = network(&group[0]);
         if group.len() >= NETWORK_PEERS_MIN
             && !is_public(group[0])
-            && !forbidden.iter().any(|scanner| whole.contains(scanner))
+            && !forbidden.iter().any(|address| whole.contains(address))
         {
             nets.push(whole);
         } else {

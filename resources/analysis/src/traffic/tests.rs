@@ -11,10 +11,11 @@ const OBJECTS: &str = "
     HostEndpoint | name: web2, labels: {role: web, site: a} | node: web2, interfaceName: eth0, expectedIPs: [10.0.0.2]
     HostEndpoint | name: web3, labels: {role: web, site: a} | node: web3, interfaceName: eth0, expectedIPs: [10.0.0.3]
     HostEndpoint | name: db1, labels: {role: db, site: a} | node: db1, interfaceName: eth0, expectedIPs: [10.0.0.4]
-    GlobalNetworkSet | name: office, labels: {net: office} | nets: [192.168.7.0/24]";
+    GlobalNetworkSet | name: office, labels: {net: office} | nets: [192.168.7.0/24]
+    GlobalNetworkSet | name: bad, labels: {appliance/block: 'true'} | nets: [10.2.0.9/32]";
 
-/// The rules for answered connections, which are written as `ADDRESS:PORT`.
-fn rules(connections: &str) -> Vec<String> {
+/// The suggestion for answered connections, which are written as `ADDRESS:PORT`.
+fn suggestion(connections: &str) -> Suggestion {
     let flow = |text: &str| {
         let server: std::net::SocketAddr = text.parse().expect("an address and a port");
         Observed {
@@ -29,13 +30,15 @@ fn rules(connections: &str) -> Vec<String> {
     let observation =
         Observation { flows: connections.split_whitespace().map(flow).collect(), ..Observation::default() };
     let tracer = Tracer::new(objects(OBJECTS), &Default::default(), Vec::new());
-    let suggestion =
-        Suggestion::new(&Names::new(&tracer), &BTreeMap::from([("db1".to_owned(), observation)]), false);
+    Suggestion::new(&Names::new(&tracer), &BTreeMap::from([("db1".to_owned(), observation)]), false)
+}
+
+fn rules(connections: &str) -> Vec<String> {
     let describe = |SuggestedRule { rule, .. }: &SuggestedRule| {
         let ports: Vec<String> = rule.destination.ports.iter().map(ToString::to_string).collect();
         format!("{} from {}{}", ports.join(","), rule.source.selector, rule.source.nets.join(","))
     };
-    suggestion.ingress.iter().map(describe).collect()
+    suggestion(connections).ingress.iter().map(describe).collect()
 }
 
 #[test]
@@ -48,6 +51,19 @@ fn label_stands_for_its_hosts_if_most_were_seen() {
 #[test]
 fn ports_with_the_same_peers_share_a_rule() {
     assert_eq!(rules("10.1.0.1:80 10.1.0.1:81 10.1.0.1:443"), ["80:81,443 from 10.1.0.1/32"]);
+}
+
+#[test]
+fn blocked_client_gets_a_note_instead_of_a_rule() {
+    let connections = "10.2.0.8:80 10.2.0.9:80 10.2.0.9:81";
+    assert_eq!(rules(connections), ["80 from 10.2.0.8/32"]);
+    assert_eq!(suggestion(connections).notes, ["no rule for the blocked or banned clients 10.2.0.9"]);
+}
+
+#[test]
+fn network_with_a_blocked_client_does_not_stand_for_its_addresses() {
+    let connections: String = (1..=9).map(|last| format!("10.2.0.{last}:80 ")).collect();
+    assert_eq!(rules(&connections)[0].matches("/32").count(), 8);
 }
 
 #[test]
