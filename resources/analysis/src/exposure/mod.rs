@@ -8,15 +8,14 @@ mod host;
 mod inventory;
 mod probe;
 mod reach;
+mod rules;
 mod service;
 mod sides;
 #[cfg(test)]
 mod tests;
 
 pub use self::forwarding::{ForwardedPath, Forwarding};
-pub use self::host::{
-    Block, Detail, EndpointExposure, Exposure, ExposureStatus, FailsafePort, HostExposure, LastChange,
-    OpenTrial, RuleExposure, RuleUsage, blocks,
-};
+pub use self::host::{Block, Detail, Exposure, ExposureStatus, HostExposure, OpenTrial, blocks};
 pub use self::inventory::Inventory;
+pub use self::rules::{EndpointExposure, FailsafePort, LastChange, RuleExposure, RuleUsage};
 pub use self::service::{Audience, Opening, Service};
