@@ -1,5 +1,7 @@
 //! The names of services and protocols that mean the same on every host.
 
+use crate::ProtocolName;
+
 /// The names, with their ports.
 const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
     submission=587/tcp; submissions smtps=465/tcp; imap=143/tcp; imaps=993/tcp; pop3=110/tcp; pop3s=995/tcp; ftp=21/tcp; telnet=23/tcp; \
@@ -26,6 +28,12 @@ pub fn service_at(port: &str) -> Option<&'static str> {
 pub fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
     let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
     entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
+}
+
+/// A port as commands take it: `22/tcp`.
+pub fn port_text(protocol: u8, port: u16) -> String {
+    let known = ProtocolName::ALL.iter().find(|known| known.number() == protocol);
+    format!("{port}/{}", known.map_or(protocol.to_string(), |known| known.as_str().to_lowercase()))
 }
 
 /// The name of a protocol without ports, such as `vrrp`.

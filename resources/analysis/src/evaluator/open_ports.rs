@@ -1,24 +1,27 @@
-//! What an exposure needs to know: the rules of each endpoint, which of them admit any client to a port, and the settings.
+//! What an exposure needs to know: the settings, the rules of each endpoint, and what decides about some packets of each rule.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::identity;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::address::Family;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::packet::Packet;
-use appliance_resources::packet::stage::{AtTheEnd, InterfaceSide, Stage};
+use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
+use appliance_resources::packet::{Packet, Path};
 use appliance_resources::protection::Bridge;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, Kind, PolicyType, ResourceKey, TierAction};
+use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
 
 use super::Evaluator;
+use super::area::{Area, Dimension};
 use super::endpoint::Endpoint;
 use super::paths::named;
-use super::policies::{Profile, Rules};
-use super::rule::Rule;
-use super::trace::Steps;
+use super::region::Pick;
+use super::rule::{Rule, Seen};
+use super::trace::{Evaluation, Reason, Steps};
 
 /// A policy or profile, and the position of a rule in its list.
 pub(crate) type RuleRef<'a> = (&'a ResourceKey, usize);
@@ -27,26 +30,20 @@ pub(crate) type RuleRef<'a> = (&'a ResourceKey, usize);
 pub(super) const TO_HOST: [Stage; 3] = [Stage::UntrackedIngress, Stage::PreDnat, Stage::Input];
 pub(super) const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output];
 
+/// The samples of a rule. The first one lies inside of each range, because other rules often name the ends, such as 0.0.0.0/8.
+const PICKS: [Pick; 3] =
+    [|(first, last), _| first + (last - first) / 3, |(first, _), _| first, |_, (_, last)| last];
+
 /// One HostEndpoint of the host.
 pub(crate) struct OpenPorts<'a> {
+    evaluator: &'a Evaluator,
     endpoint: &'a Endpoint,
-    /// The tiers and profiles that a connection to the host meets.
-    lists: OnceCell<Vec<RuleList<'a>>>,
-}
-
-/// The ingress rules of a tier or a profile. They have an index, because an exposure asks about the port of each.
-#[derive(Default)]
-struct RuleList<'a> {
-    rules: Vec<(RuleRef<'a>, &'a Rule)>,
-    /// The positions of the rules with exactly one port. `None` has all others.
-    by_port: BTreeMap<Option<u16>, Vec<usize>>,
-    denies_at_end: bool,
 }
 
 impl Evaluator {
     pub(crate) fn open_ports(&self) -> impl Iterator<Item = OpenPorts<'_>> {
         let endpoints = self.endpoints.values().filter(|endpoint| endpoint.key.kind == Kind::HostEndpoint);
-        endpoints.map(|endpoint| OpenPorts { endpoint, lists: OnceCell::new() })
+        endpoints.map(move |endpoint| OpenPorts { evaluator: self, endpoint })
     }
 
     /// The same policy for clients that are not blocked.
@@ -61,6 +58,33 @@ impl Evaluator {
         }
         self.interfaces.closes_unknown_workloads = false;
         Evaluator { cluster_access: None, ..self }
+    }
+
+    /// Whether an endpoint only records what it would deny.
+    pub(crate) fn has_observed_endpoint(&self) -> bool {
+        self.endpoints.values().any(|endpoint| endpoint.is_observed)
+    }
+
+    /// The same host if its observed endpoints enforced their rules.
+    pub(crate) fn with_enforcement(mut self) -> Evaluator {
+        for endpoint in self.endpoints.values_mut() {
+            endpoint.is_observed = false;
+        }
+        self
+    }
+
+    /// Whether forwarded connections need a rule now.
+    pub(crate) fn closes_forwarding(&self) -> bool {
+        self.scope().is_some_and(|scope| scope.closes_forwarding) && !self.has_observed_endpoint()
+    }
+
+    /// Whether an endpoint accepts a packet, although none of its rules has allowed it.
+    pub(crate) fn passes_without_rule(&self, packet: &Packet) -> bool {
+        let evaluation = self.evaluate(packet);
+        let reason = evaluation.decided_by().map(|stage| stage.reason);
+
+        evaluation.verdict == Verdict::Allow
+            && reason.is_some_and(|reason| reason.precedes_rules() || reason == Reason::OwnContainer)
     }
 
     /// Whether a packet gets through, whatever happens to its reply.
@@ -102,6 +126,20 @@ impl Evaluator {
             .map(|open| (open.protocol, open.port, open.net, open.interface.clone()))
     }
 
+    /// The same for outgoing connections, with the servers in place of the clients.
+    pub(crate) fn outgoing_failsafe_ports(
+        &self,
+    ) -> impl Iterator<Item = (u8, u16, Option<IpNet>, Option<String>)> {
+        self.settings
+            .failsafe_outbound
+            .iter()
+            .map(|open| (open.protocol, open.port, open.net, open.interface.clone()))
+    }
+
+    pub(crate) fn always_open(&self) -> &AlwaysOpen {
+        &self.host.always_open
+    }
+
     /// The DNS names of the clients that rules admit.
     pub(crate) fn client_names(&self) -> Vec<String> {
         let policies = self.endpoints.values().flat_map(|endpoint| endpoint.rules(Stage::Input));
@@ -134,84 +172,159 @@ impl<'a> OpenPorts<'a> {
         &self.endpoint.key
     }
 
+    /// One of the interfaces of the endpoint, or `*`.
+    pub(crate) fn interface(&self) -> &'a str {
+        let own = self.evaluator.interfaces.own.iter().find(|(_, key)| **key == self.endpoint.key);
+        own.map_or(ANY_INTERFACE, |(name, _)| name.as_str())
+    }
+
     /// The rules that allow or deny connections to the host, or those of the host, in their order.
     pub(crate) fn rules(&self, direction: PolicyType) -> impl Iterator<Item = RuleRef<'a>> {
-        let (endpoint, is_ingress) = (self.endpoint, direction == PolicyType::Ingress);
-        let stages = if is_ingress { &TO_HOST[..] } else { &FROM_HOST };
-        stages.iter().flat_map(|stage| endpoint.rules(*stage)).flat_map(move |rules| {
-            let deciding = if is_ingress { &rules.ingress } else { &rules.egress }.iter().enumerate();
-            let deciding = deciding.filter(|(_, rule)| {
-                matches!(rule.action, Action::Allow | Action::Deny) && !rule.is_expired()
-            });
-            deciding.map(|(index, _)| (&rules.key, index))
+        self.prepared_rules(direction).map(|(reference, _)| reference)
+    }
+
+    /// The rules for whose samples something else decides, each with the reason. Only the first `limit` rules are tried. Other
+    /// packets can still reach such a rule.
+    pub(crate) fn overruled(
+        &self,
+        direction: PolicyType,
+        limit: usize,
+    ) -> impl Iterator<Item = (RuleRef<'a>, Reason<'a>)> {
+        let rules = self.prepared_rules(direction).take(limit);
+        rules.filter_map(move |(reference, rule)| {
+            Some((reference, self.overruling(direction, reference, rule)?))
         })
     }
 
-    /// The rules that admit some clients to a port of the host.
-    pub(crate) fn allowing(&self, protocol: u8, port: u16) -> Vec<RuleRef<'a>> {
-        let mut allowing = Vec::new();
-        for list in self.lists.get_or_init(|| self.read_lists()) {
-            if !list.follow(protocol, port, &mut allowing) {
-                break;
+    /// The first wanted rule that admits some clients to a port of the host.
+    pub(crate) fn admitting(
+        &self,
+        protocol: u8,
+        port: u16,
+        is_wanted: impl Fn(RuleRef<'a>) -> bool,
+    ) -> Option<RuleRef<'a>> {
+        let to_port = |area: Area| {
+            area.with_value(Dimension::Protocol, Some(protocol)).with_value(Dimension::Port, Some(port))
+        };
+
+        for (reference, rule) in self.prepared_rules(PolicyType::Ingress) {
+            if rule.action != Action::Allow || !rule.may_match(protocol, port) || !is_wanted(reference) {
+                continue;
+            }
+            let mut samples = self.samples(PolicyType::Ingress, rule, to_port);
+            if samples.any(|evaluation| has_decided(reference, &evaluation)) {
+                return Some(reference);
             }
         }
-        allowing
+        None
     }
 
-    fn read_lists(&self) -> Vec<RuleList<'a>> {
-        let mut lists = Vec::new();
-        if TO_HOST.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
-            return lists;
-        }
-        for stage in &TO_HOST {
-            for tier in self.endpoint.tiers.get(stage).into_iter().flatten() {
-                let denies_at_end =
-                    stage.info().end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny;
-                lists.push(RuleList {
-                    denies_at_end,
-                    ..RuleList::new(tier.policies.iter().map(|policy| &**policy))
-                });
+    fn prepared_rules(&self, direction: PolicyType) -> impl Iterator<Item = (RuleRef<'a>, &'a Rule)> {
+        let endpoint = self.endpoint;
+        let stages: &'static [Stage] = if direction == PolicyType::Ingress { &TO_HOST } else { &FROM_HOST };
+
+        let policies = stages.iter().flat_map(move |stage| endpoint.rules(*stage));
+        let rules = policies.flat_map(move |policy| {
+            policy.of(direction).iter().enumerate().map(move |(index, rule)| ((&policy.key, index), rule))
+        });
+        rules.filter(|(_, rule)| matches!(rule.action, Action::Allow | Action::Deny) && !rule.is_expired())
+    }
+
+    /// What decides about the samples of a rule in its place. `None` if the rule decides about one of them.
+    ///
+    /// The result is also `None` for an Allow of a port that is always open, and for a Deny after another Deny. Such a rule
+    /// describes what happens, so it misleads nobody.
+    fn overruling(
+        &self,
+        direction: PolicyType,
+        reference: RuleRef<'a>,
+        rule: &'a Rule,
+    ) -> Option<Reason<'a>> {
+        let mut found = None;
+        for evaluation in self.samples(direction, rule, identity) {
+            if has_decided(reference, &evaluation) {
+                return None;
             }
+            let Some(stage) = evaluation.decided_by() else { continue };
+            if stage.endpoint.is_some_and(|other| other != self.key()) {
+                continue;
+            }
+
+            let is_harmless = match stage.reason {
+                Reason::Rule
+                | Reason::TierDefault { .. }
+                | Reason::MissingProfile(_)
+                | Reason::Unusable(_) => rule.action == Action::Deny && stage.verdict == Verdict::Deny,
+                reason if reason.precedes_rules() => rule.action == Action::Allow,
+                _ => continue,
+            };
+            if is_harmless {
+                return None;
+            }
+            found = found.or(Some(stage.reason));
         }
-        for profile in &self.endpoint.profiles {
-            let Profile::Found(rules) = profile else { break };
-            lists.push(RuleList::new([rules]));
+        found
+    }
+
+    /// Evaluates a few packets that the rule matches. `narrow` can restrict their protocol and their ports.
+    fn samples(
+        &self,
+        direction: PolicyType,
+        rule: &'a Rule,
+        narrow: impl Fn(Area) -> Area,
+    ) -> impl Iterator<Item = Evaluation<'a>> {
+        let evaluator = self.evaluator;
+        let path = self.path_of(direction, rule);
+        let stage = match path {
+            Path::In { .. } | Path::Loopback => Stage::Input,
+            Path::Out { .. } => Stage::Output,
+            Path::Through { .. } => Stage::ForwardIngress,
+        };
+
+        let regions = Family::ALL.into_iter().filter_map(move |family| rule.outer_region(family));
+        let choices = regions.flat_map(|region| PICKS.map(|pick| (region.clone(), pick)));
+        choices.filter_map(move |(region, pick)| {
+            let mut packet = region.map(&narrow).sample(&path, pick)?;
+            packet.names.source = rule.client_names().to_vec();
+            packet.names.destination = rule.server_names().to_vec();
+
+            let is_match = rule.mismatch(&Seen::new(&packet, &stage.info())).is_none();
+            is_match.then(|| evaluator.evaluate(&packet))
+        })
+    }
+
+    /// A path through the endpoint that has the interfaces of the rule. A pattern matches itself, so it can stand for its interfaces.
+    fn path_of(&self, direction: PolicyType, rule: &Rule) -> Path {
+        let [arriving, leaving] = rule.interfaces().map(|patterns| patterns.first().map(String::as_str));
+        let own = Some(self.interface()).filter(|name| *name != ANY_INTERFACE);
+
+        match direction {
+            PolicyType::Ingress => Path::between(own.or(arriving).or(Some(ANY_INTERFACE)), leaving),
+            PolicyType::Egress => Path::between(arriving, own.or(leaving).or(Some(ANY_INTERFACE))),
         }
-        lists
     }
 }
 
-impl<'a> RuleList<'a> {
-    fn new(policies: impl IntoIterator<Item = &'a Rules>) -> RuleList<'a> {
-        let mut list = RuleList::default();
-        for policy in policies {
-            for (index, rule) in
-                policy.ingress.iter().enumerate().filter(|(_, rule)| rule.action != Action::Log)
-            {
-                list.by_port.entry(rule.only_port()).or_default().push(list.rules.len());
-                list.rules.push(((&policy.key, index), rule));
-            }
-        }
-        list
+impl Reason<'_> {
+    /// Whether the host decides so before it looks at the rules of an endpoint, for connections that it needs.
+    pub(crate) fn precedes_rules(self) -> bool {
+        matches!(
+            self,
+            Reason::Failsafe
+                | Reason::ClusterConnection
+                | Reason::ClusterAccess
+                | Reason::Resolver
+                | Reason::BridgeService
+                | Reason::NeighbourDiscovery
+                | Reason::MulticastMembership
+        )
     }
+}
 
-    /// Collects the Allow rules that connections to a port can reach. Returns whether some get to the next list.
-    fn follow(&self, protocol: u8, port: u16, allowing: &mut Vec<RuleRef<'a>>) -> bool {
-        let mut positions = self.by_port.get(&None).cloned().unwrap_or_default();
-        positions.extend(self.by_port.get(&Some(port)).into_iter().flatten());
-        positions.sort();
-        let mut some_pass = false;
-        for position in positions {
-            let (reference, rule) = self.rules[position];
-            let Some(matches_all) = rule.matches_port(protocol, port) else { continue };
-            if rule.action == Action::Allow {
-                allowing.push(reference);
-            }
-            some_pass |= rule.action == Action::Pass;
-            if matches_all {
-                return some_pass;
-            }
-        }
-        some_pass || !self.denies_at_end
-    }
+/// Whether this rule has decided in one of the stages.
+fn has_decided((policy, index): RuleRef<'_>, evaluation: &Evaluation<'_>) -> bool {
+    let by_rules = evaluation.stages.iter().filter(|stage| stage.reason == Reason::Rule);
+    let mut last_steps = by_rules.filter_map(|stage| stage.steps.last());
+
+    last_steps.any(|step| step.policy == policy && step.rule.is_some_and(|rule| rule.index == index))
 }

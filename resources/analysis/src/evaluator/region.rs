@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::address::Range;
+use appliance_resources::packet::{Packet, Path};
 use ipnet::IpNet;
 
 use super::address_classes::AddressClasses;
@@ -17,6 +19,9 @@ pub(super) struct Region {
     /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
     ends: [Option<Addresses>; 2],
 }
+
+/// Chooses the value of a field from its first and its last range.
+pub(super) type Pick = fn(Range, Range) -> u128;
 
 impl From<Area> for Region {
     fn from(area: Area) -> Region {
@@ -41,6 +46,25 @@ impl Region {
     /// Replaces the addresses of one end by a network, if there is one.
     pub(super) fn with_net(self, end: Dimension, net: Option<IpNet>) -> Region {
         self.with_addresses(end, net.map(|net| AddressSet::from_iter([net]).into()).as_ref())
+    }
+
+    /// One packet of the region. Of an address set, only the first range counts. `None` if a set has no address of this IP version.
+    pub(super) fn sample(&self, path: &Path, pick: Pick) -> Option<Packet> {
+        let family = self.area.family;
+        let mut area = self.area.clone();
+        for (dimension, addresses) in Dimension::ADDRESSES.into_iter().zip(&self.ends) {
+            let Some(addresses) = addresses else { continue };
+            let range = addresses.0.iter().find_map(|set| set.range(family, 0))?;
+            area = area.with(dimension, [range]);
+        }
+
+        for dimension in Dimension::ALL {
+            let all = [area.limits(dimension)];
+            let ranges = area.ranges(dimension).unwrap_or(&all);
+            let value = pick(*ranges.first()?, *ranges.last()?);
+            area = area.with_value(dimension, Some(value));
+        }
+        Some(area.first_packet(path))
     }
 }
 

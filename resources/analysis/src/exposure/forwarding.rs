@@ -8,11 +8,26 @@ use appliance_resources::address::Family;
 use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
-use super::probe::Probe;
+use super::probe::{Probe, UNNAMED_PROTOCOL};
 use super::sides::Side;
 
-/// A protocol for experiments (RFC 3692), which stands for all that no rule names.
-const UNNAMED_PROTOCOL: u8 = 253;
+/// The kinds of interfaces whose clients reach each other through the host: tunnels with several peers, and bridges, whose frames
+/// meet the rules with `br_netfilter`.
+const HUBS: [&str; 13] = [
+    "wireguard",
+    "tun",
+    "ovpn",
+    "ovpn-dco",
+    "xfrm",
+    "vti",
+    "vti6",
+    "gre",
+    "ip6gre",
+    "ipip",
+    "sit",
+    "ip6tnl",
+    "bridge",
+];
 
 /// Upper limit for the interfaces whose paths are listed. Those with an address are preferred.
 const INTERFACES_MAX: usize = 32;
@@ -23,7 +38,7 @@ const INTERFACES_MAX: usize = 32;
 pub struct Forwarding {
     /// The IP versions that its kernel forwards.
     pub ip_versions: Vec<u8>,
-    /// Whether it is protected with `--forward closed`.
+    /// Whether it enforces `protect --forward closed`.
     pub is_closed: bool,
     /// The interfaces that lead to its containers and virtual machines.
     pub guest_bridges: Vec<String>,
@@ -66,7 +81,7 @@ impl Forwarding {
                 .filter(|(_, forwards)| *forwards)
                 .map(|(version, _)| version)
                 .collect(),
-            is_closed: probe.evaluator.scope().is_some_and(|scope| scope.closes_forwarding),
+            is_closed: probe.evaluator.closes_forwarding(),
             guest_bridges: network
                 .interfaces
                 .keys()
@@ -130,8 +145,7 @@ impl fmt::Display for ForwardedPath {
     }
 }
 
-/// The peers of a VPN reach each other through the host. With `br_netfilter`, the ports of a bridge do too.
 fn connects_its_clients(probe: &Probe<'_>, side: &Side<'_>) -> bool {
     let interface = probe.inventory.network.interfaces.get(side.interface);
-    interface.is_some_and(|interface| ["wireguard", "tun", "bridge"].contains(&interface.kind.as_str()))
+    interface.is_some_and(|interface| HUBS.contains(&interface.kind.as_str()))
 }

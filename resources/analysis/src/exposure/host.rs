@@ -8,14 +8,16 @@ use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{EnforcementState, HostEndpoint, Kind};
+use appliance_resources::{EnforcementState, Kind};
 use serde::{Deserialize, Serialize};
 
+use super::exemptions::Exemptions;
 use super::forwarding::Forwarding;
+use super::ineffective::Search;
 use super::inventory::Inventory;
 use super::probe::Probe;
 use super::reach;
-use super::rules::{EndpointExposure, FailsafePort, LastChange, endpoint, failsafe};
+use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing};
 use super::service::{Opening, Service};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
@@ -33,6 +35,9 @@ pub struct Exposure {
     pub cluster_ports: Vec<u16>,
     /// Whether a ClusterAccess limits who can reach these.
     pub has_cluster_access: bool,
+    /// What else passes without a rule. `None` from an older node, and in a list of hosts that is no preview.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub without_rule: Option<Exemptions>,
     /// Whether `ipv6Support` is false, so that all ports are open for IPv6.
     pub ignores_ipv6: bool,
     /// The ports on which processes listen, and the published ones.
@@ -160,20 +165,28 @@ impl Exposure {
     /// The exposure of a host that has described itself.
     pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
         let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
-        let mut exposure = Exposure::of_policy(tracer, &evaluator, Some(&inventory.network), detail);
+        let search = Search { tracer, node, network: &inventory.network };
+
+        let mut exposure = Exposure::of_policy(&search, &evaluator, Some(&inventory.network), detail);
         exposure.examine(&evaluator, inventory, detail);
+        exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
+
         let rules =
             exposure.endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
-        exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
         exposure.named_behind_nat = tracer.named_behind_nat(node, rules.map(|listed| &listed.rule));
         exposure
     }
 
     /// The exposure of a host that has told only its ports, or nothing. It does not say to whom they are open.
     pub fn of_ports(tracer: &Tracer, node: &str, ports: &[Service], detail: Detail) -> Exposure {
-        let inventory = Inventory::assumed(tracer.evaluator_of(node).policed_interfaces(), ports);
+        let described = tracer.network(node);
+        let mut inventory = Inventory::assumed(tracer.evaluator_of(node).policed_interfaces(), ports);
+        inventory.network.resolvers.extend(described.into_iter().flat_map(|network| &network.resolvers));
+
         let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
-        let mut exposure = Exposure::of_policy(tracer, &evaluator, tracer.network(node), detail);
+        let search = Search { tracer, node, network: &inventory.network };
+        let mut exposure = Exposure::of_policy(&search, &evaluator, described, detail);
+
         let probe = Probe::new(&evaluator, &inventory);
         for service in inventory.services() {
             let Service { protocol, port, process, published_as, redirected_to, open_on, .. } =
@@ -218,24 +231,35 @@ impl Exposure {
         self.services.iter_mut().chain(&mut self.protocols)
     }
 
+    /// What the policy says. The rules of an observed endpoint are described as they will apply after the observation.
+    ///
+    /// The network of `search` is that of the evaluator, which can be an assumed one. `described` is the real network.
     fn of_policy(
-        tracer: &Tracer,
+        search: &Search<'_>,
         evaluator: &Evaluator,
-        network: Option<&HostNetwork>,
+        described: Option<&HostNetwork>,
         detail: Detail,
     ) -> Exposure {
-        let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
+        let Search { tracer, node, network } = *search;
+        let after_observation = evaluator
+            .has_observed_endpoint()
+            .then(|| tracer.evaluator_in(node, network).without_blocks().with_enforcement());
+        let enforcing = after_observation.as_ref().unwrap_or(evaluator);
+
+        let endpoints: Vec<OpenPorts<'_>> = enforcing.open_ports().collect();
+        let listing = Listing { tracer, network: described, endpoints: &endpoints };
+        let listed = if detail == Detail::WithRules {
+            listing.with_rules(&search.run(&endpoints))
+        } else {
+            listing.without_rules()
+        };
+
         Exposure {
-            endpoints: endpoints
-                .iter()
-                .filter_map(|open| endpoint(tracer, network, open, detail == Detail::WithRules))
-                .collect(),
-            failsafes: evaluator
-                .failsafe_ports()
-                .map(|open| failsafe(tracer, network, &endpoints, open))
-                .collect(),
+            endpoints: listed,
+            failsafes: evaluator.failsafe_ports().map(|open| listing.failsafe(open)).collect(),
             cluster_ports: evaluator.cluster_ports().collect(),
             has_cluster_access: evaluator.has_cluster_access(),
+            without_rule: (detail != Detail::WithoutRules).then(|| Exemptions::new(enforcing, described)),
             ignores_ipv6: !evaluator.filters_ipv6(),
             tiers: if detail == Detail::WithTiers { evaluator.endpoint_tiers() } else { Vec::new() },
             ..Exposure::default()
@@ -304,18 +328,17 @@ impl HostExposure {
             other_gaps: self.problems.iter().map(|problem| gap(GapKind::Other, problem)).collect(),
             ..Coverage::default()
         };
-        for EndpointExposure { name, interface, labels, .. } in &self.exposure.endpoints {
-            let mut stored = HostEndpoint::default();
-            stored.metadata.labels.clone_from(labels);
-            stored.spec.interface_name.clone_from(interface);
+
+        for listed in &self.exposure.endpoints {
             let endpoint = EndpointCoverage {
-                interface_name: interface.clone(),
-                interfaces: vec![interface.clone()],
-                is_observed: stored.is_observed(),
+                interface_name: listed.interface.clone(),
+                interfaces: vec![listed.interface.clone()],
+                is_observed: listed.is_observed(),
                 error: None,
             };
-            coverage.endpoints.insert(name.clone(), endpoint);
+            coverage.endpoints.insert(listed.name.clone(), endpoint);
         }
+
         // The answer of the host does not know the endpoints of a preview.
         coverage.open_interfaces =
             self.open_interfaces.iter().filter(|name| !coverage.covers(name)).cloned().collect();
@@ -325,13 +348,16 @@ impl HostExposure {
 
 /// The blocks that have not expired: first the lists, then the addresses that were blocked last.
 pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
-    let (mut lists, mut single) = (BTreeMap::<&str, Block>::new(), Vec::new());
+    let mut lists = BTreeMap::<&str, Block>::new();
+    let mut single = Vec::new();
     for set in tracer.objects().of_kind(Kind::GlobalNetworkSet).filter_map(|(_, object)| object.block()) {
         let end = Time::of(&set.metadata.annotations);
         if end.is_some_and(|end| end <= now) {
             continue;
         }
-        let (entries, expires) = (set.spec.nets.len(), end.map(|end| end.to_string()));
+
+        let entries = set.spec.nets.len();
+        let expires = end.map(|end| end.to_string());
         match (set.metadata.labels.get(blocks::LIST), &set.spec.nets[..]) {
             (None, [only]) => single.push((
                 &set.metadata.creation_timestamp,
@@ -346,6 +372,7 @@ pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
             }
         }
     }
+
     single.sort_unstable_by(|one, other| other.0.cmp(one.0).then_with(|| one.1.name.cmp(&other.1.name)));
     lists.into_values().chain(single.into_iter().map(|(_, block)| block)).collect()
 }

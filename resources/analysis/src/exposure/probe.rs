@@ -17,6 +17,9 @@ use crate::evaluator::{AddressClasses, Distinctions, DistinctionsId, Evaluator};
 /// Upper limit for the packets for one host. What is undecided then counts as partly open.
 const PACKETS_MAX: usize = 200_000;
 
+/// A protocol for experiments (RFC 3692), which stands for all that no rule names.
+pub(super) const UNNAMED_PROTOCOL: u8 = 253;
+
 /// One host with one policy.
 pub(super) struct Probe<'a> {
     pub(super) evaluator: &'a Evaluator,
@@ -117,9 +120,11 @@ impl<'a> Probe<'a> {
             for (client, message) in
                 clients.iter().flat_map(|client| samples.messages.iter().map(move |one| (client, one)))
             {
-                if outcome.is_partial() || total.is_partial() || !self.may_send() {
+                if outcome.is_partial() || total.is_partial() || self.is_at_limit() {
                     return Outcome { some_pass: true, some_fail: true };
                 }
+                self.count_packet();
+
                 let mut packets = self.receive(side.interface, *message, *client, *destination);
                 packets.retain(&is_wanted);
                 some_are_lost |= packets.is_empty();
@@ -153,9 +158,13 @@ impl<'a> Probe<'a> {
         [packet].into_iter().chain(possible)
     }
 
-    /// Counts one packet. Returns false at the limit.
-    pub(super) fn may_send(&self) -> bool {
-        self.packets_left.replace(self.packets_left.get().saturating_sub(1)) > 0
+    /// Whether the host has used up its [`PACKETS_MAX`].
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.packets_left.get() == 0
+    }
+
+    pub(super) fn count_packet(&self) {
+        self.packets_left.set(self.packets_left.get().saturating_sub(1));
     }
 
     /// Each way that a packet can take through the host.
@@ -179,6 +188,12 @@ impl<'a> Probe<'a> {
 }
 
 impl Samples {
+    /// The same for clients that all use one port.
+    pub(super) fn with_source_port(&self, source_port: u16) -> Samples {
+        let message = self.messages.first().map(|message| Message { source_port, ..*message });
+        Samples { messages: Vec::from_iter(message), classes: Rc::clone(&self.classes) }
+    }
+
     /// One address of each class in these ranges.
     pub(super) fn addresses(&self, ranges: &[Range], family: Family) -> Vec<IpAddr> {
         let classes = self.classes.get(family);
@@ -198,6 +213,11 @@ impl Outcome {
 
     pub(super) fn is_partial(self) -> bool {
         self.some_pass && self.some_fail
+    }
+
+    /// Whether some packets have counted, and none of them passes.
+    pub(super) fn is_closed(self) -> bool {
+        self.some_fail && !self.some_pass
     }
 
     /// Whether no packet has counted.

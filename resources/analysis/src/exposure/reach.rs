@@ -1,11 +1,12 @@
-//! Finds out who reaches a service, and whether a tunnel or a routing protocol can send.
+//! Finds out who reaches a service, and whether a tunnel, a routing protocol or a DHCP server can send.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use appliance_resources::address::{Family, Range, Ranges, range_of};
 use appliance_resources::host::listener::Listener;
 use appliance_resources::network::RouteKind;
+use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{Packet, Path, UDP};
 use appliance_resources::parse_net;
 use ipnet::IpNet;
@@ -13,6 +14,11 @@ use ipnet::IpNet;
 use super::probe::{Outcome, Probe, Samples};
 use super::service::{Audience, Opening, Service};
 use super::sides::{LINK_LOCAL, Side};
+
+/// The multicast group of all DHCPv6 servers and relays on a link.
+const DHCP_SERVERS_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2));
+
+const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 
 /// One service under examination.
 struct Reach<'a> {
@@ -34,19 +40,10 @@ pub(super) fn examine(probe: &Probe<'_>, service: Service) -> Service {
         listeners: probe.inventory.listeners.iter().filter(is_own).collect(),
         samples: probe.samples(service.protocol, service.port, &service.addresses),
     };
-    let mut open_on = Vec::new();
-    for side in &probe.sides {
-        let outcome = if service.port == 0 { reach.protocol_at(side) } else { reach.port_at(side) };
-        if outcome.some_pass {
-            open_on.push(Opening {
-                interface: side.interface.to_owned(),
-                ip_version: side.family.version(),
-                guests: side.has_guests,
-                partly: outcome.some_fail,
-            });
-        }
-    }
-    let cannot_send = reach.cannot_send();
+
+    let open_on: Vec<Opening> = probe.sides.iter().filter_map(|side| reach.opening_at(side)).collect();
+    let cannot_send = reach.cannot_send() || reach.cannot_answer_dhcp();
+
     Service {
         is_open: !open_on.is_empty(),
         audience: audience(&probe.sides, &open_on),
@@ -74,13 +71,30 @@ fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
 }
 
 impl Reach<'_> {
+    /// `None` if no client on this side reaches the service.
+    fn opening_at(&self, side: &Side<'_>) -> Option<Opening> {
+        let direct = if self.service.port == 0 { self.protocol_at(side) } else { self.port_at(side) };
+        let new_clients = self.new_dhcp_clients_at(side);
+
+        let mut total = direct;
+        total.add(new_clients);
+        total.add(self.broadcasts_at(side));
+
+        total.some_pass.then(|| Opening {
+            interface: side.interface.to_owned(),
+            ip_version: side.family.version(),
+            guests: side.has_guests,
+            partly: total.some_fail,
+            only_broadcasts: !direct.some_pass,
+            closed_for_new_clients: new_clients.is_closed(),
+        })
+    }
+
     fn port_at(&self, side: &Side<'_>) -> Outcome {
-        let is_served = |packet: &Packet| {
-            packet.translated_to.is_some()
-                || self.listeners.iter().any(|listener| self.receives(listener, side, packet))
-        };
+        let is_served = |packet: &Packet| packet.translated_to.is_some() || self.is_received(side, packet);
         let mut destinations = self.destinations(side);
         let mut outcome = self.probe.arrive(side, &self.samples, &side.routed, &destinations, is_served);
+
         // These clients can make a port open, but a rule for all others leaves it completely open.
         if !outcome.some_pass {
             if side.family == Family::V6 {
@@ -91,9 +105,68 @@ impl Reach<'_> {
         outcome
     }
 
+    /// A UDP socket for all addresses also gets the broadcasts of its neighbours, which a rule for an address of the host does not match.
+    fn broadcasts_at(&self, side: &Side<'_>) -> Outcome {
+        let network = &self.probe.inventory.network;
+        let links = network.links().filter(|(name, _)| *name == side.interface);
+        let mut destinations: Vec<IpAddr> = links.map(|(_, net)| net.broadcast()).collect();
+        destinations.retain(|address| address.is_ipv4() && network.is_group(*address));
+        if self.service.protocol != UDP || side.family != Family::V4 || destinations.is_empty() {
+            return Outcome::default();
+        }
+        destinations.push(BROADCAST);
+
+        let is_received = |packet: &Packet| self.is_received(side, packet);
+        self.probe.arrive(side, &self.samples, &self.neighbours(side), &destinations, is_received)
+    }
+
+    /// A DHCP client without an address sends from 0.0.0.0 or from a link-local address, and to all servers on its link.
+    fn new_dhcp_clients_at(&self, side: &Side<'_>) -> Outcome {
+        let Some(client_port) = self.dhcp_client_port(side) else { return Outcome::default() };
+        let joined = self.probe.inventory.groups.get(side.interface);
+        if side.family == Family::V6 && !joined.is_some_and(|groups| groups.contains(&DHCP_SERVERS_V6)) {
+            return Outcome::default();
+        }
+
+        let samples = self.samples.with_source_port(client_port);
+        let clients = side.family.select((0, 0), LINK_LOCAL);
+        let servers = side.family.select(BROADCAST, DHCP_SERVERS_V6);
+
+        self.probe.arrive(side, &samples, &[clients], &[servers], |packet| self.is_received(side, packet))
+    }
+
+    /// Whether a DHCP server gets requests from new clients, but can answer none of them. Connection tracking does not relate a
+    /// response to a broadcast, so the response needs an outgoing rule. The responses to guests always pass.
+    fn cannot_answer_dhcp(&self) -> bool {
+        let mut total = Outcome::default();
+        for side in self.probe.sides.iter().filter(|side| !side.has_guests) {
+            let Some(client_port) = self.dhcp_client_port(side) else { continue };
+            if !self.new_dhcp_clients_at(side).some_pass {
+                continue;
+            }
+
+            let client = side.family.select(BROADCAST, Family::V6.address(LINK_LOCAL.0));
+            let source = SocketAddr::new(side.own, self.service.port);
+            let path = Path::Out { to: side.interface.to_owned() };
+            let response = Packet::new(path, UDP, source, SocketAddr::new(client, client_port));
+
+            let passes = self.probe.evaluator.passes(response);
+            total.add(Outcome { some_pass: passes, some_fail: !passes });
+        }
+        total.is_closed()
+    }
+
+    /// The port of the clients, if the service is the DHCP server for the IP version of this side.
+    fn dhcp_client_port(&self, side: &Side<'_>) -> Option<u16> {
+        let port = self.service.dhcp_client_port()?;
+        DHCP.iter().any(|dhcp| dhcp.family == side.family && dhcp.source == Some(port)).then_some(port)
+    }
+
     /// A member of a group depends on its packets, but peers can also send to the host's own addresses.
     fn protocol_at(&self, side: &Side<'_>) -> Outcome {
-        let (groups, own) = (self.groups(side), self.destinations(side));
+        let groups = self.groups(side);
+        let own = self.destinations(side);
+
         let mut outcome = Outcome::default();
         for listener in &self.listeners {
             let is_served = |packet: &Packet| self.receives(listener, side, packet);
@@ -113,7 +186,7 @@ impl Reach<'_> {
             for side in self.probe.sides.iter().filter(|side| !side.has_guests) {
                 total.add(self.send(listener, side));
             }
-            !total.is_empty() && !total.some_pass
+            total.is_closed()
         };
         self.listeners.iter().filter(|listener| listener.is_tunnel || listener.port == 0).any(is_denied)
     }
@@ -125,9 +198,12 @@ impl Reach<'_> {
         if !destinations.is_empty() && !groups.is_empty() {
             destinations = groups;
         }
+
         let is_bound = !listener.address.is_unspecified() && !listener.address.is_multicast();
         let source = SocketAddr::new(if is_bound { listener.address } else { side.own }, listener.port);
-        let (mut outcome, names) = (Outcome::default(), self.probe.evaluator.server_names());
+        let names = self.probe.evaluator.server_names();
+
+        let mut outcome = Outcome::default();
         for destination in destinations {
             let path = Path::Out { to: side.interface.to_owned() };
             let mut packet =
@@ -136,10 +212,12 @@ impl Reach<'_> {
             if !destination.is_multicast() {
                 packet.names.destination.clone_from(&names);
             }
-            if !self.probe.may_send() || self.probe.evaluator.passes(packet) {
+
+            if self.probe.is_at_limit() || self.probe.evaluator.passes(packet) {
                 outcome.some_pass = true;
                 break;
             }
+            self.probe.count_packet();
             outcome.some_fail = true;
         }
         outcome
@@ -187,14 +265,24 @@ impl Reach<'_> {
             unicast_peers(listener, side)
         } else if side.family == Family::V4 {
             // No router forwards the packets to these groups.
-            let links = self.probe.inventory.network.links().filter(|(name, _)| *name == side.interface);
-            let on_link = Ranges::new(links.filter_map(|(_, net)| side.family.range(&net)));
-            let neighbours: Vec<Range> =
-                side.routed.iter().flat_map(|range| on_link.within(*range)).collect();
+            let neighbours = self.neighbours(side);
             if neighbours.is_empty() { side.routed.clone() } else { neighbours }
         } else {
             vec![LINK_LOCAL]
         }
+    }
+
+    /// The clients on this side that share a network with the host.
+    fn neighbours(&self, side: &Side<'_>) -> Vec<Range> {
+        let links = self.probe.inventory.network.links().filter(|(name, _)| *name == side.interface);
+        let on_link = Ranges::new(links.filter_map(|(_, net)| side.family.range(&net)));
+
+        side.routed.iter().flat_map(|range| on_link.within(*range)).collect()
+    }
+
+    /// Whether one of the sockets of the service gets the packet.
+    fn is_received(&self, side: &Side<'_>, packet: &Packet) -> bool {
+        self.listeners.iter().any(|listener| self.receives(listener, side, packet))
     }
 
     fn receives(&self, listener: &Listener, side: &Side<'_>, packet: &Packet) -> bool {

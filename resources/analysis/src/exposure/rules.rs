@@ -5,10 +5,13 @@ use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::{COMMENT, comment_text};
 use appliance_resources::rule_text::RuleText;
-use appliance_resources::{Action, AnyResource, EntityRule, Labels, PolicyType, Port, ResourceKey, Rule};
+use appliance_resources::{
+    Action, AnyResource, EntityRule, HostEndpoint, Labels, PolicyType, ResourceKey, Rule,
+};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::ineffective::{Cause, IneffectiveRules};
 use crate::evaluator::OpenPorts;
 use crate::tracer::Tracer;
 
@@ -40,9 +43,12 @@ pub struct RuleExposure {
     pub rule: Rule,
     /// The same as one line of text.
     pub text: String,
-    /// Whether it allows ports whose connections never reach it.
+    /// Whether it has no effect, because earlier rules decide about all of its connections.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hidden: bool,
+    /// Whether it denies, but has no effect, because its connections pass before any rule.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_bypassed: bool,
     /// The interfaces that it names, and at which no packet of the host arrives now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub absent_interfaces: Vec<String>,
@@ -108,81 +114,127 @@ pub struct FailsafePort {
     pub opened_by: Option<String>,
 }
 
-pub(super) fn failsafe(
-    tracer: &Tracer,
-    network: Option<&HostNetwork>,
-    endpoints: &[OpenPorts<'_>],
-    (protocol, port, net, interface): (u8, u16, Option<IpNet>, Option<String>),
-) -> FailsafePort {
-    let admits_all = |(policy, index): &(&ResourceKey, usize)| {
-        let rule = tracer.objects().get(policy).and_then(|policy| policy.rules().nth(*index));
-        rule.is_none_or(|rule| rule.source == EntityRule::default() && rule.destination.interfaces.is_empty())
-    };
-    let mut opened_by = None;
-    if net.is_some() || interface.is_some() {
-        let mut allowing = endpoints.iter().flat_map(|open| open.allowing(protocol, port));
-        opened_by = allowing.find(admits_all).map(|(policy, _)| policy.name.clone());
+/// Describes the endpoints and the failsafe ports of one host.
+pub(super) struct Listing<'a> {
+    pub(super) tracer: &'a Tracer,
+    /// `None` if the host has not described its network.
+    pub(super) network: Option<&'a HostNetwork>,
+    pub(super) endpoints: &'a [OpenPorts<'a>],
+}
+
+impl EndpointExposure {
+    /// Whether it only records what it would deny.
+    pub fn is_observed(&self) -> bool {
+        let mut stored = HostEndpoint::default();
+        stored.metadata.labels.clone_from(&self.labels);
+        stored.is_observed()
     }
-    let is_absent = interface.as_ref().is_some_and(|pattern| is_absent(network, pattern));
-    FailsafePort { protocol, port, net: net.map(|net| net.to_string()), interface, is_absent, opened_by }
 }
 
-fn is_absent(network: Option<&HostNetwork>, pattern: &str) -> bool {
-    network.is_some_and(|network| network.why_no_packets(pattern).is_some())
-}
+impl<'a> Listing<'a> {
+    /// The endpoints without their rules.
+    pub(super) fn without_rules(&self) -> Vec<EndpointExposure> {
+        self.endpoints.iter().filter_map(|open| self.endpoint(open)).collect()
+    }
 
-pub(super) fn endpoint(
-    tracer: &Tracer,
-    network: Option<&HostNetwork>,
-    open: &OpenPorts<'_>,
-    lists_rules: bool,
-) -> Option<EndpointExposure> {
-    let AnyResource::HostEndpoint(stored) = tracer.objects().get(open.key())? else { return None };
-    let describe = |direction, (policy, index): (_, usize)| {
+    pub(super) fn with_rules(&self, ineffective: &IneffectiveRules<'a>) -> Vec<EndpointExposure> {
+        let mut endpoints = Vec::new();
+        for open in self.endpoints {
+            let Some(mut endpoint) = self.endpoint(open) else { continue };
+
+            endpoint.rules = self.rules(open, PolicyType::Ingress, ineffective);
+            endpoint.outgoing = self.rules(open, PolicyType::Egress, ineffective);
+            endpoints.push(endpoint);
+        }
+        endpoints
+    }
+
+    pub(super) fn failsafe(
+        &self,
+        (protocol, port, net, interface): (u8, u16, Option<IpNet>, Option<String>),
+    ) -> FailsafePort {
+        let is_restricted = net.is_some() || interface.is_some();
+        let opened_by = if is_restricted { self.opening_for_all(protocol, port) } else { None };
+        let is_absent = interface.as_ref().is_some_and(|pattern| self.is_absent(pattern));
+
+        FailsafePort { protocol, port, net: net.map(|net| net.to_string()), interface, is_absent, opened_by }
+    }
+
+    fn endpoint(&self, open: &OpenPorts<'_>) -> Option<EndpointExposure> {
+        let AnyResource::HostEndpoint(stored) = self.tracer.objects().get(open.key())? else { return None };
+
+        Some(EndpointExposure {
+            name: stored.metadata.name.clone(),
+            interface: stored.spec.interface_name.clone(),
+            labels: stored.metadata.labels.clone(),
+            ..EndpointExposure::default()
+        })
+    }
+
+    fn rules(
+        &self,
+        open: &OpenPorts<'a>,
+        direction: PolicyType,
+        ineffective: &IneffectiveRules<'a>,
+    ) -> Vec<RuleExposure> {
+        let mut rules = Vec::new();
+        for (policy, index) in open.rules(direction) {
+            let cause = ineffective.cause(open.key(), (policy, direction, index));
+            rules.push(self.rule(policy, direction, index, cause));
+        }
+        rules
+    }
+
+    fn rule(
+        &self,
+        policy: &ResourceKey,
+        direction: PolicyType,
+        index: usize,
+        cause: Option<Cause>,
+    ) -> RuleExposure {
         // Only the profile that allows everything can be missing.
-        let stored = tracer.objects().get(policy).and_then(|policy| policy.rules_for(direction).get(index));
+        let object = self.tracer.objects().get(policy);
+        let stored = object.and_then(|object| object.rules_for(direction).get(index));
         let rule = stored.cloned().unwrap_or_else(|| Rule::new(Action::Allow));
-        let is_reached = |port: &Port| match (port, rule.protocol) {
-            (Port::Range { min, max }, Some(protocol)) if min == max => {
-                open.allowing(protocol.number(), *min).contains(&(policy, index))
-            }
-            _ => true,
-        };
-        let ports = &rule.destination.ports;
-        let is_hidden = direction == PolicyType::Ingress
-            && rule.action == Action::Allow
-            && rule.destination.interfaces.is_empty()
-            && !ports.is_empty()
-            && !ports.iter().any(is_reached);
+
         let patterns = rule.source.interfaces.iter().chain(&rule.destination.interfaces);
-        let absent_interfaces = patterns.filter(|pattern| is_absent(network, pattern)).cloned().collect();
-        let of_rule = rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT));
-        let comment = of_rule
-            .or_else(|| tracer.objects().get(policy)?.meta().annotations.get(COMMENT))
-            .map(|text| comment_text(text));
-        let command = tracer.objects().get(policy).and_then(as_command::of_policy);
+        let absent_interfaces = patterns.filter(|pattern| self.is_absent(pattern)).cloned().collect();
+
+        let comment_of_rule = rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT));
+        let comment_of_policy = object.and_then(|object| object.meta().annotations.get(COMMENT));
+        let comment = comment_of_rule.or(comment_of_policy).map(|text| comment_text(text));
+
         RuleExposure {
             policy: policy.into(),
             number: index + 1,
             text: RuleText::of(&rule).to_string(),
             rule,
-            is_hidden,
+            is_hidden: cause == Some(Cause::Hidden),
+            is_bypassed: cause == Some(Cause::Bypassed),
             absent_interfaces,
             comment,
-            command,
+            command: object.and_then(as_command::of_policy),
             change: None,
             usage: None,
         }
-    };
-    let rules = |direction| {
-        let listed = open.rules(direction).take_while(|_| lists_rules);
-        listed.map(|rule| describe(direction, rule)).collect()
-    };
-    Some(EndpointExposure {
-        name: stored.metadata.name.clone(),
-        interface: stored.spec.interface_name.clone(),
-        labels: stored.metadata.labels.clone(),
-        rules: rules(PolicyType::Ingress),
-        outgoing: rules(PolicyType::Egress),
-    })
+    }
+
+    /// The name of a policy that admits clients to a port, and names none of them.
+    fn opening_for_all(&self, protocol: u8, port: u16) -> Option<String> {
+        let admits_all = |(policy, index): (&ResourceKey, usize)| {
+            let object = self.tracer.objects().get(policy);
+            let rule = object.and_then(|object| object.rules_for(PolicyType::Ingress).get(index));
+            rule.is_none_or(|rule| {
+                rule.source == EntityRule::default() && rule.destination.interfaces.is_empty()
+            })
+        };
+
+        let (policy, _) =
+            self.endpoints.iter().find_map(|open| open.admitting(protocol, port, admits_all))?;
+        Some(policy.name.clone())
+    }
+
+    fn is_absent(&self, pattern: &str) -> bool {
+        self.network.is_some_and(|network| network.why_no_packets(pattern).is_some())
+    }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Not;
 
+use appliance_resources::packet::UDP;
+use appliance_resources::packet::always_open::DHCP;
 use serde::{Deserialize, Serialize};
 
 /// A port on which something waits for connections, or a protocol without ports that is in use.
@@ -49,7 +51,7 @@ pub struct Service {
     /// In a preview: where the change closes it for some or all clients.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closes_on: BTreeSet<String>,
-    /// For a tunnel or a protocol without ports: whether the policy denies the packets that the host sends first.
+    /// For a tunnel, a DHCP server or a protocol without ports: whether the policy denies those of its packets that count as no reply.
     #[serde(skip_serializing_if = "Not::not")]
     pub cannot_send: bool,
 }
@@ -81,9 +83,21 @@ pub struct Opening {
     /// Whether only some of its clients can connect, or only to some addresses of the service.
     #[serde(skip_serializing_if = "Not::not")]
     pub partly: bool,
+    /// Whether only broadcasts arrive, and no packet to an address of the host.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub only_broadcasts: bool,
+    /// For a DHCP server: whether the requests of clients that have no address yet are denied.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub closed_for_new_clients: bool,
 }
 
 impl Service {
+    /// The port of the clients, if this is the port of a DHCP or DHCPv6 server.
+    pub fn dhcp_client_port(&self) -> Option<u16> {
+        let request = DHCP.into_iter().find(|dhcp| !dhcp.is_ingress && dhcp.destination == self.port)?;
+        if self.protocol == UDP { request.source } else { None }
+    }
+
     /// Notes where the service was open to more clients `before`.
     pub(super) fn compare(&mut self, before: &Service) {
         for earlier in &before.open_on {

@@ -17,17 +17,22 @@ fn listener(protocol: u8, address: &str, port: u16) -> Listener {
 }
 
 fn exposure(rules: &str, listener: Listener) -> Exposure {
+    exposure_with(&format!("{PROTECTED}\nGlobalNetworkPolicy | name: p | ingress: [{rules}]"), listener)
+}
+
+fn exposure_with(policy: &str, listener: Listener) -> Exposure {
     let route = |to, interface| json!({"table": 254, "to": to, "interfaces": [interface]});
     let network = json!({
         "interfaces": {
             "eth0": {"addresses": ["203.0.113.1/24", "2001:db8::1/64"]},
-            "eth1": {"addresses": ["10.0.1.1/24"]},
+            "eth1": {"addresses": ["10.0.1.1/24"], "kind": "gre"},
             "docker0": {"addresses": ["172.17.0.1/16"]},
         },
         "routing": {"routes": [
             route("10.0.1.0/24", "eth1"), route("172.17.0.0/16", "docker0"), route("0.0.0.0/0", "eth0"), route("::/0", "eth0"),
         ]},
         "forwardsIpv4": true,
+        "resolvers": ["127.0.0.53", "192.0.2.53"],
         "nat": [{
             "table": "ip nat",
             "conditions": [{"protocols": [6]}, {"ports": [[9000, 9000]]}, {"destination": ["203.0.113.240/32"]}, "unknown"],
@@ -36,9 +41,8 @@ fn exposure(rules: &str, listener: Listener) -> Exposure {
     });
     let groups = Groups::from([("eth1".to_owned(), [[224, 0, 0, 18].into()].into())]);
     let inventory = Inventory::new(serde_json::from_value(network).unwrap(), [listener].into(), groups);
-    let objects = objects(&format!("{PROTECTED}\nGlobalNetworkPolicy | name: p | ingress: [{rules}]"));
     Exposure::new(
-        &Tracer::new(objects, &ReportedAddresses::default(), Vec::new()),
+        &Tracer::new(objects(policy), &ReportedAddresses::default(), Vec::new()),
         "h1",
         &inventory,
         Detail::WithRules,
@@ -108,4 +112,133 @@ fn host_without_a_description_may_have_the_interface_of_a_rule() {
     let ports = [TCP, UDP].map(|protocol| Service { protocol, port: 80, ..Service::default() });
     let services = Exposure::of_ports(&tracer, "h1", &ports, Detail::WithoutRules).services;
     assert_eq!([services[0].is_open, services[1].is_open], [true, false]);
+}
+
+/// The endpoint of a protected host with one more label.
+fn protected_with(label: &str) -> String {
+    PROTECTED.replace("labels: {", &format!("labels: {{{label}, "))
+}
+
+#[test]
+fn rules_without_an_effect_are_marked_in_both_directions() {
+    let rule = |action: &str, protocol: &str, destination: &str| {
+        format!("{{action: {action}, protocol: {protocol}, destination: {{{destination}}}}}")
+    };
+    let incoming = [
+        rule("Deny", "TCP", "ports: [22]"),
+        rule("Deny", "TCP", "ports: [22, 80, 82]"),
+        rule("Allow", "TCP", "ports: [80]"),
+        // The samples of this rule miss port 81.
+        rule("Allow", "TCP", "ports: ['80:82']"),
+        rule("Allow", "TCP", "ports: [22]"),
+    ];
+    let outgoing = [
+        rule("Deny", "UDP", "ports: [53]"),
+        rule("Deny", "TCP", "ports: [53], nets: [192.0.2.53/32]"),
+        rule("Deny", "TCP", "ports: [53]"),
+        rule("Allow", "UDP", "ports: [123]"),
+        rule("Deny", "UDP", "ports: [123]"),
+    ];
+    let policy = format!(
+        "GlobalNetworkPolicy | name: p | ingress: [{}], egress: [{}]",
+        incoming.join(", "),
+        outgoing.join(", ")
+    );
+
+    for endpoint in [PROTECTED.to_owned(), protected_with("appliance/observe: 'true'")] {
+        let exposure = exposure_with(&format!("{endpoint}\n{policy}"), listener(TCP, "0.0.0.0", 80));
+        let listed = &exposure.endpoints[0];
+
+        assert_eq!(marks(&listed.rules), ["bypassed", "", "hidden", "", ""]);
+        assert_eq!(marks(&listed.outgoing), ["bypassed", "bypassed", "", "", "hidden"]);
+    }
+}
+
+fn marks(rules: &[RuleExposure]) -> Vec<&'static str> {
+    let mark = |rule: &RuleExposure| match (rule.is_hidden, rule.is_bypassed) {
+        (true, _) => "hidden",
+        (false, true) => "bypassed",
+        (false, false) => "",
+    };
+    rules.iter().map(mark).collect()
+}
+
+#[test]
+fn connections_that_need_no_rule_are_listed_in_both_directions() {
+    let settings =
+        "FelixConfiguration | name: node.h1 | failsafeOutboundHostPorts: [{protocol: UDP, port: 53}]";
+    let exposure = exposure_with(&format!("{PROTECTED}\n{settings}"), listener(TCP, "0.0.0.0", 80));
+    let Exemptions { incoming, outgoing } = exposure.without_rule.unwrap();
+    let texts = |listed: Vec<Exemption>| Vec::from_iter(listed.into_iter().map(|exemption| exemption.text));
+
+    assert_eq!(
+        texts(incoming),
+        ["DHCP client", "neighbour discovery", "IGMP", "DNS and DHCP for guests on docker0"]
+    );
+    assert_eq!(
+        texts(outgoing),
+        [
+            "53/udp to anywhere (failsafe port)",
+            "53/tcp to 192.0.2.53 (resolvers)",
+            "DHCP client",
+            "neighbour discovery",
+            "IGMP",
+            "DHCP for guests on docker0",
+            "containers on docker0",
+        ]
+    );
+}
+
+#[test]
+fn rule_for_everybody_opens_a_restricted_failsafe_port_unless_it_is_hidden() {
+    let opened_by = |rules: &str| {
+        let policy = format!(
+            "{PROTECTED}
+            FelixConfiguration | name: node.h1 | failsafeInboundHostPorts: [{{protocol: TCP, port: 22, net: 10.0.0.0/8}}]
+            GlobalNetworkPolicy | name: p | ingress: [{rules}]"
+        );
+        exposure_with(&policy, listener(TCP, "0.0.0.0", 22)).failsafes[0].opened_by.is_some()
+    };
+
+    assert!(opened_by("{action: Allow}"));
+    assert!(!opened_by("{action: Deny, protocol: TCP, destination: {ports: [22]}}, {action: Allow}"));
+}
+
+#[test]
+fn broadcasts_reach_a_socket_for_all_addresses() {
+    let to_broadcast = "{action: Allow, destination: {nets: [10.0.1.255/32]}}";
+    assert_eq!(open_on(to_broadcast, listener(UDP, "0.0.0.0", 137)), "eth1/4?");
+    assert_eq!(open_on(to_broadcast, listener(UDP, "10.0.1.1", 137)), "");
+    assert!(exposure(to_broadcast, listener(UDP, "0.0.0.0", 137)).services[0].open_on[0].only_broadcasts);
+}
+
+#[test]
+fn new_dhcp_clients_have_no_address_and_get_no_tracked_response() {
+    let server = |condition: &str| {
+        let rule = format!("{{action: Allow, source: {{{condition}}}}}");
+        exposure(&rule, listener(UDP, "0.0.0.0", 67)).services.remove(0)
+    };
+    let is_closed_for_new_clients = |service: &Service| {
+        service.open_on.iter().find(|open| open.interface == "eth1").unwrap().closed_for_new_clients
+    };
+
+    let by_address = server("nets: [10.0.1.0/24]");
+    assert!(is_closed_for_new_clients(&by_address) && !by_address.cannot_send);
+
+    // The host has no outgoing rule.
+    let by_interface = server("interfaces: [eth1]");
+    assert!(!is_closed_for_new_clients(&by_interface) && by_interface.cannot_send);
+}
+
+#[test]
+fn peers_of_a_tunnel_reach_each_other_while_closed_forwarding_is_only_observed() {
+    let between_peers = |labels: &str| {
+        let exposure = exposure_with(&protected_with(labels), listener(TCP, "0.0.0.0", 80));
+        let forwarding = exposure.forwarding.unwrap();
+        let path = forwarding.paths.iter().find(|path| path.from == "eth1" && path.to == "eth1").unwrap();
+        (forwarding.is_closed, path.is_open)
+    };
+
+    assert_eq!(between_peers("appliance/forward: closed"), (true, false));
+    assert_eq!(between_peers("appliance/forward: closed, appliance/observe: 'true'"), (false, true));
 }

@@ -1,0 +1,167 @@
+//! Finds the rules of a host that decide about no connection.
+//!
+//! A few packets show for most rules that they have an effect. For each of the others, the host is compared with itself: the rule
+//! has no effect if no verdict depends on whether it allows or denies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::{Action, AnyResource, PolicyType, ResourceKey, Rule};
+
+use crate::evaluator::{Budget, Evaluator, OpenPorts, changed_verdicts};
+use crate::tracer::Tracer;
+
+/// Upper limit for the rules of an endpoint and a direction that are tried. The time grows with the square of their number.
+const TRIED_RULES_MAX: usize = 2_000;
+
+/// Upper limit for the rules of a host that are compared. The others count as effective.
+const COMPARED_RULES_MAX: usize = 250;
+
+/// Upper limit for the comparisons. One is enough unless the samples of some rule were misleading.
+const COMPARISONS_MAX: usize = 16;
+
+/// A policy or profile, one of its lists, and a position in that list.
+type RuleId<'a> = (&'a ResourceKey, PolicyType, usize);
+
+/// Why a rule has no effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// An earlier rule or the end of an earlier tier decides.
+    Hidden,
+    /// The packets pass before any rule.
+    Bypassed,
+}
+
+/// The rules without an effect, by their endpoint.
+#[derive(Default)]
+pub(super) struct IneffectiveRules<'a>(BTreeMap<(&'a ResourceKey, RuleId<'a>), Cause>);
+
+/// A rule that decides about none of its samples at one endpoint.
+struct Suspect<'a> {
+    endpoint: &'a ResourceKey,
+    /// The rules of the endpoint `*` can also apply at the interfaces of other endpoints.
+    is_everywhere: bool,
+    cause: Cause,
+}
+
+/// The host whose rules are in question.
+pub(super) struct Search<'a> {
+    pub(super) tracer: &'a Tracer,
+    pub(super) node: &'a str,
+    pub(super) network: &'a HostNetwork,
+}
+
+impl<'a> IneffectiveRules<'a> {
+    /// `None` if the rule has an effect, or if that is not known.
+    pub(super) fn cause(&self, endpoint: &'a ResourceKey, rule: RuleId<'a>) -> Option<Cause> {
+        self.0.get(&(endpoint, rule)).copied()
+    }
+}
+
+impl Search<'_> {
+    /// The endpoints must enforce their rules.
+    pub(super) fn run<'e>(&self, endpoints: &[OpenPorts<'e>]) -> IneffectiveRules<'e> {
+        let suspects = suspects(endpoints);
+        let may_continue = || true;
+        let mut budget = Budget::new(&may_continue);
+
+        let mut found = IneffectiveRules::default();
+        let rules: Vec<RuleId<'e>> = suspects.keys().copied().collect();
+        let mut groups = vec![rules.as_slice()];
+        for _ in 0..COMPARISONS_MAX {
+            let Some(group) = groups.pop().filter(|group| !group.is_empty()) else { break };
+            let affected = self.affected_endpoints(group, &mut budget);
+
+            for rule in group {
+                for suspect in suspects[rule].iter().filter(|suspect| !suspect.is_among(&affected)) {
+                    found.0.insert((suspect.endpoint, *rule), suspect.cause);
+                }
+            }
+
+            // Some rule of the group has an effect, but the others may have none.
+            if !affected.is_empty() && group.len() > 1 {
+                let (first, second) = group.split_at(group.len() / 2);
+                groups.extend([second, first]);
+            }
+        }
+        found
+    }
+
+    /// The endpoints at which a verdict depends on the action of one of these rules, or whose search has reached a limit.
+    fn affected_endpoints(&self, rules: &[RuleId<'_>], budget: &mut Budget<'_>) -> BTreeSet<ResourceKey> {
+        let allowing = self.with_action(rules, Action::Allow);
+        let denying = self.with_action(rules, Action::Deny);
+        let changed = changed_verdicts(&allowing, &denying, budget);
+
+        let mut affected = std::mem::take(&mut budget.incomplete);
+        affected.extend(changed.into_iter().map(|change| change.endpoint));
+        affected
+    }
+
+    /// The policy of the host if all of these rules had this action.
+    fn with_action(&self, rules: &[RuleId<'_>], action: Action) -> Evaluator {
+        let mut changed: BTreeMap<ResourceKey, AnyResource> = BTreeMap::new();
+        for &(policy, direction, index) in rules {
+            let Some(stored) = self.tracer.objects().get(policy) else { continue };
+            let object = changed.entry(policy.clone()).or_insert_with(|| stored.clone());
+            let Some(rule) = rule_in(object, direction, index) else { continue };
+
+            // A limit, a rejection or a DNS name is valid with only one action. Without its names, the rule matches more packets.
+            rule.action = action;
+            rule.metadata = None;
+            rule.source.domains.clear();
+            rule.destination.domains.clear();
+        }
+
+        let changes = changed.into_iter().map(|(key, object)| (key, Some(object))).collect();
+        let tracer = self.tracer.with_changes(changes);
+        tracer.evaluator_in(self.node, self.network).without_blocks().with_enforcement()
+    }
+}
+
+impl Suspect<'_> {
+    fn is_among(&self, endpoints: &BTreeSet<ResourceKey>) -> bool {
+        endpoints.contains(self.endpoint) || (self.is_everywhere && !endpoints.is_empty())
+    }
+}
+
+fn suspects<'e>(endpoints: &[OpenPorts<'e>]) -> BTreeMap<RuleId<'e>, Vec<Suspect<'e>>> {
+    let mut suspects: BTreeMap<RuleId<'e>, Vec<Suspect<'e>>> = BTreeMap::new();
+    for open in endpoints {
+        for direction in [PolicyType::Ingress, PolicyType::Egress] {
+            for ((policy, index), reason) in open.overruled(direction, TRIED_RULES_MAX) {
+                // The profile that allows everything has no object whose action could change.
+                if policy.name == DEFAULT_ALLOW_PROFILE {
+                    continue;
+                }
+
+                let rule = (policy, direction, index);
+                if suspects.len() == COMPARED_RULES_MAX && !suspects.contains_key(&rule) {
+                    break;
+                }
+
+                suspects.entry(rule).or_default().push(Suspect {
+                    endpoint: open.key(),
+                    is_everywhere: open.interface() == ANY_INTERFACE,
+                    cause: if reason.precedes_rules() { Cause::Bypassed } else { Cause::Hidden },
+                });
+            }
+        }
+    }
+    suspects
+}
+
+fn rule_in(object: &mut AnyResource, direction: PolicyType, index: usize) -> Option<&mut Rule> {
+    let (ingress, egress) = match object {
+        AnyResource::GlobalNetworkPolicy(policy) => (&mut policy.spec.ingress, &mut policy.spec.egress),
+        AnyResource::Profile(profile) => (&mut profile.spec.ingress, &mut profile.spec.egress),
+        _ => return None,
+    };
+
+    match direction {
+        PolicyType::Ingress => ingress.get_mut(index),
+        PolicyType::Egress => egress.get_mut(index),
+    }
+}
