@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::exposure::{
-    Audience, FailsafePort, ForwardedPath, Forwarding, HostExposure, Service,
+    Audience, EndpointExposure, Exemptions, Exposure, FailsafePort, ForwardedPath, Forwarding, HostExposure,
+    Service,
 };
 use appliance_planner::text::command_line;
+use appliance_resources::packet::UDP;
 use appliance_resources::protection;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 
@@ -22,16 +24,17 @@ const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
 
 pub(crate) fn render(host: &HostExposure) -> String {
     let exposure = &host.exposure;
-    let mut failsafes: Vec<String> = exposure.failsafes.iter().map(failsafe).collect();
-    // A rule that opens the port to everybody gives all of its networks the same text.
-    failsafes.dedup();
-    let mut lines = vec![line("SSH stays open at", &failsafes.join(", "))];
+    // The limits of an observed host are stored, but they are not enforced.
+    let is_observed = exposure.endpoints.iter().any(EndpointExposure::is_observed);
+
+    let mut lines = vec![line("SSH stays open at", &ssh_ports(exposure, is_observed))];
     let services = ServiceLines { exposure, limit: usize::MAX };
     if host.answered {
         lines.push(services.always("Stays open", |service| service.is_open));
         lines.push(services.always("Will be closed", |service| !service.is_open));
         lines.extend(services.restrictions());
     }
+
     let mut advice = advice_for_services(&host.name, &services);
     if let Some(forwarding) = &exposure.forwarding {
         let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
@@ -54,10 +57,24 @@ pub(crate) fn render(host: &HostExposure) -> String {
         lines.extend(paths(forwarding));
         advice.extend(advice_for_paths(&host.name, forwarding));
     }
-    if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {
+
+    if is_observed {
+        let command = command_line(["protect", &host.name]);
+        let text = format!(
+            "no rule and no limit of SSH, outgoing or forwarded connections applies until: {command}"
+        );
+        lines.push(line("Only observed", &text));
+        advice.clear();
+    } else if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {
         let is_closed = exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
         let containers = if is_closed { "containers need `allow --forward`" } else { "open for containers" };
-        lines.push(line("Outgoing", &format!("closed, except DNS and `allow --out`; {containers}")));
+        // An older node does not tell, and keeps DNS open.
+        let dns = if exposure.without_rule.as_ref().is_none_or(Exemptions::has_outgoing_dns) {
+            "DNS and "
+        } else {
+            ""
+        };
+        lines.push(line("Outgoing", &format!("closed, except {dns}`allow --out`; {containers}")));
         lines.push(line(
             "Also closed for",
             "rootless containers and those in the host's network, which connect as the host",
@@ -70,6 +87,18 @@ pub(crate) fn render(host: &HostExposure) -> String {
     lines.extend(status::problems(host).iter().map(|problem| format!("Problem: {problem}")));
     let lines: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();
     format!("{}:\n{lines}", printable(&host.name))
+}
+
+fn ssh_ports(exposure: &Exposure, is_observed: bool) -> String {
+    let mut texts = Vec::new();
+    for open in &exposure.failsafes {
+        let text = if is_observed { rule_table::port(open.protocol, open.port) } else { failsafe(open) };
+        // A port that is open to everybody has the same text for each of its networks.
+        if !texts.contains(&text) {
+            texts.push(text);
+        }
+    }
+    texts.join(", ")
 }
 
 fn failsafe(open: &FailsafePort) -> String {
@@ -98,7 +127,13 @@ fn advice_for_services(host: &str, services: &ServiceLines<'_>) -> Vec<String> {
             let interfaces = first_names(&service.closes_on, INTERFACES_MAX);
             advice.push(format!("To keep {name} for all peers on {interfaces}: add --allow {name}"));
         }
-        if service.cannot_send {
+
+        if let Some(port) = service.dhcp_client_port()
+            && service.cannot_send
+        {
+            let command = command_line(["allow", &rule_table::port(UDP, port), "--out", "--from", host]);
+            advice.push(format!("To keep answering the DHCP clients of {name}: {command}"));
+        } else if service.cannot_send {
             let condition = if service.port == 0 { "" } else { " to peers with the same port" };
             let command = command_line(["allow", &name, "--out", "--from", host]);
             advice.push(format!("To keep sending {name}{condition}: {command}"));
@@ -126,12 +161,16 @@ fn advice_for_load_balancer(host: &str, service: &Service) -> Option<String> {
 }
 
 fn paths(forwarding: &Forwarding) -> Vec<String> {
-    let list = |is_listed: fn(&ForwardedPath) -> bool, limit| {
+    let list = |is_listed: &dyn Fn(&ForwardedPath) -> bool, limit| {
         let listed = forwarding.paths.iter().filter(|path| is_listed(path));
         first_names(listed.map(ForwardedPath::to_string).collect::<BTreeSet<_>>(), limit)
     };
-    let open = list(|path| path.is_open && path.from != path.to, PATHS_MAX);
-    let closing = list(|path| path.closes, usize::MAX);
+    // The guests of one bridge reach each other anyway, but the peers of a tunnel need the host for that.
+    let is_within_bridge =
+        |path: &ForwardedPath| path.from == path.to && forwarding.guest_bridges.contains(&path.from);
+    let open = list(&|path: &ForwardedPath| path.is_open && !is_within_bridge(path), PATHS_MAX);
+    let closing = list(&|path: &ForwardedPath| path.closes, usize::MAX);
+
     let mut lines = Vec::new();
     if !open.is_empty() {
         lines.push(line("Still forwarded", &open));
@@ -176,4 +215,38 @@ fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<String> {
 /// The value of a flag.
 fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn preview(is_observed: bool) -> String {
+        let labels = json!({
+            "appliance/protected": "true",
+            "appliance/outgoing": "closed",
+            "appliance/observe": is_observed.to_string(),
+        });
+        let host = json!({
+            "name": "h1",
+            "answered": true,
+            "endpoints": [{"name": "protected-h1", "interface": "*", "labels": labels}],
+            "failsafes": [{"protocol": 6, "port": 22, "net": "10.0.0.0/8", "interface": "wg0"}],
+        });
+        render(&serde_json::from_value(host).unwrap())
+    }
+
+    #[test]
+    fn observed_host_has_no_limits() {
+        let enforced = preview(false);
+        let observed = preview(true);
+
+        for limit in ["from 10.0.0.0/8", "on wg0", "closed, except DNS", "Also closed for"] {
+            assert!(enforced.contains(limit), "{enforced}");
+            assert!(!observed.contains(limit), "{observed}");
+        }
+        assert!(observed.contains("Only observed"), "{observed}");
+    }
 }
