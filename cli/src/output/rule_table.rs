@@ -3,7 +3,8 @@
 use appliance_analysis::exposure::{EndpointExposure, Exposure, RuleExposure};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule_text::RuleText;
-use appliance_resources::{Kind, PolicyType, ProtocolName, Rule};
+pub(crate) use appliance_resources::services::port_text as port;
+use appliance_resources::{Kind, PolicyType, Rule};
 
 use crate::output::table::Table;
 
@@ -51,19 +52,15 @@ pub(crate) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: us
     Table::new(&["PORT", "ACTION", "FROM", "RULE"], rows).render()
 }
 
-/// `22/tcp`.
-pub(crate) fn port(protocol: u8, port: u16) -> String {
-    let known = ProtocolName::ALL.iter().find(|known| known.number() == protocol);
-    format!("{port}/{}", known.map_or(protocol.to_string(), |known| known.as_str().to_lowercase()))
-}
-
 fn rule_row(
-    RuleExposure { policy, rule, is_hidden, absent_interfaces, comment, .. }: &RuleExposure,
+    RuleExposure { policy, rule, is_hidden, is_bypassed, absent_interfaces, comment, .. }: &RuleExposure,
     direction: PolicyType,
 ) -> Vec<String> {
     let kind = if policy.kind == Kind::Profile.name() { "profile " } else { "" };
     let note = if *is_hidden {
         " (no effect: an earlier rule decides)".to_owned()
+    } else if *is_bypassed {
+        " (no effect: allowed before any rule)".to_owned()
     } else if absent_interfaces.is_empty() {
         String::new()
     } else {

@@ -50,6 +50,8 @@ impl ServiceLines<'_> {
         lines.extend(self.if_any("Only for guests", |service| service.audience == Some(Audience::Guests)));
         lines.extend(self.if_any("Open until the problems are solved", |service| service.is_open_by_gap));
         lines.extend(self.if_any("Cannot send", |service| service.cannot_send));
+        lines.extend(self.if_any("Only broadcasts", gets_only_broadcasts));
+        lines.extend(self.all().filter_map(closed_for_new_clients));
         lines
     }
 
@@ -70,6 +72,25 @@ impl ServiceLines<'_> {
         };
         if note.is_empty() { name } else { format!("{name} ({note})") }
     }
+}
+
+fn gets_only_broadcasts(service: &Service) -> bool {
+    !service.open_on.is_empty() && service.open_on.iter().all(|open| open.only_broadcasts)
+}
+
+/// The line about a DHCP server that is open, but cannot give a client its first address.
+fn closed_for_new_clients(service: &Service) -> Option<String> {
+    let closed = service.open_on.iter().filter(|open| open.closed_for_new_clients);
+    let interfaces = first_names(closed.map(|open| open.interface.as_str()), INTERFACES_MAX);
+    if interfaces.is_empty() {
+        return None;
+    }
+
+    let text = format!(
+        "{} is closed on {interfaces} for clients that have no address yet; use --on instead of addresses",
+        name(service)
+    );
+    Some(line("New DHCP clients", &text))
 }
 
 /// The port or protocol as `allow` takes it.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure};
+use appliance_analysis::exposure::{Block, Exemption, ExposureStatus, Forwarding, HostExposure};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED, observes_outgoing};
@@ -26,7 +26,8 @@ pub(crate) fn of_one_host(
     now: Time,
     limit: impl Fn(usize) -> usize,
 ) -> String {
-    one_host(host, &limit) + &cluster(status, now, limit(BLOCKS_MAX))
+    let sections = [one_host(host, &limit), cluster(status, now, limit(BLOCKS_MAX)), without_rule(host)];
+    sections.concat()
 }
 
 /// A table with one row for each host.
@@ -116,6 +117,20 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
         tail.push(line("Peers behind NAT", &text));
     }
     format!("{}\n{tables}{}", text(&head), text(&tail))
+}
+
+/// What passes without a rule, and is not in the table. These lines are the last, because scripts know the places of the others.
+fn without_rule(host: &HostExposure) -> String {
+    let Some(exemptions) = &host.exposure.without_rule else { return String::new() };
+    let describe = |title: &str, listed: &[Exemption]| {
+        let texts: Vec<&str> = listed.iter().map(|exemption| exemption.text.as_str()).collect();
+        (!texts.is_empty()).then(|| line(title, &texts.join("; ")))
+    };
+
+    let mut lines = Vec::new();
+    lines.extend(describe("Also allowed in", &exemptions.incoming));
+    lines.extend(describe("Also allowed out", &exemptions.outgoing));
+    text(&lines)
 }
 
 /// The setting for connections without a rule for their port, and the paths that differ from it.

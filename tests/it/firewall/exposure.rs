@@ -92,6 +92,18 @@ fn status_says_to_whom_a_port_is_open() {
 }
 
 #[test]
+fn status_shows_what_passes_without_a_rule_and_in_spite_of_one() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, "deny 53/udp --out --on eth0");
+
+    let shown = status(node);
+    assert_has(line(&shown, "deny-53"), &["no effect: allowed before any rule"]);
+    assert_has(line(&shown, "Also allowed out"), &["53/udp to anywhere (failsafe port)"]);
+    assert_has(&ctl(node, "report").success(), &["68/udp anywhere", "(DHCP client)"]);
+}
+
+#[test]
 fn socket_for_ipv6_only_is_closed_by_a_rule_for_ipv4() {
     let testbed = protected();
     let _socket = testbed.h1.namespace.inside(|| {

@@ -132,6 +132,14 @@ fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
             None => rows.push(new),
         }
     }
+
+    for exemption in exposure.without_rule.iter().flat_map(|exemptions| &exemptions.incoming) {
+        let mut source = "anywhere".to_owned();
+        if !exemption.interfaces.is_empty() {
+            source += &format!(" on {}", exemption.interfaces.join(","));
+        }
+        rows.extend(exemption.ports.iter().map(|port| row(port.clone(), source.clone(), &exemption.text)));
+    }
     rows
 }
 

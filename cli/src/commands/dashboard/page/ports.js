@@ -4,7 +4,7 @@ import { code, h, icon, row, sheet, table } from './dom.js';
 import { some } from './format.js';
 import { portText } from './protocols.js';
 
-/** @typedef {{interface: string, partly?: boolean}} Opening */
+/** @typedef {{interface: string, partly?: boolean, onlyBroadcasts?: boolean, closedForNewClients?: boolean}} Opening */
 /** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, redirectedTo?: number, isOpen: boolean, isOpenByGap?: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
 /** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
@@ -18,7 +18,7 @@ export function portsSheet({ services, protocols = [], forwarding, clusterPorts 
     row(
       h('td.nw', code(portText(service))),
       clusterPorts.includes(service.port) && service.protocol === 6 ? 'the cluster' : user(service),
-      h('.ico', icon(service.isOpen ? 'ok' : 'deny'), h('span', service.isOpen ? `open to ${audience(service)}` : 'closed', service.isOpenByGap && ', until the problems are solved', service.cannotSend && '; cannot send')),
+      h('.ico', icon(service.isOpen ? 'ok' : 'deny'), h('span', service.isOpen ? `open to ${audience(service)}` : 'closed', service.isOpenByGap && ', until the problems are solved', broadcasts(service), service.cannotSend && '; cannot send')),
     ),
   );
   return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('.dense', TITLE, ['Port', 'Used by', 'State'], rows));
@@ -45,6 +45,13 @@ function audience({ audience, openOn = [] }) {
   const clients = openOn.every(open => open.partly) ? 'some clients' : 'all clients';
   if (audience === 'guests') return `${clients} among the guests on ${interfaces}`;
   return audience === 'interfaces' ? `${clients} on ${interfaces}` : clients;
+}
+
+/** @param {Service} service */
+function broadcasts({ openOn = [] }) {
+  const closed = openOn.filter(open => open.closedForNewClients).map(open => open.interface);
+  if (closed.length > 0) return `; closed on ${some(closed)} for clients that have no address yet`;
+  return openOn.length > 0 && openOn.every(open => open.onlyBroadcasts) && '; only broadcasts';
 }
 
 /** @param {Forwarding} forwarding */

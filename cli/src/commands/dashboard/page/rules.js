@@ -8,11 +8,13 @@ import { code, h, row, sheet, station, table } from './dom.js';
 import { duration, many, number, ruleText, some, time } from './format.js';
 import { portText } from './protocols.js';
 
-/** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, absentInterfaces?: string[]}} ListedRule */
+/** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, isBypassed?: boolean, absentInterfaces?: string[]}} ListedRule */
 /** @typedef {{name: string, interface: string, labels: Record<string, string>, rules: ListedRule[], outgoing: ListedRule[]}} ListedEndpoint */
 /** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string}} Failsafe */
+/** @typedef {{text: string}} Exemption */
 /**
  * @typedef {Ports & {hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
+ *   withoutRule?: {incoming: Exemption[], outgoing: Exemption[]},
  *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[], expiredTrial?: string}} HostExposure
  */
 /** @typedef {{name: string, list: boolean, entries: number, expires?: string}} Block */
@@ -49,13 +51,22 @@ function endpointSheet(exposures, endpoint) {
     h(
       'ol.path',
       blocks(exposures),
-      station('', 'pass', h('h3', 'Open before any rule'), h('ul.typed', alwaysOpen)),
+      station('', 'pass', h('h3', 'Open before any rule'), h('ul.typed', alwaysOpen), exemptions('Also allowed', host.withoutRule?.incoming)),
       station('', 'pass', h('h3', 'Incoming connections'), rules(endpoint.rules)),
       end(host, endpoint),
     ),
     h('h3.outgoing', 'Outgoing connections'),
+    exemptions('Allowed without a rule', host.withoutRule?.outgoing),
     rules(endpoint.outgoing),
   );
+}
+
+/**
+ * @param {string} title
+ * @param {Exemption[]} listed
+ */
+function exemptions(title, listed = []) {
+  return listed.length > 0 && h('p.dim', `${title}: ${listed.map(exemption => exemption.text).join('; ')}`);
 }
 
 /**
@@ -86,20 +97,30 @@ function failsafe(open) {
 
 /** @param {ListedRule[]} listed */
 function rules(listed) {
-  // One command can write several rules, for TCP and UDP or for IPv4 and IPv6. It has no effect only if none of them has.
-  const effective = new Set(listed.filter(rule => !rule.isHidden).map(rule => rule.policy.name));
   const identity = (/** @type {ListedRule} */ { policy, command, text, rule }) => `${policy.name} ${command ?? ruleText(text, rule)}`;
   const distinct = listed.filter((rule, index) => index === 0 || identity(rule) !== identity(listed[index - 1]));
-  const line = (/** @type {ListedRule} */ { command, text, rule, policy, comment, isHidden, absentInterfaces }) =>
-    item(
+  const line = (/** @type {ListedRule} */ one) => {
+    const { command, text, rule, policy, comment, absentInterfaces } = one;
+    return item(
       command ?? ruleText(text, rule),
       !command && `${policy.kind === 'Profile' ? 'profile' : 'policy'} ${policy.name}`,
       !command && comment && `# ${comment}`,
-      (command ? !effective.has(policy.name) : isHidden) && '(no effect: an earlier rule decides)',
+      noEffect(command ? listed.filter(other => other.policy.name === policy.name) : [one]),
       absentInterfaces && `(interface ${absentInterfaces.join(', ')} is absent)`,
     );
+  };
   if (distinct.length === 0) return h('p.dim', 'There is no rule.');
   return h('ul.typed', distinct.slice(0, RULES_MAX).map(line), distinct.length > RULES_MAX && h('li.dim', `and ${number(distinct.length - RULES_MAX)} more`));
+}
+
+/**
+ * The note for the rules of one line. One command can write several, for TCP and UDP or for IPv4 and IPv6.
+ * @param {ListedRule[]} written
+ */
+function noEffect(written) {
+  const bypassed = written.filter(one => one.isBypassed);
+  if (written.every(one => one.isHidden || one.isBypassed)) return `(no effect: ${bypassed.length > 0 ? 'allowed before any rule' : 'an earlier rule decides'})`;
+  return bypassed.length > 0 && `(no effect, because allowed before any rule: ${bypassed.map(one => ruleText(one.text, one.rule)).join('; ')})`;
 }
 
 /**
