@@ -14,6 +14,8 @@ pub const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-sessio
 pub const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
 /// The SSH ports whose connections count as the operator's, separated by commas. `ctl` sends it if it cannot name its own connection.
 pub const LOGIN_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-login-ports");
+/// The ports of the programs whose tun devices carry the operator's SSH session, such as `wg0/17/51820`, separated by blanks.
+pub const TUN_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-tun-ports");
 /// Marks a request that a member has forwarded, so that two members cannot forward it to each other for ever.
 pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
 /// In a response: the name of the node.

@@ -1,15 +1,19 @@
 //! The tunnel interfaces that are up, and the packets in which they carry their traffic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::Family;
 use appliance_resources::host::listener::Listener;
-use appliance_resources::packet::IP_IN_IP;
+use appliance_resources::packet::{IP_IN_IP, UDP};
+use ipnet::IpNet;
 use rustix::net::netlink::GENERIC;
 
 use crate::netlink::Socket;
-use crate::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, ip_address, text};
+use crate::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, ip_address, text};
+use crate::routes::Routes;
+use crate::sockets::connections::TcpConnection;
 
 const GET_LINK: u16 = 18;
 /// `struct ifinfomsg`, and the position of its flags.
@@ -29,6 +33,9 @@ const IP_PROTOCOL: u16 = 9;
 const IP_ENCAPSULATION: u16 = 15;
 const VXLAN_PORT: u16 = 15;
 const GENEVE_PORT: u16 = 5;
+/// These pairs have the attribute for IPv4, and that for IPv6.
+const VXLAN_REMOTE: [u16; 2] = [2, 16];
+const GENEVE_REMOTE: [u16; 2] = [2, 7];
 
 /// The controller of generic netlink, the `struct genlmsghdr` of its request for a family, and two attributes.
 const CONTROLLER: u16 = 16;
@@ -39,6 +46,15 @@ const FAMILY_NAME: u16 = 2;
 const GET_DEVICE: [u8; 4] = [0, 1, 0, 0];
 const DEVICE_NAME: u16 = 2;
 const DEVICE_PORT: u16 = 6;
+const DEVICE_PEERS: u16 = 8;
+/// In each of these peers.
+const PEER_ENDPOINT: u16 = 4;
+const PEER_NETWORKS: u16 = 9;
+/// In each of these networks.
+const NETWORK_ADDRESS: u16 = 2;
+const NETWORK_PREFIX: u16 = 3;
+/// `struct sockaddr_in`.
+const IPV4_ENDPOINT_BYTES: usize = 16;
 
 const WIREGUARD: &str = "wireguard";
 const IPV6_IN_IP: u8 = 41;
@@ -51,6 +67,24 @@ pub struct Tunnels {
     pub without_socket: Vec<Listener>,
     /// The kinds of those that use UDP, by port.
     pub udp_ports: BTreeMap<u16, String>,
+}
+
+/// An interface that is up, and is no card.
+pub struct Link {
+    /// Its name.
+    pub name: String,
+    kind: String,
+    /// The attributes that depend on the kind.
+    data: Vec<u8>,
+}
+
+/// The packets in which a tunnel carries the traffic of one client.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct OuterPackets {
+    /// The protocol numbers, each with the port on this host. A protocol without ports has the port 0.
+    pub ports: BTreeSet<(u8, u16)>,
+    /// The other end, if the kernel knows it.
+    pub peer: Option<SocketAddr>,
 }
 
 impl Tunnels {
@@ -66,30 +100,91 @@ impl Tunnels {
 
     /// Returns `None` if the interface is no tunnel, or is down.
     fn add(&mut self, link: &[u8]) -> Option<()> {
-        if u32::from_ne_bytes(*link.get(FLAGS_POSITION..)?.first_chunk()?) & IFF_UP == 0 {
-            return None;
-        }
-        let attributes = link.get(LINK_BYTES..)?;
-        let info = attribute(attributes, LINK_INFO)?;
-        let kind = text(attribute(info, INFO_KIND)?);
-        let data = attribute(info, INFO_DATA).unwrap_or_default();
-        let name = text(attribute(attributes, LINK_NAME)?);
-        match kind.as_str() {
-            WIREGUARD => {
-                self.udp_ports.insert(wireguard_port(&name)?, kind);
-            }
-            "vxlan" | "geneve" => {
-                let port = attribute(data, if kind == "vxlan" { VXLAN_PORT } else { GENEVE_PORT })?;
-                self.udp_ports.insert(u16::from_be_bytes(*port.first_chunk()?), kind);
-            }
-            _ => self.without_socket.extend(listeners(&name, &kind, data)),
-        }
+        let link = Link::parse(link)?;
+        self.without_socket.extend(listeners(&link.name, &link.kind, &link.data));
+
+        let port = match link.kind.as_str() {
+            WIREGUARD => wireguard_device(&link.name, None)?.0,
+            _ => link.overlay()?.0,
+        };
+        self.udp_ports.insert(port, link.kind);
         Some(())
     }
 }
 
-/// The answer also has the keys of the interface, which are not read.
-fn wireguard_port(interface: &str) -> Option<u16> {
+impl Link {
+    /// The interface at which a connection to this host arrives.
+    pub fn of_connection(connection: &TcpConnection) -> Option<Link> {
+        let mut routes = Routes::open().ok()?;
+        let (arriving, _) = routes.interfaces(connection.remote.ip(), connection.local.ip()).ok()?;
+        let name = arriving?;
+
+        let request = |request: &mut Writer| {
+            request.raw(&[0; LINK_BYTES]);
+            request.text(LINK_NAME, &name);
+        };
+        let mut link = None;
+        Socket::open(None)
+            .ok()?
+            .ask(GET_LINK, 0, request, |answer| link = Link::parse(answer.payload))
+            .ok()?;
+        link
+    }
+
+    fn parse(link: &[u8]) -> Option<Link> {
+        if u32::from_ne_bytes(*link.get(FLAGS_POSITION..)?.first_chunk()?) & IFF_UP == 0 {
+            return None;
+        }
+
+        let attributes = link.get(LINK_BYTES..)?;
+        let info = attribute(attributes, LINK_INFO)?;
+        Some(Link {
+            name: text(attribute(attributes, LINK_NAME)?),
+            kind: text(attribute(info, INFO_KIND)?),
+            data: attribute(info, INFO_DATA).unwrap_or_default().to_vec(),
+        })
+    }
+
+    /// Whether it is a tun or tap device, whose packets a program carries.
+    pub fn is_tun(&self) -> bool {
+        self.kind == "tun"
+    }
+
+    /// How the kernel carries the packets of a client. The result has no ports if this is no tunnel of the kernel.
+    pub fn outer_packets(&self, client: IpAddr) -> OuterPackets {
+        let in_udp = match self.kind.as_str() {
+            WIREGUARD => wireguard_device(&self.name, Some(client)),
+            _ => self.overlay(),
+        };
+        if let Some((port, peer)) = in_udp {
+            return OuterPackets { ports: [(UDP, port)].into(), peer };
+        }
+
+        let listeners = listeners(&self.name, &self.kind, &self.data);
+        OuterPackets {
+            ports: listeners.iter().map(|listener| (listener.protocol, 0)).collect(),
+            peer: listeners.iter().find_map(|listener| listener.peer).map(|peer| SocketAddr::new(peer, 0)),
+        }
+    }
+
+    /// The port of VXLAN or Geneve, and the other end if there is only one.
+    fn overlay(&self) -> Option<(u16, Option<SocketAddr>)> {
+        let (port, remote) = match self.kind.as_str() {
+            "vxlan" => (VXLAN_PORT, VXLAN_REMOTE),
+            "geneve" => (GENEVE_PORT, GENEVE_REMOTE),
+            _ => return None,
+        };
+
+        let port = u16::from_be_bytes(*attribute(&self.data, port)?.first_chunk()?);
+        let remote = remote.into_iter().find_map(|kind| attribute(&self.data, kind)).and_then(ip_address);
+        let peer = remote.filter(|peer| !peer.is_unspecified() && !peer.is_multicast());
+        Some((port, peer.map(|peer| SocketAddr::new(peer, port))))
+    }
+}
+
+/// The port of a WireGuard interface, and the endpoint of the peer that has the address of `client`. The answer also has the keys
+/// of the interface, which are not read.
+fn wireguard_device(interface: &str, client: Option<IpAddr>) -> Option<(u16, Option<SocketAddr>)> {
     let mut socket = Socket::open(Some(GENERIC)).ok()?;
     let number =
         |answer: Message<'_>, kind| Some(u16::from_ne_bytes(*answer.attribute(kind)?.first_chunk()?));
@@ -99,13 +194,49 @@ fn wireguard_port(interface: &str) -> Option<u16> {
         request.text(FAMILY_NAME, WIREGUARD);
     };
     socket.ask(CONTROLLER, 0, request, |answer| family = number(answer, FAMILY_ID)).ok()?;
+
     let mut port = None;
+    let mut route: Option<(u8, Option<SocketAddr>)> = None;
     let request = |request: &mut Writer| {
         request.raw(&GET_DEVICE);
         request.text(DEVICE_NAME, interface);
     };
-    socket.ask(family?, NLM_F_DUMP, request, |answer| port = port.or(number(answer, DEVICE_PORT))).ok()?;
-    port
+    let read = |answer: Message<'_>| {
+        port = port.or(number(answer, DEVICE_PORT));
+        if let (Some(client), Some(peers)) = (client, answer.attribute(DEVICE_PEERS)) {
+            route = route.max(wireguard_route(peers, client));
+        }
+    };
+    socket.ask(family?, NLM_F_DUMP, request, read).ok()?;
+
+    Some((port?, route.and_then(|(_, endpoint)| endpoint)))
+}
+
+/// The longest prefix of these peers that contains the client, and the endpoint of its peer.
+fn wireguard_route(peers: &[u8], client: IpAddr) -> Option<(u8, Option<SocketAddr>)> {
+    let mut longest: Option<(u8, Option<SocketAddr>)> = None;
+    for (_, peer) in attributes(peers) {
+        let endpoint = attribute(peer, PEER_ENDPOINT).and_then(socket_address);
+        let networks = attributes(attribute(peer, PEER_NETWORKS).unwrap_or_default());
+        for network in networks.filter_map(|(_, network)| wireguard_network(network)) {
+            if network.contains(&client) {
+                longest = longest.max(Some((network.prefix_len(), endpoint)));
+            }
+        }
+    }
+    longest
+}
+
+fn wireguard_network(network: &[u8]) -> Option<IpNet> {
+    let address = ip_address(attribute(network, NETWORK_ADDRESS)?)?;
+    IpNet::new(address, *attribute(network, NETWORK_PREFIX)?.first()?).ok()
+}
+
+/// Reads a `struct sockaddr_in` or a `struct sockaddr_in6`.
+fn socket_address(bytes: &[u8]) -> Option<SocketAddr> {
+    let port = u16::from_be_bytes(*bytes.get(2..)?.first_chunk()?);
+    let address = if bytes.len() == IPV4_ENDPOINT_BYTES { bytes.get(4..8)? } else { bytes.get(8..24)? };
+    Some(SocketAddr::new(ip_address(address)?.to_canonical(), port))
 }
 
 fn listeners(name: &str, kind: &str, data: &[u8]) -> Vec<Listener> {
@@ -175,5 +306,47 @@ mod tests {
         let found: Vec<String> = tunnels.without_socket.iter().map(describe).collect();
         assert_eq!(found, ["47 0.0.0.0 Some(192.0.2.1)", "4 0.0.0.0 None", "41 :: None"]);
         assert_eq!(tunnels.udp_ports, [(4789, "vxlan".to_owned())].into());
+    }
+
+    #[test]
+    fn outer_packets_have_the_port_and_the_peer_of_the_tunnel() {
+        let outer = |kind: &str, data: &[(u16, &[u8])]| {
+            let link = Link::parse(&link(kind, IFF_UP, data)).unwrap();
+            let OuterPackets { ports, peer } = link.outer_packets([10, 6, 0, 3].into());
+            format!("{ports:?} {peer:?}")
+        };
+
+        assert_eq!(outer("gre", &[(GRE_REMOTE, &[192, 0, 2, 1])]), "{(47, 0)} Some(192.0.2.1:0)");
+        assert_eq!(
+            outer("vxlan", &[(VXLAN_PORT, &4789_u16.to_be_bytes()), (VXLAN_REMOTE[0], &[192, 0, 2, 1])]),
+            "{(17, 4789)} Some(192.0.2.1:4789)"
+        );
+        assert_eq!(outer("bridge", &[]), "{} None");
+    }
+
+    #[test]
+    fn wireguard_peer_of_a_client_has_the_longest_prefix() {
+        let mut ipv4 = vec![2, 0, 0x03, 0xe8, 192, 0, 2, 1];
+        ipv4.resize(IPV4_ENDPOINT_BYTES, 0);
+        let mut ipv6 = vec![10, 0, 0x07, 0xd0, 0, 0, 0, 0, 0xfd];
+        ipv6.resize(28, 0);
+
+        let mut writer = Writer::default();
+        for (endpoint, address, prefix) in [(ipv6, [10, 6, 0, 3], 32), (ipv4, [10, 0, 0, 0], 8)] {
+            let peer = writer.nest(0);
+            writer.attribute(PEER_ENDPOINT, &endpoint);
+            let networks = writer.nest(PEER_NETWORKS);
+            let network = writer.nest(0);
+            writer.attribute(NETWORK_ADDRESS, &address);
+            writer.attribute(NETWORK_PREFIX, &[prefix]);
+            for open in [network, networks, peer] {
+                writer.end(open);
+            }
+        }
+
+        let route = |client: [u8; 4]| format!("{:?}", wireguard_route(writer.bytes(), client.into()));
+        assert_eq!(route([10, 6, 0, 3]), "Some((32, Some([fd00::]:2000)))");
+        assert_eq!(route([10, 6, 0, 4]), "Some((8, Some(192.0.2.1:1000)))");
+        assert_eq!(route([11, 0, 0, 1]), "None");
     }
 }

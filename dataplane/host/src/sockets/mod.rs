@@ -1,5 +1,5 @@
 //! The TCP and UDP sockets of this host, from `/proc`: its [`connections`], the ports on which processes listen
-//! ([`listeners`]), and those of its [`ssh`] server.
+//! ([`listeners`]), those of its [`ssh`] server, and those of the programs behind [`tun`] devices.
 //!
 //! `ctl` as root sees which process has a socket. The node, which has few capabilities, often does not.
 
@@ -8,3 +8,4 @@ pub mod listeners;
 pub mod ssh;
 mod ssh_settings;
 mod table;
+pub mod tun;
