@@ -323,6 +323,8 @@ string_enum! {
         Kept,
         /// A client that can reach SSH now cannot reach it afterwards.
         NarrowsSsh,
+        /// The change closes SSH for its author, or the tunnel that carries the SSH session.
+        CutsOffOperator,
         /// Something that a user has set is lost.
         Replaced,
         /// A list omits some of its addresses.

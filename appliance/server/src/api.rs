@@ -15,7 +15,7 @@ use appliance_cluster::records::feature_level;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
-use appliance_registry::write::{ClientAddresses, Write, Written};
+use appliance_registry::write::{Write, Written};
 use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Op};
 use http::StatusCode;
@@ -82,8 +82,7 @@ impl Api {
 
     /// A write of the client of a request.
     pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
-        let addresses =
-            ClientAddresses { outsider: self.outside_address(call.caller), own: call.own_addresses() };
+        let addresses = call.client_addresses(self.outside_address(call.caller));
         let write = Write::by_client(&self.registry, author, &call.tests, addresses);
         let nodes = Scope { kind: Kind::Node, namespace: None, name: None };
         if call.authorise(Verb::Update, &nodes).is_ok() { write } else { write.without_nodes() }

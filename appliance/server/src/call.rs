@@ -5,18 +5,20 @@
 
 use std::net::IpAddr;
 
+use appliance_agent::connections::tunnel;
 use appliance_cluster::access::caller::{Caller, Identity};
 use appliance_host::sockets::connections::{TcpConnection, established};
 use appliance_host::sockets::ssh;
+use appliance_host::sockets::tun::TunPorts;
 use appliance_protocol::header::{
     FORWARDED, LOGIN_PORTS_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
-    SSH_PORTS_HEADER,
+    SSH_PORTS_HEADER, TUN_PORTS_HEADER,
 };
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
 use appliance_registry::write::incoming::Decoded;
 use appliance_registry::write::test_check::{TestCheck, Warnings};
-use appliance_registry::write::write_request;
+use appliance_registry::write::{ClientAddresses, TunnelPeers, write_request};
 use appliance_resources::Status;
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
@@ -105,10 +107,25 @@ impl<'a> Call<'a> {
         if possible.is_empty() { Vec::from_iter(self.named_connection()) } else { possible }
     }
 
-    /// The addresses from which the user works: that of the request, and those of the SSH connections.
-    pub(crate) fn own_addresses(&self) -> Vec<IpAddr> {
-        let clients = self.ssh_connections().into_iter().map(|session| session.remote.ip());
-        self.caller.address.parse().into_iter().chain(clients).collect()
+    /// The ports of the programs whose tun devices carry these connections.
+    pub(crate) fn tun_ports(&self) -> TunPorts {
+        TunPorts::parse(self.header(&TUN_PORTS_HEADER).unwrap_or_default())
+    }
+
+    /// The addresses from which the user works: that of the request, those of the SSH connections, and those of their tunnels.
+    /// `outsider` is the address of a client that is on no member.
+    pub(crate) fn client_addresses(&self, outsider: Option<IpAddr>) -> ClientAddresses {
+        let sessions = self.ssh_connections();
+        let clients = sessions.iter().map(|session| session.remote.ip());
+        let own = self.caller.address.parse::<IpAddr>().into_iter().chain(clients).collect();
+
+        // A program that bans has no session, and the session of a remote client is on another host.
+        let mut tunnel_peers = None;
+        if self.caller.is_local && !sessions.is_empty() {
+            let tun_ports = self.tun_ports();
+            tunnel_peers = Some(TunnelPeers::new(Box::new(move || tunnel::peers(&sessions, &tun_ports))));
+        }
+        ClientAddresses { outsider, own, tunnel_peers }
     }
 
     /// Whether another node has forwarded the request. It must not be forwarded again.

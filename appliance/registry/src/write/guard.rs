@@ -108,7 +108,7 @@ impl<'a> Guard<'a> {
             _ => plan.all_ops().cloned().collect(),
         };
         self.addresses.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
-        own_blocks::check(self.registry.reader(), &ops, &self.addresses.own)?;
+        own_blocks::check(self.registry.reader(), &ops, self.addresses)?;
         self.registry.bans().check_limit(self.registry.reader(), &ops)?;
         if ops.iter().any(|op| bans::records::has_owner(op.key())) {
             ops = self.edits(ops.iter()).cloned().collect();

@@ -101,7 +101,7 @@ impl Write<'_> {
             ))
             .into());
         }
-        own_blocks::check(reader, &[put], &self.addresses.own)
+        own_blocks::check(reader, &[put], &self.addresses)
     }
 }
 

@@ -43,8 +43,9 @@ pub mod trial_expiry;
 mod upload_tests;
 pub mod write_request;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use appliance_resources::{Reason, ResourceKey, Status};
 use appliance_storage::{Author, Key, Op, Record, Reply, Revision};
@@ -78,7 +79,13 @@ pub struct ClientAddresses {
     pub outsider: Option<IpAddr>,
     /// The addresses of the request and of the user's SSH session.
     pub own: Vec<IpAddr>,
+    /// The outer addresses of the tunnel that carries this session.
+    pub tunnel_peers: Option<TunnelPeers>,
 }
+
+/// Addresses with the names of their tunnels. The search can read all of conntrack, so it waits for a write with a block.
+pub type TunnelPeers =
+    LazyLock<BTreeMap<IpAddr, String>, Box<dyn FnOnce() -> BTreeMap<IpAddr, String> + Send>>;
 
 /// The result of a write.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,7 +1,8 @@
-//! Refuses a block of the user who writes it, of a member, or of a network that is never blocked.
+//! Refuses a block of the user who writes it, of the user's tunnel, of a member, or of a network that is never blocked.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::LazyLock;
 
 use appliance_planner::list_source::part_prefix;
 use appliance_planner::nets::{NetSet, entries};
@@ -12,12 +13,13 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Key, Op, Reader};
 use ipnet::IpNet;
 
+use super::ClientAddresses;
+use super::command::off_runtime;
 use crate::error::ApiError;
 use crate::spared::{self, Owner};
 use crate::stored;
 
-/// `own` are the addresses of the user.
-pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), ApiError> {
+pub(super) fn check(reader: &Reader, ops: &[Op], user: &ClientAddresses) -> Result<(), ApiError> {
     let blocks = ops.iter().filter_map(|op| match op {
         Op::Put { key, value } => stored::with_block_label(key, value),
         _ => None,
@@ -26,19 +28,28 @@ pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), A
     if blocks.peek().is_none() {
         return Ok(());
     }
+
     let mut check = Check {
         reader,
+        tunnel_peers: match &user.tunnel_peers {
+            Some(peers) => off_runtime(|| LazyLock::force(peers).clone()),
+            None => BTreeMap::new(),
+        },
         never: spared::never_blocked(reader)?,
         members: spared::members(reader)?,
-        stored_lists: BTreeMap::new(),
+        stored_lists: StoredLists::default(),
     };
     for block in blocks {
         let refused = |why: &str| Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, why);
         for net in entries(&block) {
-            if let Some(address) = own.iter().find(|address| net.contains(*address) && !address.is_loopback())
+            if let Some(address) =
+                user.own.iter().find(|address| net.contains(*address) && !address.is_loopback())
             {
                 let why =
                     format!("{} your own address: the block would lock you out", subject(net, *address));
+                return Err(refused(&why).with_cause(StatusCause::LOCK_OUT).into());
+            }
+            if let Some(why) = check.tunnel_refusal(&block, net)? {
                 return Err(refused(&why).with_cause(StatusCause::LOCK_OUT).into());
             }
             if let Some(why) = check.refusal(&block, net)? {
@@ -51,13 +62,30 @@ pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), A
 
 struct Check<'a> {
     reader: &'a Reader,
+    tunnel_peers: BTreeMap<IpAddr, String>,
     never: NetSet,
     members: BTreeMap<IpAddr, Owner>,
-    /// The lists that have been read so far, by name.
-    stored_lists: BTreeMap<String, NetSet>,
+    stored_lists: StoredLists,
 }
 
+/// The lists that have been read so far, by name.
+#[derive(Default)]
+struct StoredLists(BTreeMap<String, NetSet>);
+
 impl Check<'_> {
+    fn tunnel_refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
+        for (address, tunnel) in self.tunnel_peers.range(net.network()..=net.broadcast()) {
+            // The tunnel works although the list has its peer already, because this host opens it.
+            if !self.stored_lists.contain(self.reader, block, *address)? {
+                return Ok(Some(format!(
+                    "{} a peer of the tunnel {tunnel}, which carries your SSH session: the block can lock you out",
+                    subject(net, *address)
+                )));
+            }
+        }
+        Ok(None)
+    }
+
     fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
         if let Some(never) = self.never.overlapping(&net).first() {
             let (net, never) = (net_text(&net), net_text(never));
@@ -68,13 +96,8 @@ impl Check<'_> {
         }
         for (address, owner) in self.members.range(net.network()..=net.broadcast()) {
             // A member that has moved to an address of a list must not stop the updates of that list.
-            if let Some(list) = block.meta().labels.get(LIST) {
-                if !self.stored_lists.contains_key(list) {
-                    self.stored_lists.insert(list.clone(), stored_list(self.reader, list)?);
-                }
-                if self.stored_lists[list].overlaps(&IpNet::from(*address)) {
-                    continue;
-                }
+            if self.stored_lists.contain(self.reader, block, *address)? {
+                continue;
             }
             return Ok(Some(format!(
                 "{} an address of the member {}: the block would cut it off from the services of the others",
@@ -83,6 +106,17 @@ impl Check<'_> {
             )));
         }
         Ok(None)
+    }
+}
+
+impl StoredLists {
+    /// Whether the block is a part of a list that has this address already.
+    fn contain(&mut self, reader: &Reader, block: &AnyResource, address: IpAddr) -> Result<bool, ApiError> {
+        let Some(list) = block.meta().labels.get(LIST) else { return Ok(false) };
+        if !self.0.contains_key(list) {
+            self.0.insert(list.clone(), stored_list(reader, list)?);
+        }
+        Ok(self.0[list].overlaps(&IpNet::from(address)))
     }
 }
 

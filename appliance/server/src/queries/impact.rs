@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use appliance_agent::connections::login::LoginHost;
+use appliance_agent::connections::login::{Access, LoginCheck, LoginHost};
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use appliance_agent::connections::tunnel;
 use appliance_agent::own_network;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
@@ -21,6 +22,7 @@ use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::{Status, TrialDeletion};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -36,7 +38,7 @@ struct ImpactSpec {
     /// Objects that are created, or that replace the stored ones.
     objects: Vec<Value>,
     delete: Vec<TrialDeletion>,
-    /// Only asks whether the change closes SSH. No other node is asked.
+    /// Only asks for the warnings that `ctl` prints before a write. No other node is asked.
     #[serde(rename = "sshOnly")]
     ssh_only: bool,
     /// Only asks which recent flows this trial denies.
@@ -104,23 +106,40 @@ async fn stopped_flows(
 
 async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
     api.registry.check_preview(&changes).await?;
+    let status = check_logins(api, call, changes).await?;
+    queries::created("Impact", &json!({}), &status)
+}
+
+/// Whether the change cuts off the caller.
+async fn check_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Result<LoginCheck, ApiError> {
+    let mut access =
+        Access { sessions: call.ssh_connections(), ssh_ports: call.ssh_ports(), tunnels: Vec::new() };
+    if access.sessions.is_empty() && access.ssh_ports.is_empty() {
+        return Ok(LoginCheck::default());
+    }
+
     let stored = api.registry.policy().await?;
-    let (name, reader) = (api.cluster().node_name.clone(), api.registry.reader().clone());
-    let network = tokio::task::spawn_blocking(move || own_network::read(&reader, &name).unwrap_or_default());
-    let host = LoginHost {
-        network: network.await.unwrap_or_default(),
+    let reader = api.registry.reader().clone();
+    let mut host = LoginHost {
         name: api.cluster().node_name.clone(),
         interfaces: host::interfaces().unwrap_or_default(),
+        network: HostNetwork::default(),
         report: api.options.report.borrow().clone(),
         dns: api.options.dns.clone(),
+        local_rules: api.registry.local_rules().changes(),
     };
-    let (sessions, ports) = (call.ssh_connections(), call.ssh_ports());
-    let local = api.registry.local_rules().changes();
-    let closed = queries::calculate(move |_| {
-        let with_local = (!local.is_empty()).then(|| stored.tracer.with_changes(local));
-        host.closed(with_local.as_ref().unwrap_or(&stored.tracer), changes, &sessions, &ports)
+    // The peers of a tunnel are addresses of connections, which a viewer must not see.
+    let checks_tunnels = call.caller.is_local && queries::may_change_policy(call);
+    let tun_ports = call.tun_ports();
+
+    let check = queries::calculate(move |_| {
+        host.network = own_network::read(&reader, &host.name).unwrap_or_default();
+        if checks_tunnels {
+            access.tunnels = tunnel::openings(&access.sessions, &tun_ports, &host.network);
+        }
+        host.check(&stored.tracer, changes, &access)
     });
-    queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
+    check.await
 }
 
 pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

@@ -47,8 +47,8 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
 
 #[test]
 fn every_warning_reason_has_a_case() {
-    /// Only the server runs PolicyTests.
-    const OF_SERVER: &str = "TestFails";
+    /// Only the server runs PolicyTests, and knows the session of the operator.
+    const OF_SERVER: [&str; 2] = ["TestFails", "CutsOffOperator"];
 
     let cases: String = script::files().iter().map(|path| script::read(path)).collect();
     let definition = Command::definition();
@@ -56,6 +56,6 @@ fn every_warning_reason_has_a_case() {
 
     for reason in reasons.unwrap().as_array().unwrap().iter().map(|reason| reason.as_str().unwrap()) {
         let has_case = cases.contains(&format!("\n  warning {reason}: "));
-        assert!(has_case || reason == OF_SERVER, "no case has a warning with the reason {reason}");
+        assert!(has_case || OF_SERVER.contains(&reason), "no case has a warning with the reason {reason}");
     }
 }
