@@ -29,6 +29,9 @@ pub struct Entry {
     pub(crate) reason: Option<String>,
     /// The SSH session of the author, whose address must not be blocked.
     pub(crate) session: Option<String>,
+    /// The ports of the tunnel that carries this session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tun_ports: Option<String>,
 }
 
 /// The open file, and the position of the sender in it.

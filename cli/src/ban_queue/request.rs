@@ -35,6 +35,7 @@ async fn create_command(socket: &Path, entry: &Entry) -> Result<(), ClientError>
     let options = ClientOptions { reason: entry.reason.clone(), changes: true, ..ClientOptions::default() };
     let mut client = Client::new(&Connection::Socket(socket.to_owned()), options, &Console::silent())?;
     client.set_session(entry.session.clone());
+    client.set_tun_ports(entry.tun_ports.clone());
     client.create(PATH, &json!({"spec": entry.spec})).await?;
     Ok(())
 }

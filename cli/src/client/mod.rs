@@ -24,7 +24,7 @@ use appliance_client::{Body, Sender};
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::header::{
     LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
-    SSH_PORTS_HEADER,
+    SSH_PORTS_HEADER, TUN_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use bytes::Bytes;
@@ -57,6 +57,8 @@ pub(crate) struct Client {
     /// The value of [`SSH_PORTS_HEADER`].
     ssh_ports: Option<String>,
     login_ports: Option<String>,
+    /// The value of [`TUN_PORTS_HEADER`].
+    tun_ports: Option<String>,
     /// Time limit for the head of a response.
     response_timeout: Duration,
     warnings: Warnings,
@@ -107,6 +109,7 @@ impl Client {
             session: None,
             ssh_ports: None,
             login_ports: None,
+            tun_ports: None,
             response_timeout: RESPONSE_TIMEOUT,
             warnings: console.warnings(),
             outcome: console.outcome(),
@@ -203,6 +206,15 @@ impl Client {
         self.login_ports = port_list(ports);
     }
 
+    /// Tells the node which ports carry the tunnel of that session.
+    pub(crate) fn set_tun_ports(&mut self, ports: Option<String>) {
+        self.tun_ports = ports;
+    }
+
+    pub(crate) fn tun_ports(&self) -> Option<&str> {
+        self.tun_ports.as_deref()
+    }
+
     /// Whether the operator runs the command on the host, in an SSH session. Such a session cannot confirm a trial that it has started.
     pub(crate) fn is_ssh_session(&self) -> bool {
         let is_ssh = match self.session() {
@@ -212,9 +224,14 @@ impl Client {
         is_ssh && self.is_local()
     }
 
+    /// Whether the operator has logged in over SSH, on the host of the node or on another one.
+    pub(crate) fn has_session(&self) -> bool {
+        self.session.is_some() || self.login_ports.is_some()
+    }
+
     /// Whether the node learns how the operator logs in.
     pub(crate) fn knows_ssh(&self) -> bool {
-        self.session.is_some() || self.ssh_ports.is_some() || self.login_ports.is_some()
+        self.has_session() || self.ssh_ports.is_some()
     }
 
     pub(crate) fn session(&self) -> Option<&str> {
@@ -399,6 +416,9 @@ impl Client {
             }
             if let Some(ports) = &self.login_ports {
                 builder = builder.header(LOGIN_PORTS_HEADER, ports);
+            }
+            if let Some(ports) = &self.tun_ports {
+                builder = builder.header(TUN_PORTS_HEADER, ports.as_bytes());
             }
             if let Some(session) = &self.session {
                 builder = builder.header(SESSION_HEADER, session.as_bytes());

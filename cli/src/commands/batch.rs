@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::commands::held_warnings::HeldWarnings;
 use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
-use crate::commands::trial::start;
+use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{
     WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
 };
@@ -48,18 +48,18 @@ pub(crate) async fn run(
         }
         let changes = changes(verb, &manifests)?;
         if let Some(duration) = trial.confirm {
-            return start::run(env, trial, duration, &changes).await;
+            return start::run_yaml(env, trial, duration, &changes).await;
         }
         let client = env.client()?;
         return batch.commit(env, &client, &changes).await;
     }
     let client = env.client()?;
-    login_check::warn(
-        env,
-        &client,
-        manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest)),
-    )
-    .await;
+    let planned = manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest));
+    let cuts_off = login_check::warn(env, &client, planned).await;
+    if cuts_off && flags.dry_run.is_none() && automatic::is_possible(env, &client) {
+        return automatic::run(env, &changes(verb, &manifests)?).await;
+    }
+
     let writer = Writer::new(&client, flags.dry_run);
     let progress = env.console.progress();
     let activity = progress.begin("");
@@ -144,7 +144,11 @@ impl<'a> Batch<'a> {
         client: &Client,
         changes: &[Change],
     ) -> Result<ExitStatus, CommandError> {
-        login_check::warn(env, client, changes.iter().cloned()).await;
+        let cuts_off = login_check::warn(env, client, changes.iter().cloned()).await;
+        if cuts_off && self.flags.dry_run.is_none() && automatic::is_possible(env, client) {
+            return automatic::run(env, changes).await;
+        }
+
         let results = transaction::commit(client, changes, self.flags.dry_run.is_some()).await?;
         for (change, written) in changes.iter().zip(results) {
             if written.effect == Effect::Deleted && self.verb == Verb::Apply {

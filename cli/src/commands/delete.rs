@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::commands::batch::Batch;
 use crate::commands::transaction::Change;
-use crate::commands::trial::start;
+use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer, Written};
 use crate::commands::{kind, kind_and_names, login_check};
 use crate::enforcement::wait;
@@ -133,7 +133,7 @@ async fn delete_all(
             return Err("--skip-not-exists cannot be combined with --confirm".into());
         }
         let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
-        return start::run(env, &args.trial, duration, &changes).await;
+        return start::run_yaml(env, &args.trial, duration, &changes).await;
     }
     let mut batch = Batch::new(Verb::Delete, &args.write);
     if let Some(client) = client.filter(|_| args.write.atomic) {
@@ -144,7 +144,11 @@ async fn delete_all(
         return batch.commit(env, client, &changes).await;
     }
     if let Some(client) = client {
-        login_check::warn(env, client, deletions.iter().map(Deletion::change)).await;
+        let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
+        let cuts_off = login_check::warn(env, client, changes.iter().cloned()).await;
+        if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, client) {
+            return automatic::run(env, &changes).await;
+        }
     }
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {

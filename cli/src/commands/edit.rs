@@ -16,7 +16,7 @@ use crate::client::api_path::object_path;
 use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
-use crate::commands::trial::start;
+use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
 use crate::environment::Environment;
@@ -56,11 +56,23 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
             env.console.out("Edit cancelled, no changes made.\n");
             return Ok(ExitStatus::Success);
         }
-        let result = match (parse(&edited, &target, &mut env.console), args.trial.confirm) {
+
+        let parsed = parse(&edited, &target, &mut env.console);
+        let mut automatic_trial = None;
+        if let Ok(object) = &parsed {
+            let change = Change::new("replace", target.clone(), object.clone());
+            let cuts_off = login_check::warn(env, &client, [change]).await;
+            if cuts_off && args.trial.confirm.is_none() && automatic::is_possible(env, &client) {
+                automatic_trial = Some(automatic::announce(env, false));
+            }
+        }
+
+        let trial = automatic_trial.as_ref().unwrap_or(&args.trial);
+        let result = match (parsed, trial.confirm) {
             (Ok(object), Some(duration)) => {
                 let change = Change::new("replace", target, with_status(object, &stored));
-                return match start::run_with(env, client, &args.trial, duration, &[change]).await {
-                    Ok(ExitStatus::Success) if !args.trial.detach => Ok(ExitStatus::Success),
+                return match start::run_with(env, client, trial, duration, &[change]).await {
+                    Ok(ExitStatus::Success) if !trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
                         env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
                         Ok(not_kept)
@@ -69,8 +81,6 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                 };
             }
             (Ok(object), None) => {
-                login_check::warn(env, &client, [Change::new("replace", target.clone(), object.clone())])
-                    .await;
                 let change = |stored: &Value| Ok(with_status(object.clone(), stored));
                 Writer::new(&client, None).change("edit", &target, &change).await
             }

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::transaction::Change;
-use crate::commands::trial::start;
+use crate::commands::trial::{automatic, start};
 use crate::commands::writer::Writer;
 use crate::commands::{kind, login_check};
 use crate::enforcement::wait;
@@ -61,11 +61,22 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let done = success_message(&what, key, change, &stored);
     let object = change_label(&what, key, change, &stored)?;
     if let Some(duration) = args.trial.confirm {
-        return start::run(env, &args.trial, duration, &[Change::new("replace", target, object)]).await;
+        return start::run_yaml(env, &args.trial, duration, &[Change::new("replace", target, object)]).await;
     }
     let mut revision = 0;
     if args.write.dry_run != Some(DryRun::Client) {
-        login_check::warn(env, &client, [Change::new("replace", target.clone(), object)]).await;
+        let mut tried = Change::new("replace", target.clone(), object);
+        let cuts_off = login_check::warn(env, &client, [tried.clone()]).await;
+        if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, &client) {
+            if kind == Kind::Node
+                && let Ok(endpoint) = client.get(&object_path(&endpoint_key(name))).await
+            {
+                tried =
+                    Change::new("replace", endpoint_key(name), change_label(&what, key, change, &endpoint)?);
+            }
+            return automatic::run(env, &[tried]).await;
+        }
+
         let change = |stored: &Value| change_label(&what, key, change, stored);
         let result = Writer::new(&client, args.write.dry_run).change("update", &target, &change).await;
         let written = result.map_err(|error| {

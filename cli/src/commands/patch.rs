@@ -3,6 +3,7 @@
 //! As in calicoctl, the patch is applied here: the object is read, patched and written back with a compare-and-swap.
 //! The node validates the result.
 
+use appliance_analysis::tracer::KINDS;
 use appliance_resources::patch as patches;
 use appliance_resources::yaml::{self, Node};
 use appliance_resources::{AnyResource, Unknown, manifest};
@@ -14,7 +15,7 @@ use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
-use crate::commands::trial::start;
+use crate::commands::trial::{automatic, start};
 use crate::commands::writer::Writer;
 use crate::enforcement::wait;
 use crate::environment::Environment;
@@ -51,7 +52,7 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         // The version of the stored object stays, so that the patch replaces no newer one.
         let object = change(&stored).map_err(patch_error)?;
         let change = Change::new("replace", target, object);
-        return start::run(env, &args.trial, duration, &[change]).await;
+        return start::run_yaml(env, &args.trial, duration, &[change]).await;
     }
     let mut revision = 0;
     if args.write.dry_run == Some(DryRun::Client) {
@@ -59,11 +60,15 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let stored = stored.map_err(|error| format!("hit error: {}", cause("patch", &target, &error)))?;
         change(&stored).and_then(check).map_err(patch_error)?;
     } else {
-        if client.knows_ssh()
+        if KINDS.contains(&kind)
             && let Some(object) =
                 client.get(&object_path(&target)).await.ok().and_then(|stored| change(&stored).ok())
         {
-            login_check::warn(env, &client, [Change::new("replace", target.clone(), object)]).await;
+            let changes = [Change::new("replace", target.clone(), object)];
+            let cuts_off = login_check::warn(env, &client, changes.clone()).await;
+            if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, &client) {
+                return automatic::run(env, &changes).await;
+            }
         }
         let result = Writer::new(&client, args.write.dry_run).change("patch", &target, &change).await;
         revision = result.map_err(|error| error.into_command_error(patch_error))?.revision;

@@ -65,7 +65,7 @@ pub(super) async fn apply(
         surplus
             .iter()
             .for_each(|(target, _)| env.console.out(&format!("{target} is deleted if you confirm\n")));
-        return start::run(env, trial, duration, &changes).await;
+        return start::run_yaml(env, trial, duration, &changes).await;
     }
     let is_endpoint =
         |target: &&ResourceKey| matches!(target.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint);

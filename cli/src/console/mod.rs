@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use appliance_resources::command::WarningReason;
+use appliance_resources::command::{CommandWarning, WarningReason};
 
 use crate::console::outcome::Outcome;
 use crate::console::progress::Progress;
@@ -127,6 +127,15 @@ impl Console {
     pub(crate) fn err(&mut self, text: &str) {
         self.print_warnings();
         self.print_err(text);
+    }
+
+    /// Prints those warnings of a node that are not printed yet, and notes their reasons for `--json`.
+    pub(crate) fn warn_of<'a>(&mut self, warnings: impl IntoIterator<Item = &'a CommandWarning>) {
+        for warning in warnings {
+            self.outcome.record().note_warning(warning.reason, &self.warnings.located(&warning.message));
+            self.warnings.add(std::iter::once(warning.message.clone()));
+        }
+        self.print_warnings();
     }
 
     /// Prints the warnings that arrived since the last output.
@@ -273,6 +282,11 @@ impl Warnings {
     /// From now on, a warning about one of these objects ends with its file and line.
     pub(crate) fn set_origins(&self, origins: Origins) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).origins = origins;
+    }
+
+    /// The text as it will be printed.
+    fn located(&self, text: &str) -> String {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).origins.locate(text)
     }
 
     fn take(&self) -> Vec<String> {

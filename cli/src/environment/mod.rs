@@ -214,14 +214,25 @@ impl Environment {
         };
         let mut client = Client::new(connection, options, &self.console)?;
         client.set_session((self.ssh_connection)());
-        if self.counts_logins && client.is_local() {
-            client.set_login_ports(&session::login_ports());
+        if self.changes || self.counts_logins {
+            self.describe_logins(&mut client);
         }
         if self.can_close_ssh && client.is_local() {
             let own = client.ssh_session().map(|session| [session.local.port()].into());
             client.set_ssh_ports(&own.unwrap_or_else(self.ssh_ports));
         }
         Ok(client)
+    }
+
+    /// Tells the local node what it cannot see of the operator's SSH connections.
+    fn describe_logins(&self, client: &mut Client) {
+        if !client.is_local() {
+            return;
+        }
+
+        let login_ports = if self.counts_logins { session::login_ports() } else { BTreeSet::new() };
+        client.set_login_ports(&login_ports);
+        client.set_tun_ports(session::tun_ports(client.ssh_session(), &login_ports));
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::os::unix::process::parent_id;
 use std::{fs, iter};
 
+use appliance_host::listeners::tunnels::Link;
 use appliance_host::sockets::connections::{TcpConnection, established};
 use appliance_host::sockets::ssh;
+use appliance_host::sockets::tun::TunPorts;
 
 /// The variable in which SSH puts the addresses and ports of its connection.
 const SSH_CONNECTION: &str = "SSH_CONNECTION";
@@ -36,6 +38,23 @@ pub(crate) fn login_ports() -> BTreeSet<u16> {
         return BTreeSet::new();
     }
     ssh::in_use(named.map(|named| named.local.port()))
+}
+
+/// The ports of the programs whose tun devices carry the `named` session, or the connections to the [`login_ports`].
+pub(crate) fn tun_ports(named: Option<TcpConnection>, login_ports: &BTreeSet<u16>) -> Option<String> {
+    let mut sessions = Vec::from_iter(named);
+    if !login_ports.is_empty() {
+        let open = established().unwrap_or_default();
+        sessions.extend(open.into_iter().filter(|login| login_ports.contains(&login.local.port())));
+    }
+
+    let links = sessions.iter().filter_map(Link::of_connection);
+    let devices: BTreeSet<String> = links.filter(Link::is_tun).map(|link| link.name).collect();
+    // fail2ban can have inherited the session, and must not search all processes for each ban.
+    if devices.is_empty() || ancestry().any(is_scheduler) {
+        return None;
+    }
+    Some(TunPorts::find(&devices).to_string())
 }
 
 /// A parent outside of the PID namespace has the id 0.

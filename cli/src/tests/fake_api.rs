@@ -63,6 +63,8 @@ pub(super) struct State {
     pub(super) expire: bool,
     /// The reasons for which the next decisions about trials are refused, the last one first.
     pub(super) refused_decisions: Vec<&'static str>,
+    /// The `status` of an Impact with `sshOnly`. That request meets no fault, and is not recorded.
+    pub(super) findings: Value,
 }
 
 /// The node. It runs on its own thread until the process ends.
@@ -149,6 +151,9 @@ impl FakeApi {
         let body = body.collect().await.ok()?.to_bytes();
         let body: Value = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).ok()? };
         let mut state = self.state();
+        if body["spec"]["sshOnly"] == true {
+            return Some(reply(StatusCode::CREATED, json!({"status": state.findings}).to_string()));
+        }
         state.requests.push(format!("{} {}", parts.method, parts.uri));
         let authorization = parts.headers.get("authorization").and_then(|value| value.to_str().ok());
         state.authorization = authorization.map(str::to_string);
@@ -178,7 +183,9 @@ impl FakeApi {
         }
         let path = parts.uri.path();
         if path.starts_with("/cluster/")
-            || ["/transactions", "/selfsubjectreviews", "/version"].iter().any(|end| path.ends_with(end))
+            || ["/commands", "/transactions", "/selfsubjectreviews", "/version"]
+                .iter()
+                .any(|end| path.ends_with(end))
         {
             return Some(state.answer_cluster(format!("{} {}", parts.method, parts.uri), body));
         }

@@ -54,6 +54,75 @@ fn answer_decides_about_the_change() {
     }
 }
 
+/// A node that says of each change that it cuts off the operator, and has another effect.
+fn node_with_findings() -> (TestNode, String) {
+    let (node, file) = node();
+    node.api.state().findings = json!({"warnings": [
+        {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]});
+    (node, file)
+}
+
+/// Runs a command in an SSH session whose output is a terminal too.
+fn at_terminal(node: &TestNode, words: &str, typed: &str) -> CommandResult {
+    node.ctl_in(words, typed, |env| {
+        env.interactive = true;
+        env.console.terminal = true;
+        env.ssh_connection = || Some("192.0.2.1 5 192.0.2.2 22".to_string());
+    })
+}
+
+#[test]
+fn yaml_that_cuts_off_the_operator_is_a_trial_only_at_a_terminal() {
+    let (node, file) = node_with_findings();
+
+    let tried = at_terminal(&node, &format!("apply -f {file}"), "\n");
+    assert!(tried.status == 3 && tried.err.contains("so it is a trial"), "{tried:?}");
+    assert!(node.names("hep").is_empty());
+
+    let in_pipe = in_session(&node, &format!("apply -f {file}"), "");
+    assert_eq!((in_pipe.status, in_pipe.err.as_str()), (0, "Warning: cut off\nWarning: more\n"));
+    assert_eq!(node.names("hep"), ["endpoint1"]);
+}
+
+#[test]
+fn command_that_cuts_off_the_operator_is_a_trial_unless_it_is_local_or_a_dry_run() {
+    const COMMANDS: &str = "POST /apis/appliance/v1/commands";
+    let (node, _) = node_with_findings();
+    let status =
+        json!({"status": {"changed": true, "deleted": [{"kind": "GlobalNetworkPolicy", "name": "vpn"}]}});
+    node.answers(COMMANDS, 201, status.clone());
+    node.answers(&format!("{COMMANDS}?dryRun=All"), 201, status);
+
+    for (flag, trial) in [("", Some("120s")), ("--local", None), ("--dry-run", None)] {
+        let removed = at_terminal(&node, &format!("allow 51820/udp --remove {flag}"), "");
+        let (_, sent) = node.sent().pop().unwrap();
+
+        assert_eq!(sent["spec"]["trial"].as_str(), trial, "{flag}");
+        assert_eq!(removed.err.matches("Warning: ").count(), 1, "{removed:?}");
+    }
+}
+
+#[test]
+fn confirmation_asks_if_the_trial_cuts_off_the_new_login() {
+    let (node, file) = node_with_findings();
+    assert_eq!(in_session(&node, &format!("apply -f {file} --confirm 60s --detach"), "").status, 0);
+
+    let refused = at_terminal(&node, "trial confirm", "n\n");
+    assert!(refused.status == 1 && refused.err.contains("although it can lock you out?"), "{refused:?}");
+    assert_eq!(at_terminal(&node, "trial confirm", "y\n").status, 0);
+}
+
+#[test]
+fn closed_logins_of_an_older_node_become_a_warning_with_a_reason() {
+    let (node, file) = node();
+    node.api.state().findings = json!({"closedLogins": [{"from": "192.0.2.1", "to": "192.0.2.2:22"}]});
+
+    let applied = in_session(&node, &format!("apply -f {file} --json"), "");
+    let warnings = &serde_json::from_str::<Value>(&applied.out).unwrap()["warnings"];
+    assert_eq!(warnings.as_array().map(Vec::len), Some(1), "{applied:?}");
+    assert_eq!(warnings[0]["reason"], "CutsOffOperator");
+}
+
 #[test]
 fn old_session_cannot_confirm_but_is_asked_again() {
     let (node, file) = node();

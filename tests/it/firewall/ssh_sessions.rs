@@ -1,18 +1,31 @@
-//! The guards against a lock-out for a `ctl` that cannot name its SSH connection, and for SSH at one interface.
+//! The guards against a lock-out for a `ctl` that cannot name its SSH connection, for SSH at one interface, and in a tunnel.
 
+use std::io::Read;
 use std::net::TcpStream;
+use std::process::Stdio;
 
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::testbed::Testbed;
 use appliance_tests::{packets, prerequisites};
 
-use super::assert_has;
+use super::{assert_has, change, protected};
 
 /// Scripts that start `ctl` as the first process of a PID namespace, so that the ancestors of the test do not matter.
 const OLD_TMUX: &str = r#"TMUX=default,1,0 SSH_CONNECTION="172.17.0.77 50000 172.17.0.2 22" "$@"; exit"#;
 const CONTAINER_EXEC: &str = r#"exec "$@""#;
 const SERVICE: &str = r#""$@"; exit"#;
+
+/// A program that has the device tun0, and answers at 1194/udp until its standard input ends.
+const VPN: &str = r#"
+import fcntl, os, select, socket, struct, sys
+fcntl.ioctl(os.open("/dev/net/tun", os.O_RDWR), 0x400454CA, struct.pack("16sH22x", b"tun0", 0x1001))
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("", 1194))
+print(flush=True)
+while sys.stdin not in select.select([sys.stdin, udp], [], [])[0]:
+    udp.sendto(*udp.recvfrom(2000))
+"#;
 
 fn ctl_in(testbed: &Testbed, script: &str, line: &str) -> CommandOutput {
     let mut command = testbed.h1.namespace.command("unshare");
@@ -85,4 +98,53 @@ fn login_counts_at_the_interface_at_which_it_arrives() {
     assert!(!testbed.reaches(22));
     assert_has(&node.ctl_in_session(&inside, &["trial", "confirm"]).failure(), &["older than the change"]);
     let _ = node.ctl_in_session(&login(&testbed, &client), &["trial", "confirm"]).success();
+}
+
+#[test]
+fn tunnel_of_a_program_is_guarded_by_its_port_and_its_outer_address() {
+    let testbed = protected();
+    let mut python = testbed.h1.namespace.command("python3");
+    let mut vpn =
+        python.args(["-c", VPN]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started");
+    vpn.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the device exists");
+    let _ = testbed.h1.namespace.shell("ip address add 10.6.0.1/24 dev tun0 && ip link set tun0 up");
+    change(&testbed.node, "allow 1194/udp");
+    assert!(testbed.reaches_udp(1194));
+
+    let ctl = |line: &str| {
+        let mut command = testbed.h1.namespace.command(&prerequisites::appliance().display().to_string());
+        command.env("SSH_CONNECTION", "10.6.0.9 50000 10.6.0.1 22");
+        run(command.arg("ctl").arg("--socket").arg(testbed.node.socket()).args(line.split(' ')), "")
+    };
+    assert_has(&ctl("block 172.17.0.9 --by hand").failure(), &["a peer of the tunnel tun0"]);
+    let _ = ctl("block 172.17.0.3").success();
+    assert!(!ctl("deny 1195/udp").err.contains("lock you out"));
+    assert_has(
+        &ctl("deny 1194/udp --json").success(),
+        &["CutsOffOperator", "(1194/udp from 172.17.0.9)", "`deny 1194/udp --to h1` denies it"],
+    );
+
+    drop(vpn.stdin.take());
+    vpn.wait().expect("the program ends");
+}
+
+#[test]
+fn tunnel_of_the_kernel_is_guarded_in_both_directions() {
+    let testbed = protected();
+    for (host, peer, address) in
+        [(&testbed.h1, &testbed.x, "10.6.0.1"), (&testbed.x, &testbed.h1, "10.6.0.9")]
+    {
+        let _ = host.namespace.shell(&format!(
+            "ip link add vx0 up type vxlan id 1 dstport 4789 remote {} && ip address add {address}/24 dev vx0",
+            peer.ipv6
+        ));
+    }
+    change(&testbed.node, "allow 4789/udp");
+    let session = packets::open(&testbed.x.namespace, [10, 6, 0, 1].into(), 22).expect("a connection");
+
+    let ctl = |line: &str| testbed.node.ctl_in_session(&session, &line.split(' ').collect::<Vec<_>>());
+    let peer = testbed.x.ipv6;
+    assert_has(&ctl("allow 4789/udp --remove --dry-run").err, &[&format!("(4789/udp from {peer})")]);
+    assert_has(&ctl("protect --outgoing closed --dry-run").err, &[&format!("(4789/udp to {peer})")]);
+    assert_has(&ctl(&format!("block {peer} --local --for 1h")).failure(), &["a peer of the tunnel vx0"]);
 }

@@ -1,7 +1,5 @@
 //! `protect` and `unprotect`.
 
-use std::time::Duration;
-
 use appliance_planner::text::command_line;
 use appliance_resources::Kind;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
@@ -12,13 +10,11 @@ use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
+use crate::commands::trial::automatic::DURATION;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
 use crate::output::preview;
-
-/// The time for a new login.
-const TRIAL: Duration = Duration::from_secs(120);
 
 /// `services` has the names of ports in the format of `/etc/services`.
 pub(super) fn spec(args: &Protect, services: &str) -> Result<ProtectSpec, String> {
@@ -42,7 +38,10 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let mut spec = spec(args, &rule::system_services())?;
     let mut command =
         Command::new(env, CommandSpec { protect: Some(spec.clone()), ..CommandSpec::default() })?;
+    command.now = Some(args.now);
     let planned = command.preview().await?.clone();
+    command.check_logins(env).await?;
+
     // A host that joins meanwhile is not in the preview, so it stays as it is.
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
     let hosts: Vec<String> = endpoints.map(|endpoint| object::text(endpoint, "/spec/node")).collect();
@@ -64,13 +63,13 @@ pub(super) async fn run(
     if !needs_trial || change.is_dry_run() || change.trial.confirm.is_some() {
         return command.run(env, change).await;
     }
-    let trial = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
+    let trial = TrialFlags { confirm: Some(DURATION), detach: !env.interactive, ..TrialFlags::default() };
     let report = |env: &mut Environment, status: &CommandStatus| {
         send::print(env, change, status);
         if trial.detach
             && let Some(name) = &status.trial
         {
-            let (seconds, confirm) = (TRIAL.as_secs(), command_line(["trial", "confirm", name]));
+            let (seconds, confirm) = (DURATION.as_secs(), command_line(["trial", "confirm", name]));
             env.console.warn(&format!(
                 "this is only a trial, which ends in {seconds}s. To keep the protection, log in again and run `{confirm}`. With --now, \
                  protect needs no confirmation"

@@ -21,8 +21,14 @@ pub(super) async fn add(
     // The node could report a mistake only in its log.
     Request::parse(&command.spec, Defaults { host: None, now: env.now.into() })?;
     let session = command.client.session().map(str::to_owned);
+    let tun_ports = command.client.tun_ports().map(str::to_owned);
     for spec in one_for_each_address(command.spec) {
-        let entry = Entry { spec, reason: env.reason.clone(), session: session.clone() };
+        let entry = Entry {
+            spec,
+            reason: env.reason.clone(),
+            session: session.clone(),
+            tun_ports: tun_ports.clone(),
+        };
         Queue::open(&path)
             .and_then(|queue| queue.push(&entry))
             .map_err(|error| format!("cannot queue the command in {}: {error}", path.display()))?;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, PATH, WarningReason};
+use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, PATH, RuleSpec, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{Kind, yaml};
+use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::json;
 
 use super::older_node;
@@ -12,9 +12,10 @@ use crate::args::WriteFlags;
 use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::client::api_path::with_query;
-use crate::commands::login_check::{self, IMPACTS};
+use crate::client::api_path::{object_path, with_query};
+use crate::commands::login_check::{self, CheckedAddresses, IMPACTS};
 use crate::commands::transaction::Change;
+use crate::commands::trial::automatic;
 use crate::commands::trial::start::{self, Started};
 use crate::enforcement::wait;
 use crate::environment::Environment;
@@ -23,13 +24,17 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 use crate::{object, output};
 
-/// With more addresses, an older node may close the connection before it says that it lacks the path.
+/// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
 const SHORT_LIST_MAX: usize = 10_000;
 
 pub(crate) struct Command {
     pub(crate) client: Client,
     pub(crate) spec: CommandSpec,
+    /// The value of `--now`. `None` if the command lacks that flag.
+    pub(crate) now: Option<bool>,
     preview: Option<CommandStatus>,
+    /// The result of [`Command::check_logins`].
+    cuts_off: Option<bool>,
 }
 
 impl Command {
@@ -38,7 +43,7 @@ impl Command {
         if env.now >= EARLIEST {
             spec.now = Some(Time::from(env.now).to_string());
         }
-        Ok(Command { client: env.client()?, spec, preview: None })
+        Ok(Command { client: env.client()?, spec, now: None, preview: None, cuts_off: None })
     }
 
     /// Makes the change, or tries it, and prints the result.
@@ -51,6 +56,11 @@ impl Command {
         if flags.trial.confirm.is_some() {
             return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
         }
+        if self.may_become_trial(env, flags) && self.check_logins(env).await? {
+            let trial = automatic::announce(env, self.now.is_some());
+            return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
+        }
+
         self.spec.show_objects |= flags.impact;
         let status = self.write(env, flags.is_dry_run()).await?;
         print(env, flags, &status);
@@ -92,20 +102,71 @@ impl Command {
         Ok(self.preview.insert(status))
     }
 
-    /// Makes the change without a trial. A warning about SSH comes first, because it may not arrive afterwards.
+    fn may_become_trial(&self, env: &Environment, flags: &ChangeFlags) -> bool {
+        let is_direct = self.now == Some(true) || self.spec.local || flags.is_dry_run();
+        !is_direct && automatic::is_possible(env, &self.client)
+    }
+
+    /// Warns if the command cuts off the operator, and returns whether it does. The node is asked only once.
+    pub(super) async fn check_logins(&mut self, env: &mut Environment) -> Result<bool, ClientError> {
+        if let Some(cuts_off) = self.cuts_off {
+            return Ok(cuts_off);
+        }
+        if !self.client.knows_ssh() || self.needs_no_check().await {
+            return Ok(false);
+        }
+
+        let is_large = self.rule().is_some_and(|rule| rule.download.is_some() || has_long_list(rule));
+        let changes = if self.preview.is_none() && (is_large || self.spec.refresh.is_some()) {
+            self.changes_of_list().await.unwrap_or_default()
+        } else {
+            changes(self.preview().await?)
+        };
+
+        let cuts_off = login_check::warn_of_cut_off(env, &self.client, changes).await;
+        self.cuts_off = Some(cuts_off);
+        Ok(cuts_off)
+    }
+
+    /// Whether the command only opens, or only changes blocks. The node refuses a block that cuts off the operator.
+    async fn needs_no_check(&self) -> bool {
+        let CommandSpec { allow, block, unblock, never_block, refresh, export, .. } = &self.spec;
+        if let Some(rule) = allow {
+            return !rule.remove && rule.addresses.is_none() && rule.download.is_none();
+        }
+        if let Some(refresh) = refresh {
+            let path = object_path(&ResourceKey::global(Kind::ListSource, &refresh.list));
+            return self.client.get(&path).await.is_ok_and(|source| source["spec"]["block"] == true);
+        }
+        *export || block.is_some() || unblock.is_some() || never_block.is_some()
+    }
+
+    fn rule(&self) -> Option<&RuleSpec> {
+        self.spec.allow.as_ref().or(self.spec.deny.as_ref())
+    }
+
+    /// The changes of a command with a long or a downloaded list, as far as the check needs them. An error is left to the command
+    /// itself, because the node records only a failed download that is no dry run.
+    async fn changes_of_list(&self) -> Option<Vec<Change>> {
+        let checked = CheckedAddresses::ask(&self.client).await?;
+        let mut spec = CommandSpec { show_objects: true, ..self.spec.clone() };
+
+        if let Some(rule) = spec.allow.as_mut().or(spec.deny.as_mut())
+            && let Some(addresses) = &mut rule.addresses
+        {
+            checked.shorten(addresses, String::as_str);
+        }
+        Some(changes(&post(&self.client, &spec, true).await.ok()?))
+    }
+
+    /// Makes the change without a trial. A warning about a lock-out comes first, because it may not arrive afterwards.
     pub(crate) async fn write(
         &mut self,
         env: &mut Environment,
         is_dry_run: bool,
     ) -> Result<CommandStatus, CommandError> {
-        if self.can_close_ssh() && self.client.knows_ssh() {
-            let mut changes = changes(self.preview().await?);
-            // A new list can be too large for the check.
-            if self.spec.rollback.is_none() {
-                changes.retain(|change| change.target.kind != Kind::GlobalNetworkSet);
-            }
-            login_check::warn(env, &self.client, changes).await;
-        }
+        self.check_logins(env).await?;
+
         let status = post(&self.client, &self.spec, is_dry_run).await?;
         self.client.outcome().of_command(&status);
         warn(env, &status);
@@ -124,8 +185,10 @@ impl Command {
         self.spec.show_objects = true;
         // A command that changes nothing needs nobody who can confirm it.
         if self.preview().await.map_err(start::refusal)?.changed == Some(true) {
-            self.client = start::checked_client(env, flags)?;
+            let client = start::checked_client(env, flags)?;
             start::check_probes(flags).await?;
+            self.check_logins(env).await?;
+            self.client = client;
         }
         let status = match post(&self.client, &self.spec, false).await {
             // The response to a retry has only the name and the revision of the trial.
@@ -152,22 +215,15 @@ impl Command {
         let exit = start::follow(env, &self.client, flags, &started, |env| report(env, &status)).await?;
         check_unblocked(&status).map(|()| exit)
     }
+}
 
-    fn can_close_ssh(&self) -> bool {
-        let CommandSpec { protect, allow, deny, rollback, sync, .. } = &self.spec;
-        protect.is_some()
-            || sync.is_some()
-            || rollback.is_some()
-            || allow.as_ref().is_some_and(|rule| rule.remove)
-            || deny.as_ref().is_some_and(|rule| !rule.remove)
-    }
+fn has_long_list(rule: &RuleSpec) -> bool {
+    rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
 }
 
 async fn post(client: &Client, spec: &CommandSpec, is_dry_run: bool) -> Result<CommandStatus, ClientError> {
-    let of_rules = [&spec.allow, &spec.deny].into_iter().flatten().flat_map(|rule| &rule.addresses);
-    let is_long = of_rules
-        .chain(spec.block.iter().map(|block| &block.addresses))
-        .any(|list| list.len() > SHORT_LIST_MAX);
+    let is_long = [&spec.allow, &spec.deny].into_iter().flatten().any(has_long_list)
+        || spec.block.as_ref().is_some_and(|block| block.addresses.len() > SHORT_LIST_MAX);
     if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
         return older_node::run(client, spec, is_dry_run).await;
     }
@@ -204,8 +260,7 @@ pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
         env.console.outcome().record().note_warning(warning.reason, &warning.message);
     }
     let warnings = status.warnings.iter().filter(|warning| warning.reason != WarningReason::StillBlocked);
-    env.console.warnings().add(warnings.map(|warning| warning.message.clone()));
-    env.console.print_warnings();
+    env.console.warn_of(warnings);
 }
 
 /// Scripts rely on the exit status of `unblock` to know that an address is free.

@@ -2,8 +2,9 @@
 //!
 //! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
 //! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
-//! [`stopped_flows`] warns of what the change denies.
+//! [`stopped_flows`] warns of what the change denies. [`automatic`] makes a trial of a change that cuts off the operator.
 
+pub(super) mod automatic;
 mod decision;
 mod nodes;
 mod probe;
@@ -23,6 +24,7 @@ use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::commands::cluster::render;
+use crate::commands::login_check;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, text};
@@ -42,8 +44,16 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             if trial.phase == TrialPhase::Open {
                 let flows = stopped_flows::find(&client, &trial).await;
                 let stops_flows = stopped_flows::warn(env, flows.as_ref());
-                if args.ask && (stops_flows || flows.is_none()) {
-                    ask_to_keep(env, stops_flows)?;
+                // A login through a tunnel that is older than the trial works although the trial closes that tunnel.
+                let cuts_off =
+                    client.is_ssh_session() && login_check::warn_of_trial(env, &client, &trial.spec).await;
+
+                if cuts_off && !args.force && automatic::is_possible(env, &client) {
+                    ask_to_keep(env, "it can lock you out")?;
+                } else if args.ask && stops_flows {
+                    ask_to_keep(env, "it denies flows that worked")?;
+                } else if args.ask && flows.is_none() {
+                    ask_to_keep(env, "the node has not said in time which flows it denies")?;
                 }
             }
             let trial = RunningTrial::new(&client, &trial);
@@ -69,12 +79,7 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
     }
 }
 
-fn ask_to_keep(env: &mut Environment, stops_flows: bool) -> Result<(), CommandError> {
-    let why = if stops_flows {
-        "it denies flows that worked"
-    } else {
-        "the node has not said in time which flows it denies"
-    };
+fn ask_to_keep(env: &mut Environment, why: &str) -> Result<(), CommandError> {
     if env.interactive {
         (env.discard_typed)();
         env.console.err(&format!("Keep the change, although {why}? [y/N] "));

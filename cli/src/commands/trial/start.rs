@@ -15,6 +15,7 @@ use super::{client, count, decision, nodes, note_end, probe, report, stopped_flo
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
+use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -41,6 +42,18 @@ pub(crate) async fn run(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
+    run_with(env, client, flags, duration, changes).await
+}
+
+/// The same for a write in YAML, which first gets the warnings about its effect.
+pub(crate) async fn run_yaml(
+    env: &mut Environment,
+    flags: &TrialFlags,
+    duration: Duration,
+    changes: &[Change],
+) -> Result<ExitStatus, CommandError> {
+    let client = checked_client(env, flags)?;
+    login_check::warn(env, &client, changes.iter().cloned()).await;
     run_with(env, client, flags, duration, changes).await
 }
 

@@ -8,16 +8,13 @@ use tokio::time::timeout;
 
 use super::state::State;
 use crate::client::Client;
-use crate::commands::login_check::IMPACTS;
+use crate::commands::login_check::{IMPACTS, PARTS_OF_TRIAL};
 use crate::environment::Environment;
 use crate::output::impact::{Impact, flow_count, flow_lines};
 use crate::response::decode;
 
 /// The hosts have three seconds for their answers.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
-
-/// The search may use only this part of a trial, because the confirmation must still arrive.
-const PARTS_OF_TRIAL: u32 = 10;
 
 /// `None` if the node is older, or does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {

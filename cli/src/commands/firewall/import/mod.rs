@@ -116,6 +116,8 @@ async fn import(
         ).into());
     }
     say(args, env, &description);
+    command.now = Some(args.now);
+    command.check_logins(env).await?;
     protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
     let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
     let result = protect::run(command, env, &args.change, needs_trial).await;

@@ -33,6 +33,9 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         env.console.out(&text(&planned.difference));
     }
     send::warn(env, &planned);
+    command.now = Some(args.now);
+    command.check_logins(env).await?;
+
     if args.check || args.change.is_dry_run() || !is_change {
         command.client.outcome().of_command(&planned);
         if !args.check || !is_change {
