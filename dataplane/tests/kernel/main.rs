@@ -16,6 +16,7 @@ mod goldens;
 mod interfaces;
 mod leak;
 mod listing;
+mod nat_rules;
 mod netns;
 mod network;
 mod packets;

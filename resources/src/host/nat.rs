@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::address::Family;
-use crate::rule::protocol::{TCP, UDP};
+use crate::address::{ByFamily, Family, Ranges, range_of};
+use crate::rule::protocol::{SCTP, TCP, UDP};
 
 /// A rule with the conditions of all jumps that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NatRule {
     /// The table as nft names it, for example `ip nat`.
     pub table: String,
-    /// All of these must be true.
+    /// All of these must be true. Several can be about the same field: nft 1.0 writes each end of a range as one.
     pub conditions: Vec<NatCondition>,
     /// The conditions of each earlier rule that ends the search.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -69,22 +69,71 @@ impl NatRule {
         self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)
     }
 
-    /// The protocols and ports that the rule forwards, each with the port at the target. A rule for a loopback address publishes none.
+    /// The protocols and ports that the rule forwards, each with the port at the target. A rule publishes none if it names no port,
+    /// or only loopback addresses.
     pub fn published(&self) -> impl Iterator<Item = (u8, u16, u16)> {
-        let (mut protocols, mut ranges, mut target) = (&[TCP, UDP][..], &[][..], self.target.as_ref());
-        for condition in &self.conditions {
-            match condition {
-                NatCondition::Protocols(numbers) => protocols = numbers,
-                NatCondition::Ports(ports) => ranges = ports,
-                NatCondition::Destination(nets) if nets.iter().all(|net| net.addr().is_loopback()) => {
-                    target = None
-                }
-                _ => {}
-            }
+        let new_port = self.target.as_ref().and_then(|target| target.port);
+        let by_protocol: Vec<(u8, Ranges)> =
+            self.published_protocols().iter().map(|protocol| (*protocol, self.ports(*protocol))).collect();
+
+        // No client can connect to port 0, which stands for a whole protocol in a list of services.
+        let all = Ranges::union(by_protocol.iter().map(|(_, ports)| ports));
+        let ranges = Vec::from_iter(all.within((1, u128::from(u16::MAX))));
+
+        ranges.into_iter().flat_map(|(first, last)| (first as u16)..=(last as u16)).flat_map(move |port| {
+            let protocols = by_protocol.iter().filter(|(_, ports)| ports.has(port));
+            Vec::from_iter(protocols.map(|(protocol, _)| (*protocol, port, new_port.unwrap_or(port))))
+        })
+    }
+
+    /// The protocols for which the rule can publish a port.
+    fn published_protocols(&self) -> &'static [u8] {
+        let names_ports = self.conditions.iter().any(|one| matches!(one, NatCondition::Ports(_)));
+        let is_for_loopback =
+            self.destinations().is_some_and(|nets| nets.iter().all(|net| net.addr().is_loopback()));
+
+        if self.target.is_none() || !names_ports || is_for_loopback {
+            &[]
+        } else if self.conditions.iter().any(|one| matches!(one, NatCondition::Protocols(_))) {
+            &[TCP, UDP, SCTP]
+        } else {
+            &[TCP, UDP]
         }
-        let ports = ranges.iter().flat_map(|(first, last)| *first..=*last);
-        let ports = ports.map_while(move |port| Some((port, target?.port.unwrap_or(port))));
-        ports.flat_map(move |(port, to)| protocols.iter().map(move |protocol| (*protocol, port, to)))
+    }
+
+    /// The ports of one protocol that the rule can translate.
+    fn ports(&self, protocol: u8) -> Ranges {
+        let ports_of = |conditions: &[NatCondition]| {
+            intersection(conditions.iter().filter_map(|condition| condition.ports(protocol)))
+        };
+
+        // An exception for only some of the rule's packets, such as those of one client, leaves the port published.
+        let depends_only_on_port = |condition: &NatCondition| {
+            condition.ports(protocol).is_some() || self.conditions.contains(condition)
+        };
+        let exceptions = self.unless.iter().filter(|conditions| conditions.iter().all(depends_only_on_port));
+
+        exceptions.fold(ports_of(&self.conditions), |ports, conditions| ports.without(&ports_of(conditions)))
+    }
+
+    /// The destinations that meet all conditions. `None` if the rule names none.
+    pub(crate) fn destinations(&self) -> Option<Vec<IpNet>> {
+        let named = self.conditions.iter().rev().find_map(|condition| match condition {
+            NatCondition::Destination(nets) => Some(nets),
+            _ => None,
+        })?;
+        let matching = ByFamily::from_fn(|family| {
+            intersection(self.conditions.iter().filter_map(|condition| condition.destinations(family)))
+        });
+
+        // Each network is cut on its own, so that two addresses of a load balancer do not become one network.
+        let mut destinations = Vec::new();
+        for net in named {
+            let family = Family::of(net);
+            let part = Ranges::new(matching.get(family).within(range_of(net)));
+            destinations.extend(family.nets(&part));
+        }
+        Some(destinations)
     }
 
     /// Whether the new destination is the host itself.
@@ -108,6 +157,30 @@ impl NatCondition {
         }
     }
 
+    /// The ports of one protocol that meet the condition. `None` if it is about neither the protocol nor the port.
+    fn ports(&self, protocol: u8) -> Option<Ranges> {
+        match self {
+            NatCondition::Protocols(numbers) if numbers.contains(&protocol) => Some(Ranges::all()),
+            NatCondition::Protocols(_) => Some(Ranges::default()),
+            NatCondition::Ports(ranges) => {
+                Some(Ranges::new(ranges.iter().map(|(first, last)| (u128::from(*first), u128::from(*last)))))
+            }
+            NatCondition::Not(other) => Some(other.ports(protocol)?.complement()),
+            _ => None,
+        }
+    }
+
+    /// The destinations of one IP version that meet the condition. `None` if it is not about the destination.
+    fn destinations(&self, family: Family) -> Option<Ranges> {
+        match self {
+            NatCondition::Destination(nets) => {
+                Some(Ranges::new(nets.iter().filter_map(|net| family.range(net))))
+            }
+            NatCondition::Not(other) => Some(other.destinations(family)?.complement()),
+            _ => None,
+        }
+    }
+
     fn nets(&self) -> Option<&[IpNet]> {
         match self {
             NatCondition::Source(nets) | NatCondition::Destination(nets) => Some(nets),
@@ -122,6 +195,10 @@ impl NatTarget {
     pub fn apply(&self, to: SocketAddr) -> SocketAddr {
         SocketAddr::new(self.address.unwrap_or(to.ip()), self.port.unwrap_or(to.port()))
     }
+}
+
+fn intersection(sets: impl Iterator<Item = Ranges>) -> Ranges {
+    sets.fold(Ranges::all(), |common, set| common.and(&set))
 }
 
 fn write_is_ipv4<S: Serializer>(family: &Family, serializer: S) -> Result<S::Ok, S::Error> {

@@ -37,8 +37,10 @@ impl HostNetwork {
             Some(target) if !rule.is_redirection() => target.address,
             _ => None,
         };
+        let ports = Vec::from_iter(rule.published().take(PORTS_OF_RULE_MAX));
+
         self.destinations_of(rule).into_iter().flat_map(move |at| {
-            rule.published().map(move |(protocol, port, target_port)| Published {
+            ports.clone().into_iter().map(move |(protocol, port, target_port)| Published {
                 protocol,
                 port,
                 at,
@@ -50,14 +52,11 @@ impl HostNetwork {
 
     /// A rule that names no destination counts for the addresses of the host.
     fn destinations_of(&self, rule: &NatRule) -> Vec<Option<IpNet>> {
-        let named = rule.conditions.iter().rev().find_map(|condition| match condition {
-            NatCondition::Destination(nets) => Some(nets),
-            _ => None,
-        });
-        let Some(nets) = named else { return vec![None] };
+        let Some(nets) = rule.destinations() else { return vec![None] };
         if rule.conditions.contains(&NatCondition::Local) {
             return vec![None];
         }
+
         let mut destinations = Vec::new();
         for net in nets {
             let is_own = self.is_own(net.network()) && self.is_own(net.broadcast());
@@ -65,7 +64,7 @@ impl HostNetwork {
                 destinations.push(None);
             }
             if !is_own {
-                destinations.push(Some(*net));
+                destinations.push(Some(net));
             }
         }
         destinations

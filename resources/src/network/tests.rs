@@ -57,6 +57,32 @@ fn packet_is_routed_after_its_translation() {
     assert_eq!(way("10.0.0.255", 53).0, Path::In { from: "lan".into() });
 }
 
+/// Older nodes report the same conditions, so the reader of the kernel cannot combine them.
+#[test]
+fn published_ports_meet_all_conditions_of_their_rule() {
+    let rule = json!({
+        "table": "ip nat",
+        "conditions": [
+            {"protocols": [6, 17]},
+            {"not": {"protocols": [6]}},
+            {"destination": ["192.0.2.128/25", "192.0.3.0/24"]},
+            {"destination": ["192.0.2.0/25", "192.0.2.128/32"]},
+            {"ports": [[7010, 65535]]},
+            {"ports": [[0, 7013]]},
+            {"not": {"ports": [[7011, 7011]]}},
+        ],
+        "unless": [[{"protocols": [17]}, {"ports": [[7012, 7012]]}], [{"interface": "lan"}, {"ports": [[7013, 7013]]}]],
+        "target": {"address": "10.0.0.2", "interface": "lan"},
+    });
+    let network = HostNetwork { nat: vec![serde_json::from_value(rule).unwrap()], ..router(Vec::new()) };
+
+    let published: Vec<String> = network
+        .published()
+        .map(|one| format!("{}/{} at {}", one.port, one.protocol, one.at.unwrap()))
+        .collect();
+    assert_eq!(published, ["7010/17 at 192.0.2.128/32", "7013/17 at 192.0.2.128/32"]);
+}
+
 #[test]
 fn summary_of_many_routes_keeps_each_possible_interface() {
     let peer = |n: u32| route(MAIN_TABLE, &format!("100.64.{}.{}/32", n / 100, n % 100), "tailscale0");

@@ -1,13 +1,12 @@
 //! Translates the expressions of one rule in a NAT chain, as nft or iptables-nft writes them, into conditions and an effect.
+//! A form that is not understood becomes [`NatCondition::Unknown`] or an unknown target, and never a wider condition.
 //!
 //! The numbers are those of `linux/netfilter/nf_tables.h`, and the layouts of matches and targets those of `linux/netfilter/xt_*.h`.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use appliance_resources::address::Family;
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::nat::{NatCondition, NatTarget};
-use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 
 use crate::netlink::wire::{attribute, attributes, be32, ip_address, text};
@@ -36,9 +35,8 @@ enum Field {
     Protocol,
     Interface,
     InterfaceIndex,
-    /// With the number of bytes in an address.
-    Source(usize),
-    Destination(usize),
+    Source(Family),
+    Destination(Family),
     DestinationType,
     Port,
 }
@@ -46,7 +44,7 @@ enum Field {
 /// The content of a register.
 #[derive(Clone, Debug)]
 enum Register {
-    /// With the bits that count.
+    /// With the bits that count. The mask is shorter than the field if only its first bytes are loaded.
     Field(Field, Vec<u8>),
     Constant(Vec<u8>),
 }
@@ -93,7 +91,10 @@ impl RuleReader<'_> {
             "counter" | "log" => {}
             // Without a destination register, the expression sets a mark or the like.
             "meta" | "ct" if number(1).is_none() => {}
-            "meta" => self.load(number(1)?, meta_field(number(2)?), 16),
+            "meta" => {
+                let (field, bytes) = meta_field(number(2)?).unzip();
+                self.load(number(1)?, field, bytes.unwrap_or(0));
+            }
             "payload" => self.load(number(1)?, self.payload_field(number(2)?, number(3)?), number(4)?),
             "fib" => self.load(
                 number(1)?,
@@ -103,9 +104,11 @@ impl RuleReader<'_> {
             "bitwise" => {
                 let source = self.registers.remove(&number(1)?);
                 self.registers.remove(&number(2)?);
-                if let (Some(Register::Field(field, _)), Some(mask), Some(xor)) = (source, value(4), value(5))
+                if let (Some(Register::Field(field, earlier)), Some(mask), Some(xor)) =
+                    (source, value(4), value(5))
                     && xor.iter().all(|byte| *byte == 0)
                 {
+                    let mask = mask.iter().zip(earlier).map(|(new, earlier)| new & earlier).collect();
                     self.registers.insert(number(2)?, Register::Field(field, mask));
                 }
             }
@@ -136,7 +139,8 @@ impl RuleReader<'_> {
             }
             "redir" => self.effect = Effect::Translate(self.target([None, None], [number(1), number(2)])),
             "match" => {
-                self.conditions.extend(xt_match(&text(attribute(data, 1)?), number(2)?, attribute(data, 3)?)?)
+                let name = text(attribute(data, 1)?);
+                self.conditions.extend(xt_match(&name, number(2)?, attribute(data, 3)?, self.family)?);
             }
             "target" => match &text(attribute(data, 1)?)[..] {
                 name @ ("DNAT" | "REDIRECT") => {
@@ -169,10 +173,8 @@ impl RuleReader<'_> {
         let family = if selects_ipv6 { Family::V6 } else { self.family };
         Some(match (base, offset, family) {
             (1, 9, Family::V4) | (1, 6, Family::V6) => Field::Protocol,
-            (1, 12, Family::V4) => Field::Source(4),
-            (1, 16, Family::V4) => Field::Destination(4),
-            (1, 8, Family::V6) => Field::Source(16),
-            (1, 24, Family::V6) => Field::Destination(16),
+            (1, 12, Family::V4) | (1, 8, Family::V6) => Field::Source(family),
+            (1, 16, Family::V4) | (1, 24, Family::V6) => Field::Destination(family),
             (2, 2, _) => Field::Port,
             _ => return None,
         })
@@ -180,39 +182,45 @@ impl RuleReader<'_> {
 
     /// The operations are equal, not equal, less, at most, greater and at least.
     fn compare(&mut self, register: u32, operation: u32, value: Vec<u8>) -> Option<()> {
-        let (lowest, highest) = (vec![0; value.len()], vec![0xff; value.len()]);
+        let lowest = vec![0; value.len()];
+        let highest = vec![0xff; value.len()];
+
         let range = match operation {
-            0 | 1 => (value.clone(), value),
-            2 | 5 => (value, highest),
-            3 | 4 => (lowest, value),
+            0 | 1 => Some((value.clone(), value)),
+            2 => before(&value).map(|last| (lowest, last)),
+            3 => Some((lowest, value)),
+            4 => after(&value).map(|first| (first, highest)),
+            5 => Some((value, highest)),
             _ => return None,
         };
-        self.require(register, &[range], matches!(operation, 1 | 2 | 4))
+        self.require(register, range.as_slice(), operation == 1)
     }
 
     /// Adds the condition that a register has a value in one of the ranges, or in none of them.
     fn require(&mut self, register: u32, ranges: &[Range], is_negated: bool) -> Option<()> {
         let Register::Field(field, mask) = self.registers.get(&register)? else { return None };
+
+        // A longer value is a concatenation, whose other fields are in the next registers.
+        if ranges.iter().any(|(first, _)| first.len() > mask.len()) {
+            return None;
+        }
         let only = match ranges {
-            [(first, last)] if first == last => Some(&first[..]),
+            [(first, last)] if first == last && mask.iter().all(|byte| *byte == 0xff) => Some(&first[..]),
             _ => None,
         };
-        let is_whole = mask.iter().all(|byte| *byte == 0xff);
-        let nets = |bytes| {
-            Some(ranges.iter().map(|range| nets(range, mask, bytes)).collect::<Option<Vec<_>>>()?.concat())
-        };
+        let nets = |family: Family| Some(family.nets(&numbers(ranges, mask, family.select(4, 16))?));
+
         let condition = match *field {
-            Field::Source(bytes) => NatCondition::Source(nets(bytes)?),
-            Field::Destination(bytes) => NatCondition::Destination(nets(bytes)?),
-            _ if !is_whole => return None,
-            Field::Family => NatCondition::Family(if only? == [2] { Family::V4 } else { Family::V6 }),
-            Field::Protocol => {
-                let numbers = |(first, last): &Range| {
-                    Some(*first.first()?..=*last.first().filter(|_| last.len() == 1)?)
-                };
-                let ranges: Vec<_> = ranges.iter().map(numbers).collect::<Option<_>>()?;
-                NatCondition::Protocols(ranges.into_iter().flatten().collect())
-            }
+            Field::Source(family) => NatCondition::Source(nets(family)?),
+            Field::Destination(family) => NatCondition::Destination(nets(family)?),
+            Field::Family => NatCondition::Family(match only? {
+                [2] => Family::V4,
+                [10] => Family::V6,
+                _ => return None,
+            }),
+            Field::Protocol => NatCondition::Protocols(
+                numbers(ranges, mask, 1)?.values().map(|number| number as u8).collect(),
+            ),
             Field::InterfaceIndex => {
                 NatCondition::Interface(name_of(u32::from_ne_bytes(only?.try_into().ok()?))?)
             }
@@ -220,10 +228,10 @@ impl RuleReader<'_> {
             // `RTN_LOCAL`.
             Field::DestinationType => (only? == 2_u32.to_ne_bytes()).then_some(NatCondition::Local)?,
             Field::Port => NatCondition::Ports(
-                ranges.iter().map(|(first, last)| port(first).zip(port(last))).collect::<Option<_>>()?,
+                numbers(ranges, mask, 2)?.iter().map(|(first, last)| (first as u16, last as u16)).collect(),
             ),
         };
-        self.conditions.push(if is_negated { condition.negated() } else { condition });
+        self.conditions.push(negated_if(condition, is_negated));
         Some(())
     }
 
@@ -244,12 +252,13 @@ impl RuleReader<'_> {
     }
 }
 
-fn meta_field(key: u32) -> Option<Field> {
+/// The field with its number of bytes.
+fn meta_field(key: u32) -> Option<(Field, u32)> {
     match key {
-        4 => Some(Field::InterfaceIndex),
-        6 => Some(Field::Interface),
-        15 => Some(Field::Family),
-        16 => Some(Field::Protocol),
+        4 => Some((Field::InterfaceIndex, 4)),
+        6 => Some((Field::Interface, 16)),
+        15 => Some((Field::Family, 1)),
+        16 => Some((Field::Protocol, 1)),
         _ => None,
     }
 }
@@ -266,24 +275,33 @@ fn verdict(data: &[u8]) -> Option<Effect> {
 }
 
 /// The conditions of an extension of iptables. Its numbers are in the byte order of the host.
-fn xt_match(name: &str, revision: u32, info: &[u8]) -> Option<Vec<NatCondition>> {
+fn xt_match(name: &str, revision: u32, info: &[u8], family: Family) -> Option<Vec<NatCondition>> {
     let number = |at: usize| Some(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?));
-    let negate =
-        |condition: NatCondition, is_negated: bool| if is_negated { condition.negated() } else { condition };
+
     Some(vec![match (name, revision) {
         ("comment", _) => return Some(Vec::new()),
         // Only a destination of the type LOCAL.
         ("addrtype", 1) if (number(0)?, number(2)?) == (0, 4) => {
             match u32::from_ne_bytes(*info.get(4..)?.first_chunk()?) {
-                flags @ (0 | 2) => negate(NatCondition::Local, flags == 2),
+                flags @ (0 | 2) => negated_if(NatCondition::Local, flags == 2),
                 _ => return None,
             }
         }
-        // Only destination ports, without options, flags and negations.
-        ("tcp" | "udp", 0)
-            if (number(0)?, number(2)?) == (0, u16::MAX) && info.get(8..)?.iter().all(|byte| *byte == 0) =>
-        {
-            NatCondition::Ports(vec![(number(4)?, number(6)?)])
+        ("iprange", 1) => return xt_address_ranges(info, family),
+        // Only destination ports, without options and flags of TCP.
+        ("tcp" | "udp", 0) if (number(0)?, number(2)?) == (0, u16::MAX) => {
+            let is_negated = match (name, info.get(8..12)?) {
+                (_, [0, 0, 0, 0]) => false,
+                ("tcp", [0, 0, 0, 2]) | ("udp", [2, 0, 0, 0]) => true,
+                _ => return None,
+            };
+            let ports = (number(4)?, number(6)?);
+
+            // This is `-m tcp` without `--dport`.
+            if ports == (0, u16::MAX) && !is_negated {
+                return Some(Vec::new());
+            }
+            negated_if(NatCondition::Ports(vec![ports]), is_negated)
         }
         ("multiport", 1) if *info.first()? == 1 => {
             let (mut ranges, mut next) = (Vec::new(), 0);
@@ -292,10 +310,26 @@ fn xt_match(name: &str, revision: u32, info: &[u8]) -> Option<Vec<NatCondition>>
                 ranges.push((number(2 + 2 * next)?, number(2 + 2 * last)?));
                 next = last + 1;
             }
-            negate(NatCondition::Ports(ranges), *info.get(47)? != 0)
+            negated_if(NatCondition::Ports(ranges), *info.get(47)? != 0)
         }
         _ => return None,
     }])
+}
+
+/// Reads `struct xt_iprange_mtinfo`.
+fn xt_address_ranges(info: &[u8], family: Family) -> Option<Vec<NatCondition>> {
+    let flags = *info.get(64)?;
+    let address = |at: usize| family.number(ip_address(info.get(at..at + family.select(4, 16))?)?);
+    let nets = |at: usize| Some(family.nets(&Ranges::new([(address(at)?, address(at + 16)?)])));
+
+    let mut conditions = Vec::new();
+    if flags & 0x01 != 0 {
+        conditions.push(negated_if(NatCondition::Source(nets(0)?), flags & 0x10 != 0));
+    }
+    if flags & 0x02 != 0 {
+        conditions.push(negated_if(NatCondition::Destination(nets(32)?), flags & 0x20 != 0));
+    }
+    Some(conditions)
 }
 
 /// Reads `struct nf_nat_range`, or the shorter `struct nf_nat_ipv4_multi_range_compat`.
@@ -313,21 +347,52 @@ fn xt_target(info: &[u8], has_address: bool, family: Family) -> Option<NatTarget
     Some(NatTarget { address, port, interface: None })
 }
 
-/// The networks in a range of addresses with this many bytes. Only the bits in `mask` count, which must be the first ones.
-fn nets((first, last): &Range, mask: &[u8], bytes: usize) -> Option<Vec<IpNet>> {
-    let byte = |value: &[u8], at: usize| value.get(at).copied().unwrap_or(0);
-    let free = |at: usize| if at < first.len() { !byte(mask, at) } else { 0xff };
-    let is_prefix = (0..bytes).map(free).is_sorted()
-        && (0..bytes).all(|at| free(at).trailing_ones() == free(at).count_ones());
-    let low = ip_address(&(0..bytes).map(|at| byte(first, at)).collect::<Vec<_>>())?;
-    let high = ip_address(&(0..bytes).map(|at| byte(last, at) | free(at)).collect::<Vec<_>>())?;
-    let nets: IpSubnets = match (low, high) {
-        _ if !is_prefix || first.len() > bytes => return None,
-        (IpAddr::V4(low), IpAddr::V4(high)) => Ipv4Subnets::new(low, high, 0).into(),
-        (IpAddr::V6(low), IpAddr::V6(high)) => Ipv6Subnets::new(low, high, 0).into(),
-        _ => return None,
+fn negated_if(condition: NatCondition, is_negated: bool) -> NatCondition {
+    if is_negated { condition.negated() } else { condition }
+}
+
+/// The values of a field with this many bytes that lie in one of the ranges after masking. `None` unless the mask keeps only
+/// the first bits.
+fn numbers(ranges: &[Range], mask: &[u8], bytes: usize) -> Option<Ranges> {
+    let missing = bytes.checked_sub(mask.len())?;
+    let number = |value: &[u8]| {
+        let padded = value.iter().copied().chain(std::iter::repeat_n(0, missing));
+        (value.len() == mask.len()).then(|| padded.fold(0_u128, |sum, byte| (sum << 8) | u128::from(byte)))
     };
-    Some(nets.collect())
+
+    let free = !number(mask)? & (u128::MAX >> (128 - 8 * bytes));
+    if free.trailing_ones() != free.count_ones() {
+        return None;
+    }
+
+    let mut found = Vec::new();
+    for (first, last) in ranges {
+        let first = number(first)?;
+        let last = number(last)?;
+
+        // No masked value has a free bit, so a range that begins with one matches only from the next prefix on.
+        let start = if first & free == 0 { Some(first) } else { (first | free).checked_add(1) };
+        found.extend(start.map(|start| (start, last | free)));
+    }
+    Some(Ranges::new(found))
+}
+
+/// The value that is smaller by one. `None` for the lowest value.
+pub(super) fn before(value: &[u8]) -> Option<Vec<u8>> {
+    let at = value.iter().rposition(|byte| *byte != 0)?;
+    let mut value = value.to_vec();
+    value[at] -= 1;
+    value[at + 1..].fill(0xff);
+    Some(value)
+}
+
+/// The value that is larger by one. `None` for the highest value.
+fn after(value: &[u8]) -> Option<Vec<u8>> {
+    let at = value.iter().rposition(|byte| *byte != 0xff)?;
+    let mut value = value.to_vec();
+    value[at] += 1;
+    value[at + 1..].fill(0);
+    Some(value)
 }
 
 /// A name without a zero at its end is a prefix.
@@ -345,4 +410,25 @@ fn name_of(interface: u32) -> Option<String> {
 
 fn port(bytes: &[u8]) -> Option<u16> {
     bytes.try_into().ok().map(u16::from_be_bytes)
+}
+
+/// iptables 1.8.7 and older write these extensions for `--dport`, so the tests with the kernel do not see them.
+#[test]
+fn extensions_for_tcp_and_udp_have_their_destination_ports() {
+    let read = |name: &str, ports: [u16; 4], flags: [u8; 4]| {
+        let info = [ports.map(u16::to_ne_bytes).concat(), flags.to_vec()].concat();
+        xt_match(name, 0, &info, Family::V4)
+    };
+    let range = [0, u16::MAX, 7010, 7011];
+    let ports = NatCondition::Ports(vec![(7010, 7011)]);
+
+    assert_eq!(read("udp", range, [0; 4]), Some(vec![ports.clone()]));
+    assert_eq!(read("udp", range, [2, 0, 0, 0]), Some(vec![ports.clone().negated()]));
+    assert_eq!(read("tcp", range, [0, 0, 0, 2]), Some(vec![ports.negated()]));
+    assert_eq!(read("tcp", [0, u16::MAX, 0, u16::MAX], [0; 4]), Some(Vec::new()));
+
+    // These have a TCP option, a negated source port, and a source port.
+    assert_eq!(read("tcp", range, [2, 0, 0, 0]), None);
+    assert_eq!(read("udp", range, [1, 0, 0, 0]), None);
+    assert_eq!(read("udp", [53, 53, 7010, 7011], [0; 4]), None);
 }

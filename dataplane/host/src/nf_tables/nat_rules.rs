@@ -8,7 +8,7 @@ use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
-use crate::nf_tables::nat_expressions::{Effect, Range, RuleReader};
+use crate::nf_tables::nat_expressions::{Effect, Range, RuleReader, before};
 use crate::nf_tables::other_tables::{GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, table_of};
 use crate::nf_tables::{DORMANT, GET_ELEMENTS, GET_RULE, GET_TABLE, INET, NfTables, RULE_CHAIN, table_flags};
 
@@ -155,12 +155,12 @@ impl Walk<'_> {
         edges.sort();
         let range = |(at, (first, _)): (usize, &(Vec<u8>, bool))| match edges.get(at + 1) {
             // `NFT_SET_INTERVAL`.
-            _ if flags & 4 == 0 => (first.clone(), first.clone()),
-            Some((end, _)) => (first.clone(), before(end)),
-            None => (first.clone(), vec![0xff; first.len()]),
+            _ if flags & 4 == 0 => Some((first.clone(), first.clone())),
+            Some((end, _)) => Some((first.clone(), before(end)?)),
+            None => Some((first.clone(), vec![0xff; first.len()])),
         };
         let ranges: Vec<Range> =
-            edges.iter().enumerate().filter(|(_, (_, begins))| *begins).map(range).collect();
+            edges.iter().enumerate().filter(|(_, (_, begins))| *begins).map(range).collect::<Option<_>>()?;
         (ranges.len() <= MEMBERS_MAX).then_some(ranges)
     }
 
@@ -188,18 +188,6 @@ fn size(condition: &NatCondition) -> usize {
         NatCondition::Not(other) => size(other),
         _ => 1,
     }
-}
-
-/// The value that is smaller by one.
-fn before(value: &[u8]) -> Vec<u8> {
-    let mut value = value.to_vec();
-    for byte in value.iter_mut().rev() {
-        *byte = byte.wrapping_sub(1);
-        if *byte != 0xff {
-            break;
-        }
-    }
-    value
 }
 
 /// The IP version of the packets in a table of the nftables family `ip` or `ip6`. A table of the family `inet` counts as IPv4.
