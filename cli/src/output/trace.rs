@@ -23,6 +23,11 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
     let TraceStatus::<Answer> { revision, answer: trace } = decode(status)?;
     let mut lines = match &trace.verdict {
         Some(verdict) => vec![format!("{verdict} at revision {revision}")],
+        None if trace.choices.is_empty() => {
+            vec![format!(
+                "No answer at revision {revision}: no host of the cluster is known to be on the way"
+            )]
+        }
         None => choices(revision, &trace.choices),
     };
     lines.extend(trace.halves.iter().flat_map(endpoint));

@@ -13,6 +13,9 @@ use crate::host::nat::{NatRule, NatTarget};
 use crate::is_visible_to_others;
 use crate::packet::{LOOPBACK, Message, Packet, Path};
 
+/// The kinds of interfaces whose peers reach each other only through a host.
+const VPN_KINDS: [&str; 2] = ["wireguard", "tun"];
+
 /// What decides about the way of a packet through a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -171,6 +174,36 @@ impl HostNetwork {
             }
         }
         names
+    }
+
+    /// Where a packet can arrive if no route leads to its source, as to a DHCP client without an address: at the links that have
+    /// the destination in their network, or else at all links.
+    pub fn links_to(&self, destination: IpAddr) -> Vec<&str> {
+        let family = Family::of_address(destination);
+        let mut links: Vec<(&str, IpNet)> =
+            self.links().filter(|(name, net)| *name != LOOPBACK && Family::of(net) == family).collect();
+        if links.iter().any(|(_, net)| net.contains(&destination)) {
+            links.retain(|(_, net)| net.contains(&destination));
+        }
+
+        let mut names: Vec<&str> = links.into_iter().map(|(name, _)| name).collect();
+        names.dedup();
+        names
+    }
+
+    /// Whether the host forwards between two other peers of one VPN, so that their packets arrive and leave at the same interface.
+    /// A VPN with a default route does not count, because the host is its client.
+    pub fn connects_vpn_peers(&self, source: IpAddr, destination: IpAddr) -> bool {
+        if !self.forwards(source) || self.is_own(source) || self.is_own(destination) {
+            return false;
+        }
+        let uplinks = self.routing.uplinks(Family::of_address(source));
+
+        self.arriving(source, destination).into_iter().any(|name| {
+            self.interfaces.get(name).is_some_and(|interface| VPN_KINDS.contains(&interface.kind.as_str()))
+                && !uplinks.contains(&name)
+                && self.leaving(Some(name), source, destination).contains(&name)
+        })
     }
 
     /// Where a packet leaves. `arriving` is `None` for a packet of the host itself.

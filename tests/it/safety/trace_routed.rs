@@ -51,6 +51,6 @@ fn trace_agrees_with_packets_on_a_router() {
     // An answer about the past uses the addresses of that time.
     let revision = denied.split_whitespace().nth(3).expect("a revision");
     routed.r1.remove_address("eth1", [198, 51, 100, 1].into());
-    check("198.51.100.1:8056/tcp", 0, "not policed");
+    check("198.51.100.1:8056/tcp", 2, "no host of the cluster is known to be on the way");
     check(&format!("198.51.100.1:8056/tcp --at {revision}"), 1, "HostEndpoint r-eth0");
 }

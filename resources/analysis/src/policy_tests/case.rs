@@ -206,6 +206,7 @@ impl<'a> Case<'a> {
             finds_routers: self.names_guests(),
             // An attacker can choose the uplink.
             tries_all_uplinks: self.spec.expect == Verdict::Deny,
+            ..Assumptions::default()
         };
         Question { assumptions, ..Question::between(Peer::Address(client), Peer::Address(server), message) }
     }

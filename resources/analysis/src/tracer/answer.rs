@@ -28,7 +28,8 @@ pub struct TraceStatus<A = Answer> {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Answer<V: Default = Verdict, D: Default = PolicyType, S: Default = Step> {
-    /// `None` if the ways that the packet can take have different verdicts. Then `choices` lists them.
+    /// `None` if the ways that the packet can take have different verdicts. Then `choices` lists them. It is also `None`,
+    /// without choices, if no host is known to be on the way.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<V>,
     /// The endpoints on the way of the packet, in its order. One that denies is enough to deny the connection.

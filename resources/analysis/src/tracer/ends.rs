@@ -91,7 +91,13 @@ impl Tracer {
                     || (is_server_unknown && (has_guest(to) || publishes_at(network, to.address)))
                     || (is_client_unknown && is_server_unknown && connects(network, from.address, to.address))
             };
-            if is_on_the_way && ![from.node(), to.node()].contains(&Some(node)) {
+            let is_on_a_link = question.assumptions.follows_links
+                && (receives_for_group(network, pair, question)
+                    || (is_client_unknown
+                        && is_server_unknown
+                        && network.connects_vpn_peers(from.address, to.address)));
+
+            if (is_on_the_way || is_on_a_link) && ![from.node(), to.node()].contains(&Some(node)) {
                 routers.push(node);
             }
         }
@@ -209,6 +215,25 @@ pub(super) fn unknown_host(name: &str) -> String {
 
 fn is_neighbour(network: &HostNetwork, address: IpAddr) -> bool {
     network.links().any(|(_, net)| net.contains(&address))
+}
+
+/// Whether the address of a client says nothing about its link, as that of a DHCP client does.
+pub(super) fn can_be_on_any_link(client: IpAddr) -> bool {
+    client.is_unspecified() || matches!(client, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// Whether the packet is a broadcast or multicast, and its client can be on a link of the host.
+fn receives_for_group(network: &HostNetwork, Pair { from, to }: Pair<'_>, question: &Question) -> bool {
+    // The guest bridges of different hosts can have the same network.
+    if to.site.is_some() || !network.is_group(to.address) || from.site.is_some_and(|site| site.is_internal) {
+        return false;
+    }
+
+    if can_be_on_any_link(from.address) {
+        question.interface.as_ref().is_none_or(|name| network.interfaces.contains_key(name))
+    } else {
+        is_neighbour(network, from.address)
+    }
 }
 
 /// Whether a DNAT rule names this single address, as that of a load balancer.

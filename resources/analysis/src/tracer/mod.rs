@@ -30,6 +30,7 @@ use std::sync::OnceLock;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::end_observation;
 use appliance_resources::rule_text::RuleText;
@@ -50,13 +51,15 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses};
 
 use self::ends::unknown_host;
-use self::notes::{nat_notes, way_notes};
+use self::notes::{dhcp_note, nat_notes, way_notes};
 use self::route::{Hop, Route, Search, TooMany};
 use self::topology::{Known, Topology};
 use crate::evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps};
 
 const NO_COMMON_VERSION: &str =
     "the ends have no known addresses of the same IP version; add them to expectedIPs";
+
+const NO_HOST: &str = "no host is known to have one of these addresses; if one has, add it to expectedIPs";
 
 /// The policy of a whole cluster, prepared for many questions.
 #[derive(Default)]
@@ -386,6 +389,13 @@ impl Tracer {
 
     /// One answer if all routes have the same verdict, otherwise the choices.
     fn combine(&self, question: &Question, routes: &[Route<'_>]) -> Answer {
+        let meets_no_host = routes.iter().all(|route| route.hops.is_empty());
+        if meets_no_host && question.assumptions.needs_host && self.has_policy() {
+            let advice =
+                "if a host forwards the packet or gets it through NAT, name that host with --via or --to";
+            return Answer { notes: vec![NO_HOST.to_owned(), advice.to_owned()], ..Answer::default() };
+        }
+
         let verdicts: Vec<Verdict> = routes.iter().map(Route::verdict).collect();
         if verdicts.iter().any(|verdict| *verdict != verdicts[0]) {
             let choice = |(route, verdict): (&Route<'_>, &Verdict)| {
@@ -413,13 +423,17 @@ impl Tracer {
         let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
         let mut notes =
             [Vec::from_iter(notes), self.assumed(question, shown), self.notes(verdicts[0], &halves)].concat();
-        if routes.iter().all(|route| route.hops.is_empty()) {
-            notes.push(
-                "no host is known to have one of these addresses; if one has, add it to expectedIPs"
-                    .to_owned(),
-            );
+        if meets_no_host {
+            notes.push(NO_HOST.to_owned());
         }
         Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
+    }
+
+    /// Whether any host could deny a packet. If none can, the way of the packet does not matter.
+    fn has_policy(&self) -> bool {
+        let kinds = [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::ClusterAccess];
+        kinds.into_iter().any(|kind| self.of_kind(kind).next().is_some())
+            || self.of_kind(Kind::GlobalNetworkSet).any(|set| set.block().is_some())
     }
 
     /// The notes about the way of the packet.
@@ -431,9 +445,33 @@ impl Tracer {
             }
             if let Some(network) = self.network(hop.node) {
                 notes.extend(way_notes(hop, network));
+                notes.extend(dhcp_note(hop, network, self.evaluator(hop.node)));
             }
         }
+        if question.assumptions.follows_links {
+            notes.extend(self.vpn_note(route));
+        }
         notes
+    }
+
+    /// Names the hosts that may forward an allowed packet inside a VPN. No host tells whether its VPN has a server or is a mesh.
+    fn vpn_note(&self, route: &Route<'_>) -> Option<String> {
+        if route.via.is_some() || route.verdict() == Verdict::Deny {
+            return None;
+        }
+
+        let mut servers = Vec::new();
+        for (node, network) in self.topology.trusted_networks() {
+            if network.connects_vpn_peers(route.from, route.to) {
+                servers.push(node);
+            }
+        }
+        if servers.is_empty() {
+            return None;
+        }
+
+        let servers = first_names(servers, NAMED_MAX);
+        Some(format!("assumed: the packet does not pass {servers}; for the server of a VPN, use --via"))
     }
 
     /// Gives each step the content of its rule.

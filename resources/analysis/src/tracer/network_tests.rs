@@ -14,7 +14,7 @@ const POLICY: &str = "
     HostEndpoint | name: all-b | node: b, interfaceName: '*'
     GlobalNetworkPolicy | name: p | selector: all(), applyOnForward: true, ingress: [{action: Deny, source: {interfaces: [eth0]}}, {action: Allow}], egress: [{action: Allow}]";
 
-/// A router whose interfaces are like `eth0=10.0.0.1/24`. `eth0` and `wan2` are uplinks.
+/// A router whose interfaces are like `eth0=10.0.0.1/24`. `eth0` and `wan2` are uplinks, and `wg0` is a VPN.
 fn host(name: &str, links: &str) -> Member {
     let mut network = HostNetwork { forwards_ipv4: true, ..HostNetwork::default() };
     let mut routes = Vec::new();
@@ -32,6 +32,9 @@ fn host(name: &str, links: &str) -> Member {
             routes.push(route(IpNet::default()));
         }
     }
+    if let Some(vpn) = network.interfaces.get_mut("wg0") {
+        vpn.kind = "wireguard".to_owned();
+    }
     network.routing = Routing::new(routes, Vec::new());
     let address = network.interfaces["eth0"].addresses[0].addr().to_string();
     Member { network, ..member(name, &address) }
@@ -44,9 +47,13 @@ fn cluster(members: Vec<Member>, more: &str) -> Tracer {
     Tracer::new(objects(&format!("{POLICY}{more}")), &reported, members)
 }
 
+fn ask(tracer: &Tracer, from: &str, to: &str) -> Answer {
+    tracer.answer(&Question::new(from, to).unwrap()).unwrap()
+}
+
 /// The verdict, and the hosts and interfaces on the way.
 fn way(tracer: &Tracer, from: &str, to: &str) -> String {
-    let answer = tracer.answer(&Question::new(from, to).unwrap()).unwrap();
+    let answer = ask(tracer, from, to);
     let halves: Vec<String> =
         answer.halves.iter().map(|half| format!("{} {}", half.node, half.interface)).collect();
     format!("{:?}: {}", answer.verdict.expect("one verdict"), halves.join(", "))
@@ -91,7 +98,51 @@ fn host_between_the_ends_is_found() {
     assert_eq!(way(&tracer, "198.51.100.1", "192.0.2.240:80"), "Deny: a eth0");
     assert_eq!(way(&tracer, "192.168.122.2", "b:80"), "Deny: a virbr0, a eth0, b eth0");
     assert_eq!(way(&tracer, "b", "224.0.0.18/vrrp"), "Deny: b eth0, a eth0");
-    assert_eq!(way(&tracer, "198.51.100.1", "198.51.100.2:80"), "Allow: ");
+    assert_eq!(ask(&tracer, "198.51.100.1", "198.51.100.2:80").verdict, None);
+}
+
+#[test]
+fn peers_of_a_vpn_reach_each_other_through_its_server() {
+    let server = host("a", "eth0=10.0.0.1/24 wg0=10.8.0.1/24");
+    let tracer = cluster(vec![server.clone()], "");
+    assert_eq!(way(&tracer, "10.8.0.3", "10.8.0.4:80"), "Allow: a wg0, a wg0");
+    assert_eq!(ask(&tracer, "10.0.0.3", "10.0.0.4:80").verdict, None);
+
+    // Members can also form a mesh.
+    let tracer = cluster(vec![server, host("b", "eth0=10.0.0.2/24 wg0=10.8.0.2/24")], "");
+    assert_eq!(way(&tracer, "10.8.0.3", "10.8.0.2:80"), "Allow: b wg0");
+    let notes = ask(&tracer, "10.8.0.3", "10.8.0.2:80").notes;
+    assert!(notes.iter().any(|note| note.contains("does not pass a;")), "{notes:?}");
+}
+
+#[test]
+fn broadcast_reaches_the_hosts_on_its_link() {
+    let tracer =
+        cluster(vec![host("a", "eth0=10.0.0.1/24 lan=192.168.1.1/24"), host("b", "eth0=10.0.1.2/24")], "");
+    assert_eq!(way(&tracer, "10.0.0.9", "10.0.0.255:137/udp"), "Deny: a eth0");
+    assert_eq!(way(&tracer, "10.0.1.9", "255.255.255.255:137/udp"), "Deny: b eth0");
+    assert_eq!(way(&tracer, "192.168.1.9", "255.255.255.255:137/udp"), "Allow: a lan");
+}
+
+#[test]
+fn dhcp_client_can_be_on_any_link() {
+    let members = vec![host("a", "eth0=10.0.0.1/24 lan=192.168.1.1/24")];
+    let tracer = cluster(members.clone(), "");
+    let choices = ask(&tracer, "0.0.0.0:68", "255.255.255.255:67/udp").choices;
+    let choices: Vec<_> =
+        choices.iter().map(|choice| (choice.interface.as_deref(), choice.verdict)).collect();
+    assert_eq!(choices, [(Some("eth0"), Verdict::Deny), (Some("lan"), Verdict::Allow)]);
+
+    let request = Question::new("0.0.0.0:68", "255.255.255.255:67/udp").unwrap();
+    let request = Question { interface: Some("lan".to_owned()), ..request };
+    let denies_reply = |tracer: &Tracer| {
+        let answer = tracer.answer(&request).unwrap();
+        assert_eq!(answer.verdict, Some(Verdict::Allow));
+        answer.notes.iter().any(|note| note.contains("from 192.168.1.1:67 to 255.255.255.255:68/udp"))
+    };
+    let closed = "\nGlobalNetworkPolicy | name: out | order: 1, selector: all(), egress: [{action: Deny}]";
+    assert!(!denies_reply(&tracer));
+    assert!(denies_reply(&cluster(members, closed)));
 }
 
 #[test]

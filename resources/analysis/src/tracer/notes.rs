@@ -1,12 +1,16 @@
 //! What the network of a host means for an answer.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
 use appliance_resources::address::Family;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
-use appliance_resources::packet::{LOOPBACK, Path};
+use appliance_resources::packet::{LOOPBACK, Packet, Path, UDP};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::route::Hop;
+use crate::evaluator::Evaluator;
 
 /// What the answer assumes about the way through a host, and why the packet may not take it.
 pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
@@ -25,7 +29,10 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
         ));
     }
     if let Path::Through { from, to } = &packet.path {
-        if !network.forwards(source) && from != to {
+        // A bridge connects its ports without forwarding.
+        let is_bridged =
+            from == to && network.interfaces.get(from).is_some_and(|interface| interface.kind == "bridge");
+        if !network.forwards(source) && !is_bridged {
             let family = Family::of_address(source);
             notes.push(format!(
                 "{node} does not forward {family}, so the packet is lost whatever the policy says"
@@ -37,6 +44,39 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
         }
     }
     notes
+}
+
+/// Says so if a host accepts a DHCP request to a group, but denies the reply. Connection tracking does not relate the two.
+pub(super) fn dhcp_note(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evaluator) -> Option<String> {
+    let request = &hop.evaluation.request.packet;
+    let Path::In { from: interface } = &request.path else { return None };
+    if request.protocol != UDP
+        || !network.is_group(request.destination.ip())
+        || hop.evaluation.verdict() == Verdict::Deny
+    {
+        return None;
+    }
+
+    let family = Family::of_address(request.source.ip());
+    let port = request.destination.port();
+    let dhcp =
+        DHCP.iter().find(|dhcp| !dhcp.is_ingress && dhcp.family == family && dhcp.destination == port)?;
+    let (_, own) =
+        network.links().find(|(name, net)| *name == interface.as_str() && Family::of(net) == family)?;
+
+    let server = SocketAddr::new(own.addr(), port);
+    let mut client = SocketAddr::new(request.source.ip(), dhcp.source?);
+    if client.ip() == Ipv4Addr::UNSPECIFIED {
+        client.set_ip(Ipv4Addr::BROADCAST.into());
+    }
+
+    let reply = Packet::new(Path::Out { to: interface.clone() }, UDP, server, client);
+    (evaluator.verdict(&reply) == Verdict::Deny).then(|| {
+        format!(
+            "{} denies the reply of a DHCP server, which is a new outgoing connection from {server} to {client}/udp",
+            hop.node
+        )
+    })
 }
 
 /// What the DNAT rules of a host mean for the answer.

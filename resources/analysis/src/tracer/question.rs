@@ -48,6 +48,11 @@ pub struct Assumptions {
     pub finds_routers: bool,
     /// A packet from the internet can arrive at each uplink.
     pub tries_all_uplinks: bool,
+    /// A broadcast reaches the hosts on its link, a client without an address can be on any link, and the peers of a VPN reach each
+    /// other through its server.
+    pub follows_links: bool,
+    /// A packet that meets no known host gets no verdict, if the cluster has any policy.
+    pub needs_host: bool,
 }
 
 /// One end of a connection.
@@ -142,8 +147,13 @@ impl Question {
         let server = parts(to).map_err(|reason| QuestionError { field: "to", reason })?;
         let message =
             message(&server, client.port).map_err(|reason| QuestionError { field: "to", reason })?;
-        let assumptions =
-            Assumptions { uses_present_addresses: true, finds_routers: true, tries_all_uplinks: false };
+        let assumptions = Assumptions {
+            uses_present_addresses: true,
+            finds_routers: true,
+            tries_all_uplinks: false,
+            follows_links: true,
+            needs_host: true,
+        };
         Ok(Question { assumptions, ..Question::between(client.peer, server.peer, message) })
     }
 }

@@ -3,7 +3,7 @@
 //! The network of a host decides about the interfaces. If the host has not described it, or has no route, every possible interface
 //! gives a route of its own.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use appliance_resources::host::nat::NatTarget;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -13,7 +13,7 @@ use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::Tracer;
-use super::ends::{End, Pair};
+use super::ends::{End, Pair, can_be_on_any_link};
 use super::question::{Peer, Question};
 use super::topology::{Site, Topology};
 use crate::evaluator::{ConnectionEvaluation, Steps};
@@ -196,7 +196,10 @@ impl<'t, 'q> Search<'t, 'q> {
             return vec![name];
         }
         let own = self.own_site(node, destination);
+        let has_no_route =
+            self.question.assumptions.follows_links && can_be_on_any_link(self.source_at(node));
         let routed = match self.routing(node, own) {
+            Some(network) if has_no_route => network.links_to(destination),
             Some(network) if self.question.assumptions.tries_all_uplinks => {
                 network.possible_arrivals(self.source_at(node), destination)
             }
@@ -244,8 +247,9 @@ impl<'t, 'q> Search<'t, 'q> {
             return vec![path(workload.interface.as_deref())];
         }
         let given = self.given(node, &self.question.out_interface);
-        let is_group =
-            last.is_multicast() || topology.network(node).is_some_and(|network| network.is_group(last));
+        let is_group = last.is_multicast()
+            || (self.question.assumptions.follows_links && last == Ipv4Addr::BROADCAST)
+            || topology.network(node).is_some_and(|network| network.is_group(last));
         if self.is_own(node, last) || (is_group && arriving.is_some() && given.is_none()) {
             return vec![path(None)];
         }

@@ -15,6 +15,10 @@ const HOSTS: &str = "
     GlobalNetworkPolicy | name: web | order: 2, selector: role == 'web', ingress: [{action: Allow, protocol: TCP, source: {nets: [10.0.0.2/32]}, destination: {ports: [443]}}, {action: Deny, protocol: TCP}]
     GlobalNetworkPolicy | name: db | selector: role == 'db', egress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]";
 
+const NO_ANSWER: &str = "none
+    no host is known to have one of these addresses; if one has, add it to expectedIPs
+    if a host forwards the packet or gets it through NAT, name that host with --via or --to";
+
 pub(super) fn member(name: &str, address: &str) -> Member {
     let addresses = [address.parse().expect("an address")].into();
     Member { name: name.to_owned(), addresses, ..Member::default() }
@@ -137,15 +141,20 @@ fn both_hosts_must_allow_the_connection() {
 }
 
 #[test]
-fn connection_without_a_policed_end_is_allowed() {
-    let tracer = tracer(HOSTS);
+fn connection_without_a_known_host_is_allowed_only_if_there_is_no_policy() {
+    check(&tracer(HOSTS), "10.0.0.5 > 10.0.0.9:443/tcp", NO_ANSWER);
     check(
-        &tracer,
+        &tracer(""),
         "10.0.0.5 > 10.0.0.9:443/tcp",
         "Allow
         not policed
         no host is known to have one of these addresses; if one has, add it to expectedIPs",
     );
+}
+
+#[test]
+fn connection_without_a_policed_end_is_allowed() {
+    let tracer = tracer(HOSTS);
     check(
         &tracer,
         "10.0.0.5 > host3:443/tcp",
@@ -315,13 +324,7 @@ const ROUTER: &str = "
 #[test]
 fn router_is_asked_with_via() {
     let tracer = tracer(ROUTER);
-    check(
-        &tracer,
-        "192.0.2.1 > 198.51.100.1:80/tcp",
-        "Allow
-        not policed
-        no host is known to have one of these addresses; if one has, add it to expectedIPs",
-    );
+    check(&tracer, "192.0.2.1 > 198.51.100.1:80/tcp", NO_ANSWER);
     check(
         &tracer,
         "192.0.2.1 > 198.51.100.1:443/tcp | via=host4",

@@ -106,6 +106,7 @@ const deciding = half => half.steps.at(-1) ?? {};
 function explain({ from, to, protocol, port }, answer, stored, flow) {
   if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
   const notes = answer.notes.map(note => h('p.dim.foot', `Note: ${note}`));
+  if (!answer.verdict && !answer.choices) return [verdict('none', 'No host is known to be on the way'), notes];
   if (!answer.verdict) {
     const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
     return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
