@@ -1,7 +1,7 @@
 //! Asks the kernel which interfaces lead to the ends of a connection, as `ip route get` does. Conntrack does not know them.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::net::UnixDatagram;
 
 use rustix::net::netdevice;
@@ -47,7 +47,9 @@ impl Routes {
         let [client_type, server_type] =
             [client, server].map(|end| self.route(end, None).ok().map(|route| route.r#type));
         let (is_sender, is_receiver) = (client_type == Some(LOCAL), server_type == Some(LOCAL));
-        let is_for_all = server.is_multicast() || server_type == Some(BROADCAST);
+        // Without a default route, the kernel finds no route to 255.255.255.255.
+        let is_for_all =
+            server.is_multicast() || server == Ipv4Addr::BROADCAST || server_type == Some(BROADCAST);
         // Routing rules can choose the interface by the address of this host.
         let arriving = (!is_sender).then(|| self.interface(client, is_receiver.then_some(server)));
         let leaves = !is_receiver && (is_sender || !is_for_all);

@@ -54,6 +54,33 @@ fn rule_for_another_interface_does_not_make_a_flow_allowed_now() {
 }
 
 #[test]
+fn dhcp_request_is_allowed_now_only_by_a_rule_that_admits_it() {
+    let Routed { node, p1, .. } = &Routed::new();
+    change(node, "protect --yes --now --wait");
+
+    // Only a client without any IPv4 address sends from 0.0.0.0.
+    p1.namespace.ip(&["-4", "address", "flush", "dev", "eth0"]);
+    let open = || Socket::new(Domain::IPV4, Type::DGRAM, None);
+    let socket = p1.namespace.inside(open).expect("a socket");
+    socket.set_broadcast(true).expect("permit broadcasts");
+    socket.bind_device(Some(b"eth0")).expect("bind to the card");
+    let to = SocketAddr::from(([255, 255, 255, 255], 67));
+    socket.send_to(b"discover", &to.into()).expect("a sent packet");
+    shows(node, "drops", &["allow 67/udp --from 0.0.0.0 --to h1"]);
+
+    for (clients, is_allowed) in
+        [("--from 198.51.100.0/24", false), ("--on eth0", false), ("--on eth1", true)]
+    {
+        change(node, &format!("allow 67/udp {clients} --wait"));
+        assert_eq!(
+            json(node, "drops --port 67/udp")["flows"][0]["allowedNow"] == true,
+            is_allowed,
+            "{clients}"
+        );
+    }
+}
+
+#[test]
 fn protocol_without_ports_has_its_name() {
     let Routed { node, p0, .. } = &Routed::new();
     change(node, "protect --yes --now --wait");

@@ -160,10 +160,20 @@ impl Decider {
     /// Whether the policy allows a denied flow now, at the interface where it was denied.
     pub(super) fn allows_now(&mut self, flow: &Flow) -> bool {
         let mut packets = self.first_packets(flow);
-        packets.truncate(1);
-        self.evaluate(&packets).is_some_and(|Decided { decision, .. }| {
+
+        // Without an address of the client, no interface is more probable than another, so all of them must allow the flow.
+        if !flow.key.source.is_unspecified() {
+            packets.truncate(1);
+        }
+
+        // The verdict for the other direction says nothing about a packet that has arrived with an address of this host.
+        let is_outgoing = flow.direction == Direction::Outgoing;
+        packets.retain(|packet| packet.path.begins_here() == is_outgoing);
+
+        let is_allowed = |Decided { decision, .. }: Decided| {
             decision.verdict == Outcome::Allow && !decision.is(Check::PolicyUnknown)
-        })
+        };
+        !packets.is_empty() && packets.chunks(1).all(|packet| self.evaluate(packet).is_some_and(is_allowed))
     }
 
     /// Those of the flows that the stored policy allows, and a change denies. Each gets the decision after the change.
@@ -208,7 +218,21 @@ impl Decider {
         if flow.direction != Direction::Outgoing {
             self.paths.translate(&mut connection);
         }
-        self.named_packets(&connection)
+        let mut packets = self.named_packets(&connection);
+
+        // The kernel copies a broadcast: the sender receives it too, and a bridge forwards it to its other ports.
+        if self.paths.network.is_group(destination) {
+            for packet in &mut packets {
+                packet.path = match (&packet.path, flow.direction) {
+                    (Path::Out { to }, Direction::Incoming) => Path::In { from: to.clone() },
+                    (Path::In { from }, Direction::Forwarded) => {
+                        Path::Through { from: from.clone(), to: from.clone() }
+                    }
+                    _ => continue,
+                };
+            }
+        }
+        packets
     }
 
     fn named_packets(&mut self, connection: &Connection) -> Vec<Packet> {

@@ -10,7 +10,7 @@ use appliance_dataplane::connections::{Connection, Connections};
 use appliance_dataplane::traffic::Sample;
 use appliance_host::network::NetworkReader;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::Packet;
+use appliance_resources::packet::{Packet, Path};
 
 use super::decisions::flow_key;
 
@@ -87,6 +87,21 @@ impl Paths {
     /// The packets that can have opened a connection, the most probable one first. Empty without a route.
     pub(super) fn first_packets(&mut self, connection: &Connection) -> Vec<Packet> {
         let seen = self.arrival(connection).and_then(|index| self.reader.name_of(index));
-        self.kernel.first_packets(connection, &self.network, seen).unwrap_or_default()
+        let client = connection.client.ip();
+        if !client.is_unspecified() {
+            return self.kernel.first_packets(connection, &self.network, seen).unwrap_or_default();
+        }
+
+        // A DHCP client has no address yet, and the routes of the kernel would take 0.0.0.0 for this host.
+        let arrivals = match seen {
+            Some(name) => vec![name],
+            None => self.network.links_to(connection.server.ip()),
+        };
+        let translated_to = (connection.final_server != connection.server).then_some(connection.final_server);
+        let packet = |name: &str| {
+            let path = Path::In { from: name.to_owned() };
+            Packet { translated_to, ..connection.message().first_packet(path, client, connection.server) }
+        };
+        arrivals.into_iter().map(packet).collect()
     }
 }
