@@ -127,6 +127,10 @@ fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<Listing, Stri
                     if service == Service::Ping { probe.family.select(8, 128) } else { service.port() };
                 flow["destination"] == address.to_string() && flow["port"] == port
             };
+            // A bridge forwards a copy of a broadcast to its other ports, where no probe is received.
+            if probe.is_broadcast() && flow["direction"] == "Forwarded" {
+                continue;
+            }
             // Rules for forwarded packets name the destination after NAT.
             if goes_to(probe.destination, probe.service)
                 || (flow["direction"] == "Forwarded" && goes_to(hop.destination, hop.service))

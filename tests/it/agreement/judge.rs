@@ -180,7 +180,8 @@ impl<'a> Judge<'a> {
         let round = Round { site: self.site, node: self.node, is_on_trial: false, packets: Vec::new() };
         let lost = self.site.probes.iter().zip(&self.outcomes).filter(|(probe, outcome)| {
             let is_plain = matches!(&probe.hops[..], [hop] if hop.direction == direction)
-                && !probe.destination.is_multicast();
+                && !probe.destination.is_multicast()
+                && !probe.is_broadcast();
             is_plain && **outcome != Outcome::Passed && probe.service != UNNAMED
         });
         lost.map(|(probe, _)| probe)
@@ -223,6 +224,8 @@ impl<'a> Judge<'a> {
     fn check_statements(&mut self, round: &Round<'_>) {
         let sample = self.sample(&round.packets);
         let mut few: Vec<Packet<'_>> = sample.iter().step_by(TRACES.div_ceil(LOOKUPS)).copied().collect();
+        // A random sample would seldom have the request of a DHCP client.
+        few.extend(round.packets.iter().find(|packet| packet.probe.source().is_unspecified()));
         for (queries, mut packets) in [(self.node, sample), (self.page, few.clone())] {
             self.findings.add_lasting(|| trace::check(round, queries, &mut packets));
         }
@@ -238,7 +241,8 @@ impl<'a> Judge<'a> {
 
         self.remedies.clear();
         self.findings.add_lasting(|| drops::check(round, queries, &mut few, &mut self.remedies));
-        self.remedies.retain(|_, probe| probe.service != UNNAMED);
+        // A rule for 0.0.0.0 also opens the uplinks, where no probe has that address.
+        self.remedies.retain(|_, probe| probe.service != UNNAMED && !probe.source().is_unspecified());
     }
 
     fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {

@@ -77,13 +77,16 @@ impl Rule {
         // The second address of a neighbour stands for all servers that no rule names.
         let is_second_address =
             layout.neighbours.iter().any(|neighbour| neighbour.parts(probe.family)[1].contains(&destination));
-        let can_name_address =
-            direction != Direction::Outgoing && probe.hops.len() == 1 && !is_second_address;
+        let can_name_address = direction != Direction::Outgoing
+            && probe.hops.len() == 1
+            && !is_second_address
+            && !probe.is_broadcast();
         if can_name_address && rng.percent(if hop.direction == Direction::Forwarded { 50 } else { 15 }) {
             rule.to = Some(Peers::network(destination.into()));
         }
-        // No probe goes to a link-local address. It stays open beside a denied one, so the main address must stand for it.
-        if !allows && destination == Family::V6.address(layout.main_address()) {
+        // No probe goes to a link-local address, and few to a broadcast address. They stay open beside a denied address, so the
+        // main address must stand for them.
+        if !allows && destination == probe.family.address(layout.main_address()) {
             rule.to = None;
         }
         rule.is_for_all = rule.from.is_none() && rule.to.is_none() && rng.percent(25);
@@ -247,6 +250,10 @@ fn random_peers(rng: &mut Rng, site: &Site, host: &Layout, machine: &str, probe:
             networks.push(family.on_link(neighbour.address).trunc());
         }
         return Peers::network(*rng.choose(&networks));
+    }
+    // Users take a DHCP client for a part of the network in which it gets its address.
+    if let Some(link) = host.dhcp_interfaces().into_iter().find(|link| host.dhcp_client(link) == machine) {
+        return Peers::network(family.on_link(link.addresses[0]).trunc());
     }
     let member = site.layout(machine);
     if let Some(address) = member.nat_address {

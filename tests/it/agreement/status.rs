@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use appliance_tests::typical_hosts::layout::Link;
 use appliance_tests::typical_hosts::probes::Direction;
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -97,7 +98,9 @@ fn check_service(round: &Round<'_>, host: &str, entry: &Value, packets: &[Packet
 fn check_forwarding(round: &Round<'_>, host: &str, forwarding: &Value) -> Vec<Disagreement> {
     let mut by_path: BTreeMap<_, Vec<Packet<'_>>> = BTreeMap::new();
     for (packet, hop) in round.at(host) {
-        if hop.direction == Direction::Forwarded && hop.service == UNNAMED && hop.arriving != hop.leaving {
+        let is_vpn = |name: &str| round.site.layout(host).interface(name).link == Link::Vpn;
+        let is_routed = hop.arriving != hop.leaving || hop.arriving.is_some_and(is_vpn);
+        if hop.direction == Direction::Forwarded && hop.service == UNNAMED && is_routed {
             by_path
                 .entry((hop.arriving, hop.leaving, packet.probe.family.select(4, 6)))
                 .or_default()
@@ -110,6 +113,8 @@ fn check_forwarding(round: &Round<'_>, host: &str, forwarding: &Value) -> Vec<Di
             path["from"].as_str() == from && path["to"].as_str() == to && path["ipVersion"] == version
         };
         let claim = match items(&forwarding["paths"]).find(is_path) {
+            // Within a VPN, rules can name clients and servers between which there is no probe.
+            Some(path) if path["partly"] == true && from == to => continue,
             Some(path) if path["isOpen"] == true && path["partly"] == true => Claim::OpenForSome,
             Some(path) if path["isOpen"] == true => Claim::OpenForAll,
             _ => Claim::Closed,

@@ -157,7 +157,7 @@ fn question(site: &Site, probe: &Probe, hop: &Hop) -> Value {
         all.filter(|own| probe.family.address(*own) == address).count() == 1
     };
     let names_host = match hop.direction {
-        Direction::Incoming => is_unique(destination),
+        Direction::Incoming => is_unique(destination) || probe.is_broadcast(),
         Direction::Outgoing => is_unique(hop.source),
         Direction::Forwarded => false,
     };

@@ -34,11 +34,13 @@ pub fn two_cards() -> Vec<Layout> {
     vec![host]
 }
 
-/// A VPN server in front of an office. Not all kernels have WireGuard, so `wg0` is a card.
+/// A VPN server in front of an office. It also connects two of its clients.
 pub fn vpn_server() -> Vec<Layout> {
     let mut host = public_host("vpn", 1);
-    add_interface(&mut host, "wg0", [10, 8, 0, 1], Link::Card);
+    add_interface(&mut host, "wg0", [10, 8, 0, 1], Link::Vpn);
     add_neighbour(&mut host, "laptop", "wg0", [10, 8, 0, 2]);
+    host.vpn_peer =
+        Some(Neighbour { name: "phone", interface: "wg0", address: [10, 8, 0, 3].into(), gateway: None });
     add_interface(&mut host, "eth1", [10, 0, 1, 1], Link::Card);
     add_neighbour(&mut host, "office", "eth1", [10, 0, 1, 10]);
     host.listeners.extend([Udp(51820), Raw("esp", 50), Raw("gre", 47)].map(Listener::from));
@@ -89,7 +91,7 @@ pub fn hypervisor() -> Vec<Layout> {
     add_neighbour(&mut host, "vm2", "vmbr1", [10, 10, 10, 3]);
     add_interface(&mut host, "vmbr2", [192, 0, 2, 1], Link::Bridge);
     add_neighbour(&mut host, "vm3", "vmbr2", [192, 0, 2, 2]);
-    host.listeners.push(Udp(67).into());
+    host.listeners.push(Service::DHCP.into());
     host.published
         .push(Published { address: Some(host.main_address()), ..publish(Tcp(8080), "vm1", Tcp(80)) });
     host.script = |family| {
@@ -134,6 +136,7 @@ fn kube_proxy_rules(family: Family) -> String {
 }
 
 /// A router with two uplinks. It marks the connections that arrive at the second one, and routes their replies by the mark.
+/// It is the DHCP server of its two networks.
 pub fn router() -> Vec<Layout> {
     let mut host = public_host("router", 1);
     add_interface(&mut host, "wan2", [100, 64, 0, 1], Link::Card);
@@ -147,7 +150,7 @@ pub fn router() -> Vec<Layout> {
     add_neighbour(&mut host, "desktop", "br-lan", [192, 168, 1, 10]);
     add_interface(&mut host, "dmz", [192, 168, 2, 1], Link::Card);
     add_neighbour(&mut host, "web", "dmz", DMZ_SERVER);
-    host.listeners.push(Raw("ospf", 89).into());
+    host.listeners.extend([Raw("ospf", 89), Service::DHCP].map(Listener::from));
     host.published.push(publish(Tcp(8080), "web", Tcp(80)));
     host.script = router_rules;
     host.administrator = "internet2";
@@ -214,6 +217,7 @@ fn public_host(name: &'static str, number: u8) -> Layout {
             address: INTERNET.into(),
             gateway: Some([203, 0, 113, 250 + number].into()),
         }],
+        vpn_peer: None,
         listeners: [Tcp(22), Tcp(80), Tcp(53), Udp(53), Service::Ping].map(Listener::from).into(),
         published: Vec::new(),
         script: |_| String::new(),

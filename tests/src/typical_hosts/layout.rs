@@ -16,6 +16,8 @@ pub struct Layout {
     pub interfaces: Vec<Interface>,
     /// The machines without a node. The first one is the default gateway.
     pub neighbours: Vec<Neighbour>,
+    /// A second machine in a VPN. It is only a server, which the neighbour in that VPN reaches through the host.
+    pub vpn_peer: Option<Neighbour>,
     /// The sockets of the host.
     pub listeners: Vec<Listener>,
     /// What the DNAT rules in `script` do.
@@ -48,6 +50,8 @@ pub enum Link {
     Card,
     /// The interface is a bridge, and the neighbours are at its ports.
     Bridge,
+    /// A VPN. Not all kernels have WireGuard, so it is a bridge whose machines send all packets to the host.
+    Vpn,
 }
 
 /// A client, a guest or a gateway. It routes everything through the host, and listens for [`Neighbour::SERVICES`].
@@ -132,6 +136,25 @@ impl Layout {
         format!("{}-{}", self.name, neighbour.name)
     }
 
+    /// The interfaces at which the host is a DHCP server. Each has a client without an address.
+    pub fn dhcp_interfaces(&self) -> Vec<&Interface> {
+        if self.listeners.iter().all(|listener| listener.service != Service::DHCP) {
+            return Vec::new();
+        }
+
+        let has_clients = |interface: &&Interface| {
+            self.neighbours
+                .iter()
+                .any(|neighbour| neighbour.interface == interface.name && neighbour.gateway.is_none())
+        };
+        self.interfaces.iter().filter(has_clients).collect()
+    }
+
+    /// The name of the DHCP client at an interface, among all machines of a site.
+    pub fn dhcp_client(&self, interface: &Interface) -> String {
+        format!("{}-new-{}", self.name, interface.name)
+    }
+
     /// Whether the main routing table leads to this neighbour through another interface than its own.
     pub fn is_asymmetric(&self, neighbour: &Neighbour) -> bool {
         neighbour.gateway.is_some() && neighbour.interface != self.interfaces[0].name
@@ -162,6 +185,9 @@ impl From<Service> for Listener {
 }
 
 impl Service {
+    /// The port of a DHCP server.
+    pub const DHCP: Service = Service::Udp(67);
+
     /// The protocol number.
     pub fn protocol(self, family: Family) -> u8 {
         match self {

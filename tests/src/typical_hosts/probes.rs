@@ -78,6 +78,8 @@ pub(super) fn list(hosts: &[Layout], filters_bridges: bool) -> Vec<Probe> {
             for neighbour in &host.neighbours {
                 probes.extend(lister.of_neighbour(neighbour, filters_bridges));
             }
+            probes.extend(lister.to_vpn_peer());
+            probes.extend(lister.dhcp_broadcasts());
             if host.nat_address.is_none() {
                 for member in hosts.iter().filter(|member| member.name != host.name) {
                     probes.extend(lister.of_member(member));
@@ -119,6 +121,57 @@ impl Lister<'_> {
             }
             if !is_asymmetric {
                 probes.extend(Neighbour::SERVICES.map(|service| self.outgoing(&client, service)));
+            }
+        }
+        probes
+    }
+
+    /// They go to the second address of the peer, which no rule names. So no other client needs probes for it.
+    fn to_vpn_peer(&self) -> Vec<Probe> {
+        let Some(peer) = &self.host.vpn_peer else { return Vec::new() };
+        let server = Neighbour { address: peer.addresses()[1], ..*peer };
+        let interface = peer.interface;
+
+        let mut probes = Vec::new();
+        for neighbour in self.host.neighbours.iter().filter(|neighbour| neighbour.interface == interface) {
+            for address in neighbour.addresses() {
+                let client = Client {
+                    machine: self.host.machine(neighbour),
+                    address,
+                    interface,
+                    is_asymmetric: false,
+                };
+                probes.extend(Neighbour::SERVICES.map(|service| self.forwarded(&client, &server, service)));
+            }
+        }
+        probes
+    }
+
+    /// At each interface: the request of a client without an address, and both kinds of broadcast from each neighbour.
+    fn dhcp_broadcasts(&self) -> Vec<Probe> {
+        if self.family == Family::V6 {
+            return Vec::new();
+        }
+
+        let mut probes = Vec::new();
+        for link in self.host.dhcp_interfaces() {
+            let interface = link.name;
+            let machine = self.host.dhcp_client(link);
+            let client = Client { machine, address: Ipv4Addr::UNSPECIFIED, interface, is_asymmetric: true };
+            probes.push(self.incoming(&client, Ipv4Addr::BROADCAST, Service::DHCP));
+
+            for neighbour in self.host.neighbours.iter().filter(|neighbour| neighbour.interface == interface)
+            {
+                let address = neighbour.address;
+                let client = Client {
+                    machine: self.host.machine(neighbour),
+                    address,
+                    interface,
+                    is_asymmetric: false,
+                };
+                for destination in [Ipv4Addr::BROADCAST, address | Ipv4Addr::new(0, 0, 0, 255)] {
+                    probes.push(self.incoming(&client, destination, Service::DHCP));
+                }
             }
         }
         probes
@@ -238,6 +291,11 @@ impl Probe {
     /// The address from which the client sends it.
     pub fn source(&self) -> IpAddr {
         self.hops[0].source
+    }
+
+    /// Whether it goes to all machines on a link. All IPv4 links have the prefix length 24.
+    pub fn is_broadcast(&self) -> bool {
+        matches!(self.destination, IpAddr::V4(address) if address.octets()[3] == 255)
     }
 
     /// How this host sees the probe. `None` if it is not on the way.

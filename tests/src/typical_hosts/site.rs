@@ -39,7 +39,7 @@ impl Site {
         for layout in site.layouts.clone() {
             site.wiring.add_host(&layout);
             site.listen(layout.name, &layout.listeners);
-            for neighbour in &layout.neighbours {
+            for neighbour in layout.neighbours.iter().chain(&layout.vpn_peer) {
                 site.listen(&layout.machine(neighbour), &Neighbour::SERVICES.map(Listener::from));
             }
         }

@@ -25,7 +25,7 @@ pub(super) const BATCH_MAX: usize = 100;
 /// More links than a handshake crosses, with the search for each neighbour on its way.
 const LINKS_MAX: usize = 48;
 
-/// The interface on which all machines send and receive multicast.
+/// The interface on which all machines send and receive multicast and broadcasts.
 const MULTICAST_INTERFACE: &str = "eth0";
 
 /// A ping with the id of a recent one would belong to an established connection.
@@ -129,6 +129,10 @@ fn start(probe: &Probe, number: usize) -> io::Result<Socket> {
             Family::V4 => socket.set_multicast_loop_v4(false)?,
             Family::V6 => socket.set_multicast_loop_v6(false)?,
         }
+    }
+    if probe.is_broadcast() {
+        socket.bind_device(Some(MULTICAST_INTERFACE.as_bytes()))?;
+        socket.set_broadcast(true)?;
     }
     let destination = SocketAddr::new(probe.destination, probe.service.port()).into();
     let result = if let Service::Tcp(_) = probe.service {

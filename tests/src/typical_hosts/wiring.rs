@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::catalog::nat_table;
 use super::family::Family;
-use super::layout::{Layout, Link, Neighbour};
+use super::layout::{Interface, Layout, Link, Neighbour};
 use crate::ctl;
 use crate::netns::{Lan, Namespace};
 
@@ -18,6 +18,10 @@ const SETTINGS: &str = "cd /proc/sys/net/ipv4
     echo 2 >conf/all/arp_announce; echo 0 0 >ping_group_range";
 
 const FORWARD: &str = "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding";
+
+/// After a redirect, two machines on one link would no longer send their packets through the host.
+const IGNORE_REDIRECTS: &str = "cd /proc/sys/net
+    for version in ipv4 ipv6; do for name in all eth0; do echo 0 >$version/conf/$name/accept_redirects; done; done";
 
 /// The machines of a site by name, and the switches between them by network.
 #[derive(Default)]
@@ -33,12 +37,19 @@ impl Wiring {
         for interface in &layout.interfaces {
             match interface.link {
                 Link::Card => self.plug(&host, interface.name, interface.addresses[0]),
-                Link::Bridge => host.ip(&["link", "add", interface.name, "up", "type", "bridge"]),
+                Link::Bridge | Link::Vpn => host.ip(&["link", "add", interface.name, "up", "type", "bridge"]),
             }
             add_addresses(&host, interface.name, &interface.addresses);
         }
         for neighbour in &layout.neighbours {
             self.add_neighbour(layout, &host, neighbour);
+        }
+        if let Some(peer) = &layout.vpn_peer {
+            self.add_vpn_peer(layout, &host, peer);
+        }
+        for interface in layout.dhcp_interfaces() {
+            let client = self.add_machine(&layout.dhcp_client(interface));
+            self.connect(&client, &host, interface, &format!("new-{}", interface.name));
         }
         add_default_route(&host, layout.neighbours[0].gateway.expect("the first neighbour is a gateway"));
         if layout.forwards {
@@ -57,10 +68,33 @@ impl Wiring {
     fn add_neighbour(&mut self, layout: &Layout, host: &Namespace, neighbour: &Neighbour) {
         let machine = self.add_machine(&layout.machine(neighbour));
         let interface = layout.interface(neighbour.interface);
+        self.connect(&machine, host, interface, neighbour.name);
+        add_addresses(&machine, "eth0", neighbour.gateway.as_slice());
+        add_addresses(&machine, "eth0", &neighbour.addresses());
+        add_default_route(&machine, interface.addresses[0]);
+    }
+
+    /// The peer and the neighbours in its VPN get routes to each other through the host.
+    fn add_vpn_peer(&mut self, layout: &Layout, host: &Namespace, peer: &Neighbour) {
+        self.add_neighbour(layout, host, peer);
+        let gateway = layout.interface(peer.interface).addresses[0];
+
+        for client in layout.neighbours.iter().filter(|client| client.interface == peer.interface) {
+            for (from, to) in [(client, peer), (peer, client)] {
+                let machine = &self.machines[&layout.machine(from)];
+                run(machine, IGNORE_REDIRECTS);
+                add_routes(machine, &to.addresses(), gateway);
+            }
+        }
+    }
+
+    /// Gives a machine the card `eth0` on the link of one of the host's interfaces. At a bridge, `port` names the other end.
+    fn connect(&mut self, machine: &Namespace, host: &Namespace, interface: &Interface, port: &str) {
         match interface.link {
-            Link::Card => self.plug(&machine, "eth0", interface.addresses[0]),
-            Link::Bridge => {
-                let (port, bridge, peer) = (neighbour.name, interface.name, machine.name());
+            Link::Card => self.plug(machine, "eth0", interface.addresses[0]),
+            Link::Bridge | Link::Vpn => {
+                let bridge = interface.name;
+                let peer = machine.name();
                 run(
                     host,
                     &format!(
@@ -70,9 +104,6 @@ impl Wiring {
                 machine.ip(&["link", "set", "eth0", "up"]);
             }
         }
-        add_addresses(&machine, "eth0", neighbour.gateway.as_slice());
-        add_addresses(&machine, "eth0", &neighbour.addresses());
-        add_default_route(&machine, interface.addresses[0]);
     }
 
     fn add_machine(&mut self, name: &str) -> Arc<Namespace> {
@@ -102,6 +133,15 @@ fn add_addresses(machine: &Namespace, interface: &str, addresses: &[Ipv4Addr]) {
 fn add_default_route(machine: &Namespace, gateway: Ipv4Addr) {
     for family in Family::ALL {
         machine.ip(&["route", "add", "default", "via", &family.address(gateway).to_string()]);
+    }
+}
+
+fn add_routes(machine: &Namespace, destinations: &[Ipv4Addr], gateway: Ipv4Addr) {
+    for family in Family::ALL {
+        let gateway = family.address(gateway).to_string();
+        for destination in destinations {
+            machine.ip(&["route", "add", &family.address(*destination).to_string(), "via", &gateway]);
+        }
     }
 }
 
