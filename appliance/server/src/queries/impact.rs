@@ -12,6 +12,7 @@ use appliance_agent::own_network;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::traffic::PendingChange;
+use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::Check;
@@ -21,7 +22,7 @@ use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
-use appliance_registry::policy_cache::changes;
+use appliance_registry::policy_cache::{changes, prepared};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{Status, TrialDeletion};
 use bytes::Bytes;
@@ -30,6 +31,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::queries::effects::Baseline;
 use crate::queries::{self, traffic};
 
 #[derive(Default, Deserialize)]
@@ -61,7 +63,7 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     let changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
-        return closed_logins(api, call, changes).await;
+        return Box::pin(warnings_before_write(api, call, changes)).await;
     }
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     api.registry.check_preview(&changes).await?;
@@ -104,9 +106,15 @@ async fn stopped_flows(
     Ok(status)
 }
 
-async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
+/// The warnings that `ctl` prints before a write. The one about the operator comes first.
+async fn warnings_before_write(api: &Api, call: &Call<'_>, mut changes: Changes) -> Answer {
+    api.registry.add_following_endpoints(&mut changes);
     api.registry.check_preview(&changes).await?;
-    let status = check_logins(api, call, changes).await?;
+    let mut status = check_logins(api, call, changes.clone()).await?;
+
+    let baseline = Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
+    status.warnings.extend(baseline.warnings(Change::of_manifests(changes)).await);
+
     queries::created("Impact", &json!({}), &status)
 }
 

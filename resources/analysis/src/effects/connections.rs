@@ -94,6 +94,10 @@ impl Connections {
         }
     }
 
+    pub(super) fn first_host(&self) -> &str {
+        self.hosts.first().map_or("", String::as_str)
+    }
+
     pub(super) fn hosts_text(&self) -> String {
         first_names(&self.hosts, NAMED_MAX)
     }

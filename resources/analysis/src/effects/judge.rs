@@ -2,7 +2,7 @@
 
 use appliance_planner::as_command::is_shared;
 use appliance_resources::packet::{ConnectionState, Packet, Path, TCP};
-use appliance_resources::protection::{LOCAL_TIER, SSH_PORT, Ssh, configuration_key};
+use appliance_resources::protection::{DNS_PORT, LOCAL_TIER, SSH_PORT, Ssh, configuration_key};
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, AnyResource, ResourceKey};
@@ -57,6 +57,7 @@ pub(super) enum Exemption {
         names_interfaces: bool,
     },
     Cluster,
+    OutgoingDns,
     Failsafe,
     Dhcp,
     GuestService,
@@ -183,6 +184,8 @@ impl<'a> Judge<'a> {
         let is_ssh = matches!(packet.path, Path::In { .. })
             && packet.protocol == TCP
             && self.ssh.ports.contains(&packet.destination.port());
+        let is_outgoing_dns =
+            matches!(packet.path, Path::Out { .. }) && packet.destination.port() == DNS_PORT;
 
         let exemption = match after.reason {
             Reason::ClusterConnection => Exemption::Cluster,
@@ -191,6 +194,7 @@ impl<'a> Judge<'a> {
                 on: self.ssh.on.clone(),
                 names_interfaces: rule.names_arriving_interfaces(),
             },
+            Reason::Failsafe if is_outgoing_dns => Exemption::OutgoingDns,
             Reason::Failsafe if !after.is_dhcp => Exemption::Failsafe,
             _ if !rule.has_single_port() => return None,
             Reason::Failsafe => Exemption::Dhcp,

@@ -9,6 +9,7 @@ use appliance_resources::address::{Family, number};
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::protection::configuration_key;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector};
 
@@ -258,6 +259,14 @@ fn always_open(exemption: &Exemption, connections: &Connections) -> String {
         }
         Exemption::Cluster => {
             format!("no rule closes the ports of the cluster ({ports}); the ClusterAccess does")
+        }
+        Exemption::OutgoingDns => {
+            let no_ports = r#"{"spec":{"failsafeOutboundHostPorts":[]}}"#;
+            let settings = configuration_key(connections.first_host()).name;
+            let patch = command_line(["patch", "felixconfig", &settings, "-p", no_ports]);
+            format!(
+                "no rule closes outgoing DNS of {hosts}, because it is a failsafe port. To close it: {patch}"
+            )
         }
         Exemption::Failsafe => {
             format!("no rule closes {ports} on {hosts}: the FelixConfiguration has it as a failsafe port")

@@ -10,8 +10,8 @@
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::packet::stage`].
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
-//! another verdict. `explanation` names the rules that decide or match. `open_ports` finds the rules that admit any client to a port, and `distinctions` the packets
-//! that stand for all others to it.
+//! another verdict. `explanation` names the rules that decide about a packet or match it. `open_ports` evaluates sample packets of
+//! each rule, and `distinctions` finds the packets that stand for all others to a port.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.

@@ -223,69 +223,6 @@ impl Rule {
             .map(Condition::Destination)
     }
 
-    /// Whether the rule matches the connections to a port: `Some(true)` for all, `Some(false)` for some, `None` for none.
-    pub(super) fn matches_port(&self, protocol: u8, port: u16) -> Option<bool> {
-        let Rule {
-            action: _,
-            options: _,
-            is_expired,
-            family,
-            protocol: only_protocol,
-            not_protocol,
-            icmp,
-            not_icmp,
-            port_span: _,
-            source,
-            destination,
-        } = self;
-        let (ports, not_ports) = (&destination.ports, &destination.not_ports);
-        let has_number = |ports: &Ports| ports.ranges.iter().any(|(min, max)| (*min..=*max).contains(&port));
-        let has_name = |ports: &Ports| {
-            ports
-                .named
-                .iter()
-                .flat_map(|named| &named.members)
-                .any(|member| (member.0, member.1) == (protocol, port))
-        };
-        if self.excludes_port(port)
-            || *is_expired
-            || only_protocol.is_some_and(|only| only != protocol)
-            || *not_protocol == Some(protocol)
-            || icmp.or(*not_icmp).is_some()
-            || ports.as_ref().is_some_and(|ports| !has_number(ports) && !has_name(ports))
-            || not_ports.as_ref().is_some_and(has_number)
-        {
-            return None;
-        }
-        let has_all_addresses = |end: &Entity| {
-            let Entity {
-                nets,
-                not_nets,
-                selected,
-                not_selected,
-                ports: _,
-                not_ports: _,
-                interfaces,
-                domains,
-            } = end;
-            interfaces.is_empty()
-                && domains.is_empty()
-                && nets.is_none()
-                && not_nets.is_none()
-                && selected.is_none()
-                && not_selected.is_none()
-        };
-        Some(
-            family.is_none()
-                && has_all_addresses(source)
-                && has_all_addresses(destination)
-                && source.ports.is_none()
-                && source.not_ports.is_none()
-                && ports.as_ref().is_none_or(has_number)
-                && !not_ports.as_ref().is_some_and(has_name),
-        )
-    }
-
     /// The lowest and the highest destination port that can match.
     pub(super) fn port_span(&self) -> Range {
         (self.port_span.0.into(), self.port_span.1.into())

@@ -47,8 +47,8 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
 
 #[test]
 fn every_warning_reason_has_a_case() {
-    /// Only the server runs PolicyTests, and knows the session of the operator.
-    const OF_SERVER: [&str; 2] = ["TestFails", "CutsOffOperator"];
+    /// Only the server runs PolicyTests, has a time limit, and knows the session of the operator.
+    const OF_SERVER: [&str; 3] = ["TestFails", "NotChecked", "CutsOffOperator"];
 
     let cases: String = script::files().iter().map(|path| script::read(path)).collect();
     let definition = Command::definition();
