@@ -2,8 +2,9 @@
 
 use appliance_cli::testing::Output;
 
-use crate::facts::{Facts, Subject};
+use crate::facts::{Fact, Facts, Subject};
 use crate::model::Model;
+use crate::names::Machine;
 use crate::step::{Action, Command, Rule, Who};
 use crate::verdicts::{NO_RULE, Probe, Verdict};
 
@@ -53,9 +54,13 @@ pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &O
 
         // A warning about an earlier rule is about connections that the command has named.
         let is_about_earlier_rule =
-            |warning: &str| warning.contains("deny wins over allow") || warning.contains("spec.order");
+            |warning: &str| warning.contains("deny wins over allow") || warning.contains("order of policies");
         let is_wrong = |warning: &&&str| {
-            if is_about_earlier_rule(warning) { changed.is_empty() } else { unnamed.is_empty() }
+            if is_about_earlier_rule(warning) {
+                changed.is_empty() && after.filters_everywhere()
+            } else {
+                !unnamed.iter().any(|one| covers(warning, one.probe))
+            }
         };
         if let Some(warning) = warnings.iter().find(is_wrong) {
             return Err(format!("the command does what it says, but warns: {warning}"));
@@ -74,6 +79,17 @@ impl State<'_> {
             )
         });
         State { model, facts }
+    }
+
+    /// A conflict of two rules is also told for a host that does not enforce them yet.
+    fn filters_everywhere(&self) -> bool {
+        let filters = |host: &Machine| {
+            matches!(
+                self.facts.get(&Subject::Protection(host)),
+                Some(Fact::Protected { is_observed: false, .. })
+            )
+        };
+        self.model.nodes.keys().all(filters)
     }
 
     fn rules(&self) -> impl Iterator<Item = &Rule> {
@@ -155,7 +171,10 @@ fn ends_exception(changed: &Changed, command: &Command, before: &State<'_>) -> b
     })
 }
 
+/// Whether a warning has the port and the host of a connection before it names the cause.
 fn covers(warning: &str, probe: Probe) -> bool {
-    let has_port = warning.contains(&format!("{}/tcp", probe.port)) || warning.contains(" ports");
-    has_port && warning.contains(probe.host)
+    let connections = warning.split(": ").nth(1).unwrap_or_default();
+    let has_port = connections.contains(&format!("{}/tcp", probe.port)) || connections.contains(" ports");
+
+    has_port && connections.contains(probe.host)
 }

@@ -70,7 +70,8 @@ pub(super) async fn warn(
         return false;
     }
 
-    let warnings = ask(client, impact_spec(changes)).await.into_warnings();
+    let warnings =
+        ask_at(client, &format!("{IMPACTS}?effects=true"), impact_spec(changes)).await.into_warnings();
     env.console.warn_of(&warnings);
     warnings.iter().any(is_cut_off)
 }
@@ -109,9 +110,13 @@ fn has_long_lists(changes: &[Change]) -> bool {
     lists.map(Vec::len).sum::<usize>() > NETS_MAX
 }
 
-async fn ask(client: &Client, mut spec: Value) -> Status {
+async fn ask(client: &Client, spec: Value) -> Status {
+    ask_at(client, IMPACTS, spec).await
+}
+
+async fn ask_at(client: &Client, path: &str, mut spec: Value) -> Status {
     spec["sshOnly"] = true.into();
-    let response = client.create(IMPACTS, &json!({"spec": spec})).await.unwrap_or_default();
+    let response = client.create(path, &json!({"spec": spec})).await.unwrap_or_default();
     decode(&response["status"]).unwrap_or_default()
 }
 

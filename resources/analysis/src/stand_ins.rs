@@ -3,9 +3,9 @@
 //! The addresses are in reserved networks. A set that has such a network hides the change in its IP version, but hardly in both.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use appliance_resources::address::Family;
+use appliance_resources::address::{Family, number};
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, Kind, Rule};
@@ -57,8 +57,8 @@ impl StandIns {
     }
 
     /// The name that this address stands for.
-    pub(crate) fn name_of(&self, family: Family, address: u128) -> Option<&str> {
-        let position = address.checked_sub(unnamed(family) + 1)?;
+    pub(crate) fn name_of(&self, address: IpAddr) -> Option<&str> {
+        let position = number(address).checked_sub(unnamed(Family::of_address(address)) + 1)?;
         self.0.get(usize::try_from(position).ok()?).map(String::as_str)
     }
 
@@ -98,8 +98,7 @@ impl StandIns {
     }
 }
 
-/// An address that no rule names, unless it has a very large network.
-pub(crate) fn unnamed(family: Family) -> u128 {
+fn unnamed(family: Family) -> u128 {
     family.select(UNNAMED_V4.into(), UNNAMED_V6)
 }
 

@@ -20,7 +20,6 @@ pub(crate) struct Fleet<'a> {
     /// One entry for each HostEndpoint, and one for each Node that is not protected.
     pub(crate) hosts: Vec<Host>,
     pub(crate) policies: Vec<AnyResource>,
-    pub(crate) tiers: Vec<AnyResource>,
     /// The sets of `site-of:` that the plan writes.
     pub(crate) new_sites: Vec<AnyResource>,
 }
@@ -71,14 +70,7 @@ impl<'a> Fleet<'a> {
             Operation::Put(set) if set.meta().labels.contains_key(SITES) => Some(set.clone()),
             _ => None,
         });
-        Ok(Fleet {
-            new_sites: new_sites.collect(),
-            source,
-            now,
-            hosts,
-            policies,
-            tiers: after(source, plan, Kind::Tier)?.into_values().collect(),
-        })
+        Ok(Fleet { new_sites: new_sites.collect(), source, now, hosts, policies })
     }
 }
 

@@ -14,7 +14,8 @@ use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::protection::{self, Ssh};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
-use crate::plan::{Plan, manifest};
+use crate::plan::{Plan, StatedRule, manifest};
+use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::{NAMED_MAX, first_names};
 
@@ -237,6 +238,9 @@ impl Rollback {
             if stored.is_none_or(|stored| !is_same(stored, object)) {
                 plan.put(object.clone(), stored);
                 plan.say(format!("restore {key}"));
+                if RuleId::of_unedited(object).is_some() {
+                    plan.stated_rules.push(StatedRule::Added { policy: key.clone(), sets_option: false });
+                }
                 if let Some(stored) = stored {
                     warn_of_opening(stored, object, plan);
                 }

@@ -7,7 +7,7 @@ use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, protecti
 
 use crate::plan::Plan;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
-use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::text::command_line;
 
 pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan, PlanError> {
     let mut plan = Plan::default();
@@ -28,18 +28,10 @@ pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan
             );
         }
     }
-    if !plan.is_change() {
+    if !plan.is_change() || others_stay {
         return Ok(plan);
     }
-    if others_stay {
-        let message = format!(
-            "rules for names and labels match only protected hosts, so other hosts may refuse {} now, or stop denying it. To open a \
-             host for a while: appliance disarm",
-            first_names(hosts, NAMED_MAX)
-        );
-        plan.warn(WarningReason::ClosesMore, message);
-        return Ok(plan);
-    }
+
     plan.depends_on_endpoints = true;
     for policy in protection::policies() {
         // A policy that a user has changed stays.

@@ -110,11 +110,17 @@ async fn stopped_flows(
 async fn warnings_before_write(api: &Api, call: &Call<'_>, mut changes: Changes) -> Answer {
     api.registry.add_following_endpoints(&mut changes);
     api.registry.check_preview(&changes).await?;
-    let mut status = check_logins(api, call, changes.clone()).await?;
 
-    let baseline = Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
-    status.warnings.extend(baseline.warnings(Change::of_manifests(changes)).await);
+    // An older node refuses unknown fields of the spec, so this is a parameter. A command gets these warnings with its response.
+    let wants_effects = call.query.split('&').any(|parameter| parameter == "effects=true");
+    let change = wants_effects.then(|| Change::of_manifests(changes.clone()));
 
+    let mut status = check_logins(api, call, changes).await?;
+    if let Some(change) = change {
+        let baseline =
+            Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
+        status.warnings.extend(baseline.warnings(change).await);
+    }
     queries::created("Impact", &json!({}), &status)
 }
 

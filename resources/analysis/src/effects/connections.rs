@@ -14,7 +14,6 @@ use appliance_resources::{Kind, PolicyType, ProtocolName};
 
 use crate::evaluator::{Area, ChangedVerdict, Dimension};
 use crate::impact::{networks, numbers};
-use crate::stand_ins::unnamed;
 
 const ALL_PORTS: Range = (1, u16::MAX as u128);
 
@@ -23,6 +22,9 @@ const NAMED_PROTOCOLS_MAX: usize = 100;
 
 /// In a longer range, the addresses are not looked up one by one.
 const LOOKED_UP_MAX: u128 = 1_024;
+
+/// The ranges of addresses that a finding keeps for each end. A list can have a million, and a warning names only a few.
+const RANGES_MAX: usize = 1_000;
 
 /// Returns the host or the DNS name that has an address.
 pub(super) type NameOf<'a> = &'a dyn Fn(IpAddr) -> Option<String>;
@@ -48,7 +50,12 @@ pub(super) struct Connections {
 }
 
 #[derive(Default)]
-struct Addresses(BTreeMap<Family, Ranges>);
+struct Addresses {
+    ranges: BTreeMap<Family, Ranges>,
+    /// The IP versions of which most addresses are meant.
+    wide: BTreeSet<Family>,
+    is_truncated: bool,
+}
 
 impl Way {
     pub(super) fn of<T>(found: &ChangedVerdict<T>) -> Way {
@@ -142,28 +149,33 @@ impl Connections {
 
 impl Addresses {
     fn add(&mut self, packets: &Area, end: Dimension) {
-        let all = [(0, packets.family.highest())];
-        let known = self.0.entry(packets.family).or_default();
+        let family = packets.family;
+        let all = [(0, family.highest())];
+        let added = packets.ranges(end).unwrap_or(&all);
+        if is_wide(added, family) {
+            self.wide.insert(family);
+        }
 
-        *known = Ranges::new(known.iter().chain(packets.ranges(end).unwrap_or(&all).iter().copied()));
+        let known = self.ranges.entry(family).or_default();
+        self.is_truncated |= added.len() > RANGES_MAX;
+        *known = Ranges::new(known.iter().chain(added.iter().copied().take(RANGES_MAX)));
     }
 
     fn text(&self, name_of: NameOf<'_>) -> String {
         let is_complete = |family: Family| {
-            self.0.get(&family).is_some_and(|ranges| ranges.as_slice() == [(0, family.highest())])
+            self.ranges.get(&family).is_some_and(|ranges| ranges.as_slice() == [(0, family.highest())])
         };
-        let is_wide = |family: Family| self.0.get(&family).is_some_and(|ranges| ranges.has(unnamed(family)));
         if Family::ALL.into_iter().all(is_complete) {
             return "anywhere".to_owned();
         }
-        if Family::ALL.into_iter().all(is_wide) {
+        if self.wide.len() == Family::ALL.len() {
             return "most addresses".to_owned();
         }
 
         let mut names = BTreeSet::new();
         let mut others = Vec::new();
-        for (family, ranges) in &self.0 {
-            if is_wide(*family) {
+        for (family, ranges) in &self.ranges {
+            if self.wide.contains(family) {
                 let amount = if is_complete(*family) { "all" } else { "most" };
                 others.push(format!("{amount} IPv{} addresses", family.version()));
                 continue;
@@ -175,8 +187,18 @@ impl Addresses {
                 }
             }
         }
-        first_names(names.into_iter().chain(others), NAMED_MAX)
+
+        let all = names.into_iter().chain(others);
+        if self.is_truncated {
+            return format!("{} and many more", first_names(all.take(NAMED_MAX), NAMED_MAX));
+        }
+        first_names(all, NAMED_MAX)
     }
+}
+
+/// Whether the ranges have more than half of all addresses.
+fn is_wide(ranges: &[Range], family: Family) -> bool {
+    ranges.iter().map(|(first, last)| last - first).sum::<u128>() > family.highest() / 2
 }
 
 /// The packets of a result, unless their only peer is the host itself. A rule for a label matches its own host too, but those
@@ -188,13 +210,13 @@ pub(super) fn with_other_machines<T>(found: &ChangedVerdict<T>, own_addresses: &
         Way::Incoming | Way::Forwarded => Dimension::Source,
         Way::Outgoing => Dimension::Destination,
     };
-    if packets.contains(peer, unnamed(packets.family)) {
+    let Some(peers) = packets.ranges(peer).filter(|peers| !is_wide(peers, packets.family)) else {
         return Some(packets);
-    }
+    };
 
     let own = own_addresses.iter().filter(|address| Family::of_address(**address) == packets.family);
     let own = Ranges::of(own.map(|address| number(*address)));
-    let others = Ranges::new(packets.ranges(peer)?.iter().copied()).without(&own);
+    let others = Ranges::new(peers.iter().copied()).without(&own);
 
     (!others.is_empty()).then(|| packets.with(peer, others.iter()))
 }

@@ -9,6 +9,7 @@ use appliance_resources::{Action, AnyResource, ResourceKey};
 
 use super::statement::{Claim, Statement};
 use crate::evaluator::{Evaluator, Explanation, MatchingRule, Reason};
+use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 
 /// A difference between a change and its statement. The order of the variants is that of the warnings.
@@ -60,7 +61,6 @@ pub(super) enum Exemption {
     OutgoingDns,
     Failsafe,
     Dhcp,
-    GuestService,
     Resolver,
 }
 
@@ -71,12 +71,21 @@ pub(super) enum Obstacle {
     Unusable(ResourceKey),
 }
 
+/// The policy of one host in the states that a change is judged by.
+#[derive(Clone, Copy)]
+pub(super) struct Evaluators<'a> {
+    pub(super) before: &'a Evaluator,
+    pub(super) after: &'a Evaluator,
+    pub(super) with_stated: &'a Evaluator,
+}
+
 /// The judge for the packets of one host.
 pub(super) struct Judge<'a> {
     host: &'a str,
     statement: &'a Statement,
-    /// The objects after the change.
-    objects: &'a Tracer,
+    /// The cluster after the change.
+    cluster: &'a Tracer,
+    names: Option<&'a StandIns>,
     before: &'a Evaluator,
     after: &'a Evaluator,
     with_stated: &'a Evaluator,
@@ -87,22 +96,23 @@ impl<'a> Judge<'a> {
     pub(super) fn new(
         host: &'a str,
         statement: &'a Statement,
-        objects: &'a Tracer,
-        [before, after, with_stated]: [&'a Evaluator; 3],
+        cluster: &'a Tracer,
+        names: Option<&'a StandIns>,
+        Evaluators { before, after, with_stated }: Evaluators<'a>,
     ) -> Judge<'a> {
-        let mut ssh = match objects.objects().get(&configuration_key(host)) {
+        let mut ssh = match cluster.objects().get(&configuration_key(host)) {
             Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
             _ => Ssh::default(),
         };
         if ssh.ports.is_empty() {
             ssh.ports.insert(SSH_PORT);
         }
-        Judge { host, statement, objects, before, after, with_stated, ssh }
+        Judge { host, statement, cluster, names, before, after, with_stated, ssh }
     }
 
     /// The findings for the connection that begins with this packet.
     pub(super) fn findings(&self, packet: &Packet) -> Vec<Finding> {
-        if packet.connection == ConnectionState::Invalid {
+        if packet.connection == ConnectionState::Invalid || self.is_for_another_host(packet) {
             return Vec::new();
         }
         let stated =
@@ -113,6 +123,10 @@ impl<'a> Judge<'a> {
         }
 
         let after = self.after.explain(packet);
+        if self.denies_stand_in_by_address(&after, packet) {
+            return Vec::new();
+        }
+
         let mut findings: Vec<Finding> =
             stated.iter().filter_map(|rule| self.shortfall(rule, &after, packet)).collect();
         if has_changed {
@@ -128,6 +142,29 @@ impl<'a> Judge<'a> {
         findings
     }
 
+    /// A rule that names its server by address applies to all hosts, but only one of them gets such packets.
+    fn is_for_another_host(&self, packet: &Packet) -> bool {
+        let own_end = match packet.path {
+            Path::In { .. } => packet.destination,
+            Path::Out { .. } => packet.source,
+            Path::Through { .. } | Path::Loopback => return false,
+        };
+        let owners: Vec<&str> = self.cluster.hosts_with(own_end.ip()).collect();
+
+        !owners.is_empty() && !owners.contains(&self.host)
+    }
+
+    /// The addresses that stand for DNS names are reserved, and a list of such networks says nothing about the real ones.
+    fn denies_stand_in_by_address(&self, after: &Explanation<'_>, packet: &Packet) -> bool {
+        let Some(names) = self.names else { return false };
+        let (Verdict::Deny, Some(policy)) = (after.verdict, after.policy()) else { return false };
+
+        let has_stand_in =
+            [packet.source, packet.destination].iter().any(|end| names.name_of(end.ip()).is_some());
+        has_stand_in
+            && self.after.matching_rules(packet, |key| key == policy).iter().any(MatchingRule::names_peers)
+    }
+
     /// Why a stated rule does not have its effect on this packet.
     fn shortfall(
         &self,
@@ -140,7 +177,7 @@ impl<'a> Judge<'a> {
         match (*self.statement.rules.get(rule.policy)?, has_its_verdict) {
             (Claim::Added { sets_option }, true) => self.other_option(rule, after, sets_option),
             (Claim::Added { .. }, false) => {
-                overriding(rule, after).or_else(|| self.exemption(rule, after, packet))
+                self.overriding(rule, after).or_else(|| self.exemption(rule, after, packet))
             }
             (Claim::Removed, true) => match after.policy() {
                 // A rules file often replaces a rule by a narrower one.
@@ -150,6 +187,31 @@ impl<'a> Judge<'a> {
             },
             (Claim::Removed, false) => None,
         }
+    }
+
+    /// What gives a packet of an added rule the other verdict, unless the packet is exempt from all rules.
+    fn overriding(&self, rule: &MatchingRule<'_>, after: &Explanation<'_>) -> Option<Finding> {
+        // A Pass in the tier of the rule sends the packet past that rule.
+        if let Some((policy, matched)) = after.last_match
+            && matched.action == Action::Pass
+            && self.tier_of(policy) == self.tier_of(rule.policy)
+        {
+            return Some(Finding::Overridden(policy.clone()));
+        }
+
+        match after.reason {
+            Reason::Rule => Some(Finding::Overridden(after.policy()?.clone())),
+            Reason::TierDefault { tier, .. } => Some(Finding::ClosedTier(tier.to_owned())),
+            Reason::ClusterAccess if rule.has_single_port() => {
+                Some(Finding::AlwaysClosed(Obstacle::ClusterAccess))
+            }
+            Reason::Unusable(object) => Some(Finding::AlwaysClosed(Obstacle::Unusable(object.clone()))),
+            _ => None,
+        }
+    }
+
+    fn tier_of(&self, policy: &ResourceKey) -> Option<&str> {
+        self.cluster.objects().get(policy)?.tier()
     }
 
     /// Where an earlier rule with the same action decides, its option applies.
@@ -174,7 +236,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The author of a rule for many ports does not think of DHCP or DNS, so only a rule for such a port is told about them.
+    /// The author of a rule for many ports does not mean DHCP or the resolvers, so only a rule for one port is told about them.
+    /// The planner names the services for guests, because it knows the bridges of each host.
     fn exemption(
         &self,
         rule: &MatchingRule<'_>,
@@ -198,7 +261,6 @@ impl<'a> Judge<'a> {
             Reason::Failsafe if !after.is_dhcp => Exemption::Failsafe,
             _ if !rule.has_single_port() => return None,
             Reason::Failsafe => Exemption::Dhcp,
-            Reason::BridgeService => Exemption::GuestService,
             Reason::Resolver => Exemption::Resolver,
             _ => return None,
         };
@@ -263,13 +325,13 @@ impl<'a> Judge<'a> {
 
     /// `protect --outgoing` decides whether one of the shared policies selects a host.
     fn is_setting_of_protect(&self, policy: &ResourceKey) -> bool {
-        !self.statement.changed.contains(policy) && self.objects.objects().get(policy).is_some_and(is_shared)
+        !self.statement.changed.contains(policy) && self.cluster.objects().get(policy).is_some_and(is_shared)
     }
 
-    /// The rules that a new one takes this packet from. A Deny for a part of an Allow is an ordinary exception. But an Allow for a
-    /// part of a Deny is how other firewalls admit one client, and here the Deny wins.
+    /// The earlier rules that a new one takes this packet from. A Deny for a part of an Allow is an ordinary exception. But a Deny
+    /// that covers a narrower Allow is the usual order with ufw, where the Allow would win.
     fn overruled(&self, new: &MatchingRule<'_>, packet: &Packet) -> Vec<Finding> {
-        let is_local = self.objects.objects().get(new.policy).and_then(AnyResource::tier) == Some(LOCAL_TIER);
+        let is_local = self.tier_of(new.policy) == Some(LOCAL_TIER);
         let verdict = if new.action() == Action::Allow { Verdict::Allow } else { Verdict::Deny };
         let is_lost = |earlier: &MatchingRule<'_>| match (new.action(), earlier.action()) {
             (Action::Deny, Action::Allow) => earlier.is_narrower_than(new),
@@ -288,21 +350,6 @@ impl<'a> Judge<'a> {
             earlier: earlier.policy.clone(),
         })
         .collect()
-    }
-}
-
-/// What gives a packet of an added rule the other verdict, unless the packet is exempt from all rules.
-fn overriding(rule: &MatchingRule<'_>, after: &Explanation<'_>) -> Option<Finding> {
-    let passed_by = after.last_match.filter(|(_, matched)| matched.action == Action::Pass);
-
-    match after.reason {
-        Reason::Rule => Some(Finding::Overridden(after.policy()?.clone())),
-        Reason::TierDefault { tier, .. } if passed_by.is_none() => Some(Finding::ClosedTier(tier.to_owned())),
-        Reason::ClusterAccess if rule.has_single_port() => {
-            Some(Finding::AlwaysClosed(Obstacle::ClusterAccess))
-        }
-        Reason::Unusable(object) => Some(Finding::AlwaysClosed(Obstacle::Unusable(object.clone()))),
-        _ => passed_by.map(|(policy, _)| Finding::Overridden(policy.clone())),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_planner::as_command::is_shared;
-use appliance_planner::plan::{Operation, Plan, StatedRule};
+use appliance_planner::plan::{Operation, Plan, StatedRule, manifest};
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
@@ -109,7 +109,7 @@ impl Statement {
 
             if change.origin == Origin::Manifests && sets_only_addresses(earlier, object.as_ref()) {
                 changes.of_named_sets.insert(key, object);
-            } else if !has_same_rules(earlier, object.as_ref()) {
+            } else if !is_unchanged(earlier, object.as_ref()) {
                 earlier.into_iter().chain(&object).for_each(|version| statement.name(version));
                 statement.changed.insert(key.clone());
                 changes.others.insert(key, object);
@@ -128,6 +128,10 @@ impl Statement {
             }
         }
         (statement, changes)
+    }
+
+    pub(super) fn removes_rules(&self) -> bool {
+        self.rules.values().any(|claim| *claim == Claim::Removed)
     }
 
     pub(super) fn names_policy(&self, key: &ResourceKey) -> bool {
@@ -158,7 +162,7 @@ impl Statement {
     }
 }
 
-/// A host reports its addresses only once it has an endpoint. Until then, those that the cluster uses for it stand for them.
+/// A host reports its addresses only once it has an endpoint. Until then, its addresses as a member are used.
 fn assume_addresses(endpoint: &mut HostEndpoint, stored: &Tracer) {
     if endpoint.is_protected() && endpoint.spec.expected_ips.is_empty() {
         endpoint.spec.expected_ips =
@@ -174,10 +178,13 @@ fn sets_only_addresses(earlier: Option<&AnyResource>, later: Option<&AnyResource
     is_set && earlier.is_none_or(|earlier| earlier.meta().labels == later.meta().labels)
 }
 
-/// `apply` of a folder sends the unchanged policies too. They must not hide the effect of the other objects.
-fn has_same_rules(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
+/// `apply` of a folder sends the unchanged objects too. They must not hide the effect of the others.
+fn is_unchanged(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
     match (earlier, later) {
-        (Some(earlier), Some(later)) => earlier.policy().is_some() && earlier.policy() == later.policy(),
-        (earlier, later) => earlier.is_none() && later.is_none(),
+        (Some(earlier), Some(later)) if earlier.policy().is_some() => earlier.policy() == later.policy(),
+        // A network set can be too long for a copy. If it is unchanged, it hides nothing.
+        (Some(AnyResource::GlobalNetworkSet(_)), Some(_)) => false,
+        (Some(_), None) | (None, Some(_)) => false,
+        (earlier, later) => earlier.cloned().map(manifest) == later.cloned().map(manifest),
     }
 }

@@ -1,11 +1,10 @@
 //! Writes findings as warnings. Each names the connections, the cause, and how to take the change back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
-use appliance_resources::address::{Family, number};
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -15,11 +14,12 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, Selector};
 
 use super::connections::{Connections, Way};
 use super::judge::{Cause, Exemption, Finding, Obstacle};
+use super::search::Findings;
 use super::statement::{Origin, Statement};
 use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 
-/// The warnings with one reason. One more line counts the others.
+/// The warnings with one reason. One more line says that there are others.
 const WARNINGS_OF_REASON_MAX: usize = 5;
 
 /// What the texts need besides the findings.
@@ -31,28 +31,20 @@ pub(super) struct Wording<'a> {
 }
 
 impl Wording<'_> {
-    pub(super) fn warnings(&self, findings: &BTreeMap<(Finding, Way), Connections>) -> Vec<CommandWarning> {
+    pub(super) fn warnings(&self, findings: &Findings) -> Vec<CommandWarning> {
         let mut warnings: Vec<CommandWarning> = Vec::new();
-        let mut left_out: Vec<WarningReason> = Vec::new();
         for ((finding, way), connections) in findings {
             let reason = reason(finding);
-            if warnings.iter().filter(|known| known.reason == reason).count() == WARNINGS_OF_REASON_MAX {
-                left_out.push(reason);
-                continue;
-            }
+            let message = match warnings.iter().filter(|known| known.reason == reason).count() {
+                count if count < WARNINGS_OF_REASON_MAX => self.message(finding, *way, connections),
+                WARNINGS_OF_REASON_MAX => left_out(reason),
+                _ => continue,
+            };
 
-            let warning = CommandWarning { reason, message: self.message(finding, *way, connections) };
+            let warning = CommandWarning { reason, message };
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
-        }
-
-        while let Some(reason) = left_out.first().copied() {
-            let count = left_out.extract_if(.., |other| *other == reason).count();
-            let message = format!(
-                "{count} more warnings of this kind are left out; `--impact` lists all that a change opens and closes"
-            );
-            warnings.push(CommandWarning { reason, message });
         }
         warnings
     }
@@ -60,26 +52,26 @@ impl Wording<'_> {
     fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> String {
         let these = connections.text(way, &|address| self.name_of(address));
         let about = |policy: &ResourceKey, effect: String| {
-            format!("{} {effect}{}", self.name(policy), self.removal(policy))
+            format!("{} {effect}{}", self.name(policy), self.removal(policy, "; to remove that rule"))
         };
 
         match finding {
             Finding::SideEffect { verdict, cause } => {
-                let undo = match self.statement.origin {
-                    Origin::Command => format!("To take the change back: {}", command_line(["undo"])),
-                    Origin::Manifests => "`appliance ctl rollback` restores an earlier state".to_owned(),
+                let remedy = match self.statement.origin {
+                    Origin::Command => "Once the change is stored, `appliance ctl undo` takes it back",
+                    Origin::Manifests => "`appliance ctl rollback` restores an earlier state",
                 };
-                format!("this also {} {these}: {}. {undo}", verb(*verdict), self.cause(cause, *verdict))
+                format!("this also {} {these}: {}. {remedy}", verb(*verdict), self.cause(cause, *verdict))
             }
             Finding::Overrules { verdict: Verdict::Deny, new, earlier } => format!(
-                "this also closes {these}, although {} allows it, because deny wins over allow in any order. A protected host \
-                 refuses all other clients without this deny{}",
+                "this also closes {these}: {} allows that, but deny wins over allow in any order{}",
                 self.quoted(earlier),
-                self.removal(new)
+                self.removal(new, ". To remove the deny")
             ),
-            Finding::Overrules { verdict: Verdict::Allow, earlier, .. } => format!(
-                "this also opens {these}: {} does not deny what this rule allows, because it comes later; set its spec.order",
-                self.quoted(earlier)
+            Finding::Overrules { verdict: Verdict::Allow, new, earlier } => format!(
+                "this also opens {these}: {} denies that, but the new rule comes before it in the order of policies{}",
+                self.quoted(earlier),
+                self.removal(new, ". To remove the new rule")
             ),
             Finding::Overridden(policy) => about(policy, format!("wins over this rule for {these}")),
             Finding::ClosedTier(tier) => {
@@ -194,9 +186,9 @@ impl Wording<'_> {
     }
 
     /// The end of a warning with the command that removes a rule. It is empty for a policy in YAML.
-    fn removal(&self, policy: &ResourceKey) -> String {
+    fn removal(&self, policy: &ResourceKey, introduction: &str) -> String {
         self.rule(policy)
-            .map(|rule| format!("; to take it back: {}", rule.command_line("--remove")))
+            .map(|rule| format!("{introduction}: {}", rule.command_line("--remove")))
             .unwrap_or_default()
     }
 
@@ -209,7 +201,7 @@ impl Wording<'_> {
     }
 
     fn name_of(&self, address: IpAddr) -> Option<String> {
-        let domain = self.names.and_then(|names| names.name_of(Family::of_address(address), number(address)));
+        let domain = self.names.and_then(|names| names.name_of(address));
         let mut hosts = self.after.hosts_with(address).chain(self.before.hosts_with(address));
 
         domain.or_else(|| hosts.next()).map(str::to_owned)
@@ -230,6 +222,16 @@ fn reason(finding: &Finding) -> WarningReason {
         Finding::Remains { .. } => WarningReason::OtherRuleRemains,
         Finding::OtherLimit(_) => WarningReason::Kept,
     }
+}
+
+fn left_out(reason: WarningReason) -> String {
+    let complete_list = match reason {
+        WarningReason::OpensMore | WarningReason::ClosesMore => {
+            "before you make a change, `--impact` lists all that it opens and closes"
+        }
+        _ => "`appliance ctl status -o wide` lists all rules of a host",
+    };
+    format!("further warnings of this kind are left out; {complete_list}")
 }
 
 fn verb(verdict: Verdict) -> &'static str {
@@ -272,9 +274,6 @@ fn always_open(exemption: &Exemption, connections: &Connections) -> String {
             format!("no rule closes {ports} on {hosts}: the FelixConfiguration has it as a failsafe port")
         }
         Exemption::Dhcp => format!("no rule closes {ports} for the DHCP client of {hosts}"),
-        Exemption::GuestService => {
-            format!("no rule closes {ports} for the containers and virtual machines of {hosts}")
-        }
         Exemption::Resolver => format!("no rule closes {ports} from {hosts} to its own DNS servers"),
     }
 }

@@ -79,13 +79,24 @@ impl Addresses {
         self.0.iter().any(|set| set.contains(address))
     }
 
-    /// Whether these addresses include all of the others.
+    /// Whether each range of the other addresses lies within one of these sets.
     pub(super) fn covers(&self, other: &Addresses) -> bool {
-        let own = self.0.iter().map(|set| &**set);
-        let others = other.0.iter().map(|set| &**set);
+        let has_set = |wanted: &Arc<AddressSet>| {
+            let has_ipv4 = |range| self.0.iter().any(|set| has_range(&set.ipv4, range));
+            let has_ipv6 = |range| self.0.iter().any(|set| has_range(&set.ipv6, range));
 
-        AddressSet::union(own.clone().chain(others)) == AddressSet::union(own)
+            self.0.iter().any(|set| Arc::ptr_eq(set, wanted))
+                || (wanted.ipv4.iter().all(has_ipv4) && wanted.ipv6.iter().all(has_ipv6))
+        };
+        other.0.iter().all(has_set)
     }
+}
+
+fn has_range<N: Copy + Ord + Into<u128>>(ranges: &Ranges<N>, (first, last): Range<N>) -> bool {
+    let ranges = ranges.as_slice();
+    let after = ranges.partition_point(|range| range.0 <= first);
+
+    after > 0 && last <= ranges[after - 1].1
 }
 
 /// The ports with a certain name: protocol, port, and the address of the endpoint.

@@ -105,10 +105,10 @@ impl<'a> Budget<'a> {
 pub(crate) struct Inquiry<'a, T> {
     pub(crate) before: &'a Evaluator,
     pub(crate) after: &'a Evaluator,
-    /// The policies whose packets are judged even if their rules do not differ.
-    pub(crate) watched: &'a dyn Fn(&ResourceKey) -> bool,
-    /// The state after the change, together with the watched policies that it lacks.
-    pub(crate) with_watched: &'a Evaluator,
+    /// The policies that a command has stated. Their packets are judged even if their rules do not differ.
+    pub(crate) is_stated: &'a dyn Fn(&ResourceKey) -> bool,
+    /// The state after the change, together with the stated policies that it lacks.
+    pub(crate) with_stated: &'a Evaluator,
     /// Gets the first packet of a cell. Cells with the same result are joined.
     pub(crate) judge: &'a dyn Fn(&Packet) -> Vec<T>,
 }
@@ -141,16 +141,16 @@ pub(crate) fn changed_verdicts(
         if verdict == before.verdict(packet) { Vec::new() } else { vec![verdict] }
     };
 
-    search(&Inquiry { before, after, watched: &|_| false, with_watched: after, judge: &judge }, budget)
+    search(&Inquiry { before, after, is_stated: &|_| false, with_stated: after, judge: &judge }, budget)
 }
 
-/// Judges all packets of one host whose rules differ or are watched.
+/// Judges all packets of one host whose rules differ or are stated.
 pub(crate) fn search<T: Clone + Ord>(
     inquiry: &Inquiry<'_, T>,
     budget: &mut Budget<'_>,
 ) -> Vec<ChangedVerdict<T>> {
-    let Inquiry { before, after, with_watched, judge, .. } = *inquiry;
-    let states = [before, with_watched];
+    let Inquiry { before, after, with_stated, judge, .. } = *inquiry;
+    let states = [before, with_stated];
 
     let mut changed = Vec::new();
     for interface in difference::interfaces(before, after) {
@@ -163,7 +163,7 @@ pub(crate) fn search<T: Clone + Ord>(
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let mut difference = Difference::at(before, after, [interface]);
         if let Some(rules) = &mut difference.rules {
-            rules.extend(watched_rules(inquiry, interface).map(|rule| [None, Some(rule)]));
+            rules.extend(stated_rules(inquiry, interface).map(|rule| [None, Some(rule)]));
         }
 
         for family in Family::ALL.into_iter().filter(|_| !difference.is_empty()) {
@@ -203,18 +203,18 @@ pub(crate) fn search<T: Clone + Ord>(
     changed
 }
 
-fn watched_rules<'a, T>(
+fn stated_rules<'a, T>(
     inquiry: &Inquiry<'a, T>,
     interface: &str,
 ) -> impl Iterator<Item = &'a Rule> + use<'a, T> {
-    let is_watched = inquiry.watched;
-    let endpoints = inquiry.with_watched.endpoints_at(interface).into_iter().flatten();
+    let is_stated = inquiry.is_stated;
+    let endpoints = inquiry.with_stated.endpoints_at(interface).into_iter().flatten();
     let policies = endpoints
         .flat_map(|endpoint| [Stage::Input, Stage::Output].map(|stage| endpoint.rules(stage)))
         .flatten();
 
     policies
-        .filter(move |policy| is_watched(&policy.key))
+        .filter(move |policy| is_stated(&policy.key))
         .flat_map(|policy| policy.ingress.iter().chain(&policy.egress))
 }
 

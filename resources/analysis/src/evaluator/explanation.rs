@@ -31,11 +31,6 @@ pub(crate) struct MatchingRule<'a> {
 }
 
 impl Evaluator {
-    /// Whether the host has an endpoint that can deny packets.
-    pub(crate) fn filters(&self) -> bool {
-        self.endpoints.values().any(|endpoint| !endpoint.is_observed)
-    }
-
     /// Explains the verdict for the connection that begins with this packet.
     pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
         let connection = self.evaluate_connection(first);
@@ -114,6 +109,11 @@ impl MatchingRule<'_> {
 
     pub(crate) fn has_single_port(&self) -> bool {
         self.rule.only_port().is_some()
+    }
+
+    /// Whether the rule is only for some addresses at the other end.
+    pub(crate) fn names_peers(&self) -> bool {
+        self.rule.names_peers(self.direction)
     }
 
     /// Whether the rule is only for connections that arrive at some interfaces.

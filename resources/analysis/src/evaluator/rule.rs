@@ -1,5 +1,6 @@
 //! The rules of policies and profiles, prepared for fast comparison with packets.
 
+use std::cmp::Ordering;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -234,14 +235,21 @@ impl Rule {
         let [peer, own] = self.peer_and_own_end(direction);
         let [other_peer, other_own] = other.peer_and_own_end(direction);
 
-        // Each entry says whether this rule is within the other one, and whether the other one is within this one.
         let comparisons = [
-            (peer.has_addresses_within(other_peer), other_peer.has_addresses_within(peer)),
-            (peer.has_interfaces_within(other_peer), other_peer.has_interfaces_within(peer)),
-            (own.has_addresses_within(other_own), other_own.has_addresses_within(own)),
-            (self.has_ports_within(other), other.has_ports_within(self)),
+            inclusion(peer, other_peer, Entity::has_addresses_within),
+            inclusion(peer, other_peer, Entity::has_interfaces_within),
+            inclusion(own, other_own, Entity::has_addresses_within),
+            inclusion(self, other, Rule::has_ports_within),
         ];
-        comparisons.into_iter().find(|both| *both != (true, true)) == Some((true, false))
+        let first_difference = comparisons.into_iter().find(|order| *order != Some(Ordering::Equal));
+
+        first_difference == Some(Some(Ordering::Less))
+    }
+
+    /// Whether the rule is only for some addresses at the other end.
+    pub(super) fn names_peers(&self, direction: PolicyType) -> bool {
+        let [peer, _] = self.peer_and_own_end(direction);
+        peer.nets.is_some() || peer.selected.is_some()
     }
 
     fn peer_and_own_end(&self, direction: PolicyType) -> [&Entity; 2] {
@@ -527,6 +535,16 @@ pub(crate) fn only_family(rule: &appliance_resources::Rule) -> Option<Family> {
     let sides = [&rule.source, &rule.destination];
     let mut nets = sides.into_iter().flat_map(|side| side.nets.iter().chain(&side.not_nets));
     nets.find_map(|net| parse_net(net)).map(|net| Family::of(&net))
+}
+
+/// `Less` if the first value is a part of the second one, and `None` if neither contains the other.
+fn inclusion<T>(one: &T, other: &T, is_within: fn(&T, &T) -> bool) -> Option<Ordering> {
+    match (is_within(one, other), is_within(other, one)) {
+        (true, true) => Some(Ordering::Equal),
+        (true, false) => Some(Ordering::Less),
+        (false, true) => Some(Ordering::Greater),
+        (false, false) => None,
+    }
 }
 
 /// Whether the packet is this ICMP message. A missing code stands for all codes.

@@ -2,8 +2,7 @@
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::packet::IGMP;
-use appliance_resources::protection::DNS_PORT;
-use appliance_resources::{Action, PolicyType, ProtocolName};
+use appliance_resources::{Action, ProtocolName};
 
 use super::id::RuleId;
 use crate::plan::Plan;
@@ -32,8 +31,5 @@ pub(crate) fn explain(id: &RuleId, plan: &mut Plan) {
             WarningReason::AlwaysOpen,
             "no rule closes IGMP, which keeps a host in its multicast groups",
         );
-    }
-    if id.direction == PolicyType::Egress && id.ports.is_only_tcp_port(DNS_PORT) {
-        plan.warn(WarningReason::AlwaysOpen, "no rule keeps a protected host from its own DNS servers");
     }
 }

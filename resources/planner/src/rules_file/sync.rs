@@ -44,6 +44,8 @@ struct Planner<'a> {
     plan: Plan,
     /// The lists whose content changes, and the rules whose names change their meaning, for the difference.
     new_contents: Vec<String>,
+    /// The lines that give a list another content.
+    lines_of_changed_lists: BTreeSet<u64>,
 }
 
 /// What a line asks of one rule.
@@ -57,9 +59,18 @@ impl RulesFile {
     pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
         let (objects, unchanged) = (Objects::read(source)?, Plan::default());
         let state = &objects.state(&unchanged);
-        let (plan, new_contents) = (Plan::default(), Vec::new());
-        let mut planner =
-            Planner { file: self, source, objects: &objects, state, now, is_trial, plan, new_contents };
+        let mut planner = Planner {
+            file: self,
+            source,
+            objects: &objects,
+            state,
+            now,
+            is_trial,
+            plan: Plan::default(),
+            new_contents: Vec::new(),
+            lines_of_changed_lists: BTreeSet::new(),
+        };
+
         let hosts = planner.plan_hosts()?;
         planner.plan_lists()?;
         let rules = planner.plan_rules()?;
@@ -146,6 +157,7 @@ impl<'a> Planner<'a> {
             let mut planned = Plan::default();
             on_line(*line, list.replace(self.source, &mut planned, *purpose))?;
             if planned.is_change() {
+                self.lines_of_changed_lists.insert(*line);
                 self.new_contents.append(&mut planned.messages);
                 self.plan.append(planned);
             }
@@ -180,7 +192,7 @@ impl<'a> Planner<'a> {
                     }
                 }
             }
-            if new.is_empty() {
+            if new.is_empty() && !self.lines_of_changed_lists.contains(line) {
                 continue;
             }
             let ends = on_line(*line, rules.common.ends(&|name| self.meaning(name)))?;
