@@ -211,7 +211,11 @@ async fn warnings_have_a_reason_and_only_a_cause_that_applies() {
     let denied = run(&api, json!({"allow": rule("70-90", "192.0.2.1")})).await;
     assert_warns(&denied, "Overridden", "appliance ctl deny 80/tcp --from 192.0.2.0/24 --to n1 --remove");
     assert_warns(&run(&api, json!({"allow": {"from": ["198.51.100.1"]}})).await, "OpensMore", "every port");
-    assert_warns(&run(&api, json!({"deny": {"ports": ["dns"], "out": true}})).await, "AlwaysOpen", "53/udp");
+    assert_warns(
+        &run(&api, json!({"deny": {"ports": ["dns"], "out": true}})).await,
+        "AlwaysOpen",
+        "outgoing DNS",
+    );
     run(&api, json!({"allow": rule("2222/tcp", "198.51.100.1")})).await;
     assert_warns(&run(&api, json!({"protect": {"sshPorts": [2222]}})).await, "AlwaysOpen", "--ssh-from");
 
@@ -234,14 +238,16 @@ async fn warnings_have_a_reason_and_only_a_cause_that_applies() {
 #[tokio::test]
 async fn stored_text_never_becomes_a_command() {
     let api = protected().await;
-    for (name, text) in [("a", "allow 80/tcp; reboot"), ("b", "allow 22/tcp --to n1")] {
+    // The warning names the policy that decides, which is the one with the first name.
+    for (name, text) in [("b", "allow 22/tcp --to n1"), ("a", "allow 80/tcp; reboot")] {
         let mut object = policy(name, "default");
         object["metadata"]["annotations"] = json!({"appliance/command": text});
         assert_eq!(api.post("globalnetworkpolicies", object).await.code, 201);
+
+        let status = run(&api, json!({"allow": {"ports": ["80"], "remove": true}})).await;
+        assert_warns(&status, "OtherRuleRemains", &format!("GlobalNetworkPolicy({name})"));
+        assert!(!status.to_string().contains("appliance ctl"), "{status}");
     }
-    let status = run(&api, json!({"allow": {"ports": ["80"], "remove": true}})).await;
-    assert_warns(&status, "OtherRuleRemains", "GlobalNetworkPolicy(b)");
-    assert!(!status.to_string().contains("appliance ctl"), "{status}");
 }
 
 #[tokio::test]

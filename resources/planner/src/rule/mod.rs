@@ -383,7 +383,7 @@ fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanE
 }
 
 /// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.
-pub(crate) fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
+fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
     let mut periods = Periods::default();
     periods.set(None, None);
 

@@ -261,18 +261,16 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// The periods with an end stay.
+    /// The periods with an end stay. The removal is not stated, because the file names all rules that remain.
     fn remove_rule(&mut self, PermanentRule { id, policy, .. }: &PermanentRule<'_>) -> Result<(), PlanError> {
         let mut periods = Periods::of(policy);
         periods.remove_ended(self.now);
         periods.set_permanent(None);
-
-        let ends = id.ends_in(policy)?;
         if periods.end().is_none() {
             self.plan.delete(policy);
-            rule::state_removal(id, &ends, &mut self.plan);
             return Ok(());
         }
+        let ends = id.ends_in(policy)?;
         self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
         Ok(())
     }
