@@ -60,9 +60,7 @@ pub(crate) fn render(host: &HostExposure) -> String {
 
     if is_observed {
         let command = command_line(["protect", &host.name]);
-        let text = format!(
-            "no rule and no limit of SSH, outgoing or forwarded connections applies until: {command}"
-        );
+        let text = format!("nothing is closed yet, not even by --ssh-from or --outgoing, until: {command}");
         lines.push(line("Only observed", &text));
         advice.clear();
     } else if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {

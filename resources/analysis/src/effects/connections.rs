@@ -54,6 +54,8 @@ struct Addresses {
     ranges: BTreeMap<Family, Ranges>,
     /// The IP versions of which most addresses are meant.
     wide: BTreeSet<Family>,
+    /// Whether some cell has only few addresses.
+    has_narrow_cell: bool,
     is_truncated: bool,
 }
 
@@ -154,6 +156,8 @@ impl Addresses {
         let added = packets.ranges(end).unwrap_or(&all);
         if is_wide(added, family) {
             self.wide.insert(family);
+        } else {
+            self.has_narrow_cell = true;
         }
 
         let known = self.ranges.entry(family).or_default();
@@ -165,6 +169,10 @@ impl Addresses {
         let is_complete = |family: Family| {
             self.ranges.get(&family).is_some_and(|ranges| ranges.as_slice() == [(0, family.highest())])
         };
+        // A database for one client beside a port for everybody must not read as a database for everybody.
+        if self.has_narrow_cell && self.wide.len() == Family::ALL.len() {
+            return "some addresses, depending on the port,".to_owned();
+        }
         if Family::ALL.into_iter().all(is_complete) {
             return "anywhere".to_owned();
         }
@@ -202,7 +210,7 @@ fn is_wide(ranges: &[Range], family: Family) -> bool {
 }
 
 /// The packets of a result, unless their only peer is the host itself. A rule for a label matches its own host too, but those
-/// connections use the loopback interface. A wide set of peers keeps these addresses, so that it still reads as "anywhere".
+/// connections use the loopback interface. A network with other addresses too stays whole, so that the user recognises it.
 pub(super) fn with_other_machines<T>(found: &ChangedVerdict<T>, own_addresses: &[IpAddr]) -> Option<Area> {
     let packets = found.packets();
     let peer = match Way::of(found) {
@@ -210,15 +218,14 @@ pub(super) fn with_other_machines<T>(found: &ChangedVerdict<T>, own_addresses: &
         Way::Incoming | Way::Forwarded => Dimension::Source,
         Way::Outgoing => Dimension::Destination,
     };
-    let Some(peers) = packets.ranges(peer).filter(|peers| !is_wide(peers, packets.family)) else {
-        return Some(packets);
-    };
+    let Some(peers) = packets.ranges(peer) else { return Some(packets) };
 
     let own = own_addresses.iter().filter(|address| Family::of_address(**address) == packets.family);
     let own = Ranges::of(own.map(|address| number(*address)));
-    let others = Ranges::new(peers.iter().copied()).without(&own);
+    let others: Vec<Range> =
+        peers.iter().copied().filter(|range| own.within(*range).next() != Some(*range)).collect();
 
-    (!others.is_empty()).then(|| packets.with(peer, others.iter()))
+    (!others.is_empty()).then(|| packets.with(peer, others))
 }
 
 /// The names for a range, if each of its addresses has one.

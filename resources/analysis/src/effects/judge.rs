@@ -180,8 +180,6 @@ impl<'a> Judge<'a> {
                 self.overriding(rule, after).or_else(|| self.exemption(rule, after, packet))
             }
             (Claim::Removed, true) => match after.policy() {
-                // A rules file often replaces a rule by a narrower one.
-                Some(policy) if self.statement.names_policy(policy) => None,
                 Some(policy) => Some(Finding::Remains { verdict: after.verdict, policy: policy.clone() }),
                 None => self.exemption(rule, after, packet),
             },

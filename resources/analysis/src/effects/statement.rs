@@ -170,12 +170,12 @@ fn assume_addresses(endpoint: &mut HostEndpoint, stored: &Tracer) {
     }
 }
 
-/// Whether a network set is created, or keeps the labels by which rules find it.
+/// Whether a network set keeps the labels by which rules find it. A new set can match a rule that was meant for hosts.
 fn sets_only_addresses(earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> bool {
     let Some(later) = later else { return false };
     let is_set = matches!(later.kind(), Kind::GlobalNetworkSet | Kind::NetworkSet);
 
-    is_set && earlier.is_none_or(|earlier| earlier.meta().labels == later.meta().labels)
+    is_set && earlier.is_some_and(|earlier| earlier.meta().labels == later.meta().labels)
 }
 
 /// `apply` of a folder sends the unchanged objects too. They must not hide the effect of the others.

@@ -24,7 +24,11 @@ fn warnings_for(stored: &str, written: &str, deleted: &[&str]) -> Vec<String> {
     let warnings = warnings(&tracer, Change::of_manifests(changes), &|| true);
     warnings
         .into_iter()
-        .map(|warning| warning.message.replace(". `appliance ctl rollback` restores an earlier state", ""))
+        .map(|warning| {
+            warning
+                .message
+                .replace(". `appliance ctl history` lists the revisions that `undo` can take back", "")
+        })
         .collect()
 }
 
@@ -48,6 +52,34 @@ fn deleted_set_opens_what_a_rule_has_denied_with_it() {
         warnings,
         [
             "this also opens most ports from 192.0.2.0/24 to h1: GlobalNetworkPolicy(db) decides differently now, because GlobalNetworkSet(guests) is deleted"
+        ]
+    );
+}
+
+#[test]
+fn new_set_with_a_label_of_a_rule_is_a_side_effect() {
+    let set = "GlobalNetworkSet | name: more, labels: {who: guest} | nets: [198.51.100.0/24]";
+    let warnings = warnings_for(&format!("{STORED}\n{DATABASE}"), set, &[]);
+
+    assert_eq!(
+        warnings,
+        [
+            "this also closes most ports from 198.51.100.0/24 to h1: GlobalNetworkPolicy(db) decides differently now, because GlobalNetworkSet(more) changes"
+        ]
+    );
+}
+
+#[test]
+fn ports_with_different_clients_are_not_all_open_to_anywhere() {
+    let stored = "
+        HostEndpoint | name: h1 | node: h1, interfaceName: eth0, profiles: [p]
+        Profile | name: p | ingress: [{action: Allow, protocol: TCP, destination: {ports: [80]}}, {action: Allow, protocol: TCP, source: {nets: [192.0.2.7/32]}, destination: {ports: [5432]}}]
+        GlobalNetworkPolicy | name: closed | types: [Ingress]";
+
+    assert_eq!(
+        warnings_for(stored, "", &["closed"]),
+        [
+            "this also opens 80/tcp, 5432/tcp from some addresses, depending on the port, to h1: the tier default no longer denies them at its end"
         ]
     );
 }

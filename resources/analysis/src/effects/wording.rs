@@ -59,7 +59,9 @@ impl Wording<'_> {
             Finding::SideEffect { verdict, cause } => {
                 let remedy = match self.statement.origin {
                     Origin::Command => "Once the change is stored, `appliance ctl undo` takes it back",
-                    Origin::Manifests => "`appliance ctl rollback` restores an earlier state",
+                    Origin::Manifests => {
+                        "`appliance ctl history` lists the revisions that `undo` can take back"
+                    }
                 };
                 format!("this also {} {these}: {}. {remedy}", verb(*verdict), self.cause(cause, *verdict))
             }
