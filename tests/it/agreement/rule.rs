@@ -246,14 +246,19 @@ fn random_peers(rng: &mut Rng, site: &Site, host: &Layout, machine: &str, probe:
     let family = probe.family;
     if let Some(neighbour) = host.neighbours.iter().find(|neighbour| host.machine(neighbour) == machine) {
         let mut networks = neighbour.parts(family).to_vec();
-        if neighbour.gateway.is_none() {
+        // An IPv6 link also has clients with link-local addresses, and those send no probes.
+        if neighbour.gateway.is_none() && family == Family::V4 {
             networks.push(family.on_link(neighbour.address).trunc());
         }
         return Peers::network(*rng.choose(&networks));
     }
     // Users take a DHCP client for a part of the network in which it gets its address.
     if let Some(link) = host.dhcp_interfaces().into_iter().find(|link| host.dhcp_client(link) == machine) {
-        return Peers::network(family.on_link(link.addresses[0]).trunc());
+        return Peers::network(match family {
+            Family::V4 => family.on_link(link.addresses[0]).trunc(),
+            // A DHCPv6 client has a link-local address, so no such network has it.
+            Family::V6 => host.neighbours[0].parts(family)[0],
+        });
     }
     let member = site.layout(machine);
     if let Some(address) = member.nat_address {
