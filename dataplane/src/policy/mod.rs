@@ -72,7 +72,6 @@ use crate::policy::rule_scanner::{policy_selector, positive_selector};
 
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
 pub use crate::policy::inputs::Update;
-pub use crate::policy::rules::by_name;
 pub use crate::policy::settings::{NodeSettings, effective as effective_settings, with_default_settings};
 pub use crate::policy::shared_sets::LOOKUP_COST;
 

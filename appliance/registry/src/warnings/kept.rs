@@ -2,11 +2,9 @@
 
 use super::decoded::Decoded;
 use super::objects::Labelled;
-use super::policy_order;
 
 /// The decoded objects of one store.
 #[derive(Default)]
 pub struct Kept {
     pub(super) labelled: Decoded<Labelled>,
-    pub(super) policies: Decoded<policy_order::Stored>,
 }

@@ -3,13 +3,13 @@
 //!
 //! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
 //! the objects in a transaction does not matter. Its files check one subject each; they only read.
+//! Whether a rule of another policy wins is a question for the evaluator ([`appliance_analysis::effects`]).
 
 mod decoded;
 pub(crate) mod endpoints;
 pub(crate) mod felix_configuration;
 mod kept;
 pub(crate) mod objects;
-pub(crate) mod policy_order;
 mod relays;
 pub(crate) mod rules;
 pub(crate) mod selectors;
@@ -52,10 +52,10 @@ pub fn after_write(
     if written.of_kind(Kind::ListSource).any(|key| objects.resource(key).is_some()) {
         warnings.push(list_source::READABLE.to_owned());
     }
-    let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());
+
+    let matcher = Matcher::new(&objects);
     warnings.extend(selectors::check(&objects, &written, &matcher));
-    warnings.extend(policy_order::check(&objects, &kept.policies, &written, &matcher, &comparer));
-    warnings.extend(rules::check(&objects, &written, &matcher, &comparer));
+    warnings.extend(rules::check(&objects, &written, &matcher, &Comparer::default()));
     warnings
 }
 

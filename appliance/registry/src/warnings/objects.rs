@@ -57,17 +57,6 @@ impl<'a> Objects<'a> {
         AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
     }
 
-    /// The number of stored objects of a kind, but at most one more than `max`. It reads no object.
-    pub(crate) fn count(&self, kind: Kind, max: usize) -> usize {
-        self.reader.count(&prefix(kind), max + 1)
-    }
-
-    /// The size of the objects of a kind: the stored ones, and those of a dry run. It reads no object.
-    pub(super) fn bytes(&self, kind: Kind) -> u64 {
-        let unstored = self.unstored_of(kind).filter_map(|(_, value)| value);
-        self.reader.bytes(&prefix(kind)) + unstored.map(|value| value.len() as u64).sum::<u64>()
-    }
-
     /// All objects of a kind, in the order of their names. `None` if there are more than `max`, or if they cannot be read.
     pub(super) fn labelled(&self, kind: Kind, max: usize) -> Option<Vec<Arc<Labelled>>> {
         self.all_from(&self.labelled, kind, max)
@@ -80,7 +69,7 @@ impl<'a> Objects<'a> {
     }
 
     /// The same with the objects that earlier writes have decoded.
-    pub(super) fn all_from<T: DeserializeOwned>(
+    fn all_from<T: DeserializeOwned>(
         &self,
         decoded: &Decoded<T>,
         kind: Kind,

@@ -235,25 +235,6 @@ async fn rule_that_a_failsafe_port_overrides_is_named() {
 }
 
 #[tokio::test]
-async fn deny_that_is_late_only_because_of_its_name_is_reported_from_both_sides() {
-    let api = Harness::start_upgraded().await;
-    let allow = json!({"ingress": [to_port("Allow", json!(443), &[])]});
-    let mut deny = json!({"ingress": [{"action": "Deny", "source": {"nets": ["192.0.2.0/24"]}}]});
-    let expected = "GlobalNetworkPolicy(deny-attackers): spec.ingress[0] does not deny what GlobalNetworkPolicy(allow-web) \
-                    spec.ingress[0] allows, only because that name is sorted first; set spec.order";
-    assert_eq!(apply_policy(&api, "allow-web", allow.clone()).await, "");
-    assert_eq!(
-        apply_policy(&api, "deny-rest", json!({"ingress": [{"action": "Deny"}]})).await,
-        "",
-        "an exception"
-    );
-    assert_eq!(apply_policy(&api, "deny-attackers", deny.clone()).await, expected);
-    assert_eq!(apply_policy(&api, "allow-web", allow).await, expected);
-    deny["order"] = json!(1);
-    assert_eq!(apply_policy(&api, "deny-attackers", deny).await, "");
-}
-
-#[tokio::test]
 async fn rules_that_no_packet_reaches_are_named() {
     let api = Harness::start_upgraded().await;
     api.post("hostendpoints", endpoint("h", "n1", "*", "web")).await;
@@ -261,11 +242,6 @@ async fn rules_that_no_packet_reaches_are_named() {
     assert_eq!(
         apply_policy(&api, "z", json!({"order": 1, "ingress": [allow, deny]})).await,
         "GlobalNetworkPolicy(z): spec.ingress[1] has no effect, because spec.ingress[0] decides all of its packets first"
-    );
-    assert_eq!(
-        apply_policy(&api, "a", json!({"order": 2, "ingress": [deny]})).await,
-        "GlobalNetworkPolicy(a): spec.ingress[0] has no effect, because GlobalNetworkPolicy(z) spec.ingress[0] decides all of its \
-         packets first"
     );
     assert_eq!(
         apply_policy(&api, "a", json!({"doNotTrack": true, "applyOnForward": true, "ingress": [deny]})).await,

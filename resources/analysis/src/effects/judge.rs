@@ -7,6 +7,7 @@ use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, AnyResource, ResourceKey};
 
+use super::conflicts::Conflict;
 use super::statement::{Claim, Statement};
 use crate::evaluator::{Evaluator, Explanation, MatchingRule, Reason};
 use crate::stand_ins::StandIns;
@@ -21,6 +22,8 @@ pub(super) enum Finding {
     Overrules { verdict: Verdict, new: ResourceKey, earlier: ResourceKey },
     /// An added rule does not decide, because this policy comes first.
     Overridden(ResourceKey),
+    /// A rule loses to a rule of another policy, and a manifest of the change has one of them.
+    Conflict(Conflict),
     /// An added Allow does not decide, because this tier comes first and denies at its end.
     ClosedTier(String),
     /// An added Allow does not decide, because the host denies the connections before all rules.
@@ -115,8 +118,7 @@ impl<'a> Judge<'a> {
         if packet.connection == ConnectionState::Invalid || self.is_for_another_host(packet) {
             return Vec::new();
         }
-        let stated =
-            self.with_stated.matching_rules(packet, |policy| self.statement.rules.contains_key(policy));
+        let stated = self.with_stated.matching_rules(packet, |policy| self.statement.states(policy));
         let has_changed = self.before.verdict(packet) != self.after.verdict(packet);
         if stated.is_empty() && !has_changed {
             return Vec::new();
@@ -129,11 +131,15 @@ impl<'a> Judge<'a> {
 
         let mut findings: Vec<Finding> =
             stated.iter().filter_map(|rule| self.shortfall(rule, &after, packet)).collect();
+        if stated.iter().any(|rule| self.statement.written.contains(rule.policy)) {
+            findings.extend(self.conflicts(&after, packet));
+        }
         if has_changed {
             let before = self.before.explain(packet);
             findings.extend(self.side_effect(&before, &after, packet));
 
-            let deciding = stated.iter().find(|rule| Some(rule.policy) == after.policy());
+            let of_command = |rule: &&MatchingRule<'_>| self.statement.rules.contains_key(rule.policy);
+            let deciding = stated.iter().filter(of_command).find(|rule| Some(rule.policy) == after.policy());
             findings.extend(deciding.into_iter().flat_map(|rule| self.overruled(rule, packet)));
         }
 
@@ -206,6 +212,27 @@ impl<'a> Judge<'a> {
             Reason::Unusable(object) => Some(Finding::AlwaysClosed(Obstacle::Unusable(object.clone()))),
             _ => None,
         }
+    }
+
+    /// The rules that lose this packet to another policy, where one of the two policies is written in YAML.
+    fn conflicts(&self, after: &Explanation<'_>, packet: &Packet) -> Vec<Finding> {
+        let matching = self.after.matching_rules(packet, |_| true);
+        let is_written = |rule: &MatchingRule<'_>| self.statement.written.contains(rule.policy);
+        let losing_action = if after.verdict == Verdict::Allow { Action::Deny } else { Action::Allow };
+
+        let mut conflicts = Vec::new();
+        for loser in matching.iter().filter(|rule| rule.action() == losing_action) {
+            let Some(Finding::Overridden(policy)) = self.overriding(loser, after) else { continue };
+            let winner =
+                matching.iter().find(|rule| *rule.policy == policy && rule.direction == loser.direction);
+
+            if let Some(winner) = winner
+                && (is_written(loser) || is_written(winner))
+            {
+                conflicts.push(Finding::Conflict(Conflict::new(loser, winner)));
+            }
+        }
+        conflicts
     }
 
     fn tier_of(&self, policy: &ResourceKey) -> Option<&str> {

@@ -7,10 +7,12 @@
 //! ```
 //!
 //! The evaluator divides the packets of each host into cells with one verdict, so no case depends on a pattern for it.
-//! [`narrowed_ssh`] is a search of its own for `sync`, which must refuse a change even if it cannot finish.
+//! `conflicts` says which conflicts between policies in YAML are worth a warning. [`narrowed_ssh`] is the search for the guard of `sync`,
+//! which concerns the SSH clients of all hosts, and must refuse a change even if it cannot finish.
 //!
 //! Blocks are left out. They change only what they name, and a long one would make each command slow.
 
+mod conflicts;
 mod connections;
 mod judge;
 pub mod narrowed_ssh;
@@ -21,6 +23,7 @@ mod tests;
 mod wording;
 
 use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::rule::overlap::Comparer;
 
 use self::search::{States, find};
 pub use self::statement::Change;
@@ -51,8 +54,13 @@ pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool
         None => find(&states, &statement, None, &mut budget),
     };
 
-    let wording =
-        Wording { before: states.before, after: states.after, statement: &statement, names: names.as_ref() };
+    let wording = Wording {
+        before: states.before,
+        after: states.after,
+        statement: &statement,
+        names: names.as_ref(),
+        comparer: Comparer::default(),
+    };
     let mut warnings = wording.warnings(&findings);
     if !budget.incomplete.is_empty() || !may_continue() {
         warnings.push(not_checked());

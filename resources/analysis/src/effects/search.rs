@@ -56,7 +56,7 @@ pub(super) fn find(
     }
 
     // Users write their rules before they close a host, and that is the time to tell them of a conflict.
-    if !open_hosts.is_empty() && !statement.rules.is_empty() {
+    if !open_hosts.is_empty() && statement.states_any() {
         let [before, after, with_stated] = &states.map(as_if_protected);
         for host in open_hosts.into_iter().take_while(|_| may_continue()) {
             let has_own_settings = states.after.objects().get(&endpoint_key(host)).is_some();
@@ -88,7 +88,7 @@ impl Search<'_, '_> {
         let inquiry = Inquiry {
             before: evaluators.before,
             after: evaluators.after,
-            is_stated: &|policy| self.statement.rules.contains_key(policy),
+            is_stated: &|policy| self.statement.states(policy),
             with_stated: evaluators.with_stated,
             judge: &|packet| judge.findings(packet).into_iter().filter(&is_wanted).collect(),
         };

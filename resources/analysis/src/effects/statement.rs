@@ -10,6 +10,9 @@ use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 use crate::evaluator::Changes;
 use crate::tracer::{KINDS, Tracer};
 
+/// The search for conflicts goes through all rules of the written policies, at each host. With more policies, it is left out.
+const WRITTEN_POLICIES_MAX: usize = 200;
+
 /// A change of objects, with what its author says about it.
 pub struct Change {
     objects: Changes,
@@ -22,6 +25,8 @@ pub struct Change {
 pub(super) enum Origin {
     Command,
     Manifests,
+    /// The labels of a token have protected a host.
+    Join,
 }
 
 /// What a command says about one of its rules.
@@ -38,6 +43,8 @@ pub(super) struct Statement {
     pub(super) origin: Origin,
     /// The policies of the rules of `allow` and `deny`.
     pub(super) rules: BTreeMap<ResourceKey, Claim>,
+    /// The policies in YAML that are new or have changed.
+    pub(super) written: BTreeSet<ResourceKey>,
     /// All objects that change.
     pub(super) changed: BTreeSet<ResourceKey>,
     /// The policies and profiles that change, except those that all protected hosts share.
@@ -78,6 +85,11 @@ impl Change {
         Change { objects, rules: Vec::new(), origin: Origin::Manifests }
     }
 
+    /// The change that a join has made.
+    pub fn of_join(objects: Changes) -> Change {
+        Change { objects, rules: Vec::new(), origin: Origin::Join }
+    }
+
     /// Whether there is nothing to compare.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty() && self.rules.is_empty()
@@ -94,6 +106,7 @@ impl Statement {
         let mut statement = Statement {
             origin: change.origin,
             rules: BTreeMap::new(),
+            written: BTreeSet::new(),
             changed: BTreeSet::new(),
             policies: BTreeSet::new(),
             hosts: BTreeSet::new(),
@@ -116,6 +129,9 @@ impl Statement {
             }
         }
 
+        if change.origin == Origin::Manifests {
+            statement.written = written_policies(&changes.others);
+        }
         for rule in change.rules {
             match rule {
                 StatedRule::Added { policy, sets_option } => {
@@ -128,6 +144,15 @@ impl Statement {
             }
         }
         (statement, changes)
+    }
+
+    /// Whether the author expects the rules of this policy to have an effect, or to lose it.
+    pub(super) fn states(&self, policy: &ResourceKey) -> bool {
+        self.rules.contains_key(policy) || self.written.contains(policy)
+    }
+
+    pub(super) fn states_any(&self) -> bool {
+        !self.rules.is_empty() || !self.written.is_empty()
     }
 
     pub(super) fn removes_rules(&self) -> bool {
@@ -160,6 +185,13 @@ impl Statement {
             self.policies.insert(object.key());
         }
     }
+}
+
+fn written_policies(changes: &Changes) -> BTreeSet<ResourceKey> {
+    let policies = changes.values().flatten().filter(|object| object.policy().is_some());
+    let keys: BTreeSet<ResourceKey> = policies.map(AnyResource::key).collect();
+
+    if keys.len() <= WRITTEN_POLICIES_MAX { keys } else { BTreeSet::new() }
 }
 
 /// A host reports its addresses only once it has an endpoint. Until then, its addresses as a member are used.

@@ -5,6 +5,7 @@ use appliance_resources::ReportedAddresses;
 use super::*;
 use crate::evaluator::Changes;
 use crate::evaluator::tests::objects;
+use crate::tracer::Member;
 
 const STORED: &str = "
     HostEndpoint | name: h1, labels: {role: db} | node: h1, interfaceName: eth0, profiles: [ssh]
@@ -20,7 +21,8 @@ fn warnings_for(stored: &str, written: &str, deleted: &[&str]) -> Vec<String> {
     let mut changes: Changes = deleted.map(|object| (object.key(), None)).collect();
     changes.extend(objects(written).into_iter().map(|object| (object.key(), Some(object))));
 
-    let tracer = Tracer::new(stored, &ReportedAddresses::default(), Vec::new());
+    let member = Member { name: "h1".to_owned(), ..Member::default() };
+    let tracer = Tracer::new(stored, &ReportedAddresses::default(), vec![member]);
     let warnings = warnings(&tracer, Change::of_manifests(changes), &|| true);
     warnings
         .into_iter()
@@ -116,4 +118,70 @@ fn comparison_that_is_cut_short_says_so() {
     let changes = objects(DATABASE).into_iter().map(|object| (object.key(), Some(object))).collect();
 
     assert_eq!(warnings(&tracer, Change::of_manifests(changes), &|| false), [not_checked()]);
+}
+
+const ALLOW_WEB: &str = "GlobalNetworkPolicy | name: allow-web | ingress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]";
+const DENY_ATTACKERS: &str =
+    "GlobalNetworkPolicy | name: deny-attackers | ingress: [{action: Deny, source: {nets: [192.0.2.0/24]}}]";
+
+/// The warnings about the order of policies, on a host with an endpoint and on one that has none yet.
+fn conflicts_for(stored: &str, written: &str) -> Vec<String> {
+    let hosts = [
+        "HostEndpoint | name: h1, labels: {role: db} | node: h1, interfaceName: eth0",
+        "Node | name: h1, labels: {role: db} | ",
+    ];
+    let [with_endpoint, without] = hosts.map(|host| {
+        let mut warnings = warnings_for(&format!("{host}\n{stored}"), written, &[]);
+        warnings.retain(|warning| !warning.starts_with("this also"));
+        warnings
+    });
+
+    assert_eq!(with_endpoint, without);
+    with_endpoint
+}
+
+#[test]
+fn deny_that_is_late_only_because_of_its_name_is_reported_from_both_sides() {
+    let expected = [
+        "GlobalNetworkPolicy(deny-attackers): spec.ingress[0] does not deny what GlobalNetworkPolicy(allow-web) spec.ingress[0] \
+         allows, only because that name is sorted first; set spec.order",
+    ];
+
+    assert_eq!(conflicts_for(ALLOW_WEB, DENY_ATTACKERS), expected);
+    assert_eq!(conflicts_for(DENY_ATTACKERS, ALLOW_WEB), expected);
+    assert_eq!(conflicts_for("", &format!("{ALLOW_WEB}\n{DENY_ATTACKERS}")), expected);
+
+    let with_endpoint =
+        format!("HostEndpoint | name: e | node: h1, interfaceName: eth0\n{ALLOW_WEB}\n{DENY_ATTACKERS}");
+    assert_eq!(warnings_for("", &with_endpoint, &[]), expected);
+}
+
+#[test]
+fn intended_order_of_policies_gets_no_warning() {
+    let deny_rest = "GlobalNetworkPolicy | name: deny-rest | ingress: [{action: Deny}]";
+    assert_eq!(conflicts_for(ALLOW_WEB, deny_rest), [""; 0]);
+    assert_eq!(conflicts_for(ALLOW_WEB, &DENY_ATTACKERS.replace("ingress", "order: 1, ingress")), [""; 0]);
+
+    let for_databases =
+        "GlobalNetworkPolicy | name: db | order: 1, selector: role == 'db', ingress: [{action: Deny}]";
+    assert_eq!(conflicts_for(for_databases, ALLOW_WEB), [""; 0]);
+
+    let unrelated = "GlobalNetworkPolicy | name: a | egress: [{action: Allow}], types: [Egress]";
+    assert_eq!(conflicts_for(&format!("{ALLOW_WEB}\n{DENY_ATTACKERS}"), unrelated), [""; 0]);
+}
+
+#[test]
+fn rule_that_no_packet_reaches_is_reported_from_both_sides() {
+    for list in ["ingress", "egress"] {
+        let first =
+            format!("GlobalNetworkPolicy | name: z | order: 1, {list}: [{{action: Log}}, {{action: Allow}}]");
+        let second = format!("GlobalNetworkPolicy | name: a | order: 2, {list}: [{{action: Deny}}]");
+        let expected = [format!(
+            "GlobalNetworkPolicy(a): spec.{list}[0] has no effect, because GlobalNetworkPolicy(z) spec.{list}[1] decides all of \
+             its packets first"
+        )];
+
+        assert_eq!(conflicts_for(&first, &second), expected);
+        assert_eq!(conflicts_for(&second, &first), expected);
+    }
 }

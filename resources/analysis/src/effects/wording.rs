@@ -9,6 +9,7 @@ use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::protection::configuration_key;
+use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector};
 
@@ -28,6 +29,7 @@ pub(super) struct Wording<'a> {
     pub(super) after: &'a Tracer,
     pub(super) statement: &'a Statement,
     pub(super) names: Option<&'a StandIns>,
+    pub(super) comparer: Comparer,
 }
 
 impl Wording<'_> {
@@ -35,36 +37,32 @@ impl Wording<'_> {
         let mut warnings: Vec<CommandWarning> = Vec::new();
         for ((finding, way), connections) in findings {
             let reason = reason(finding);
-            let message = match warnings.iter().filter(|known| known.reason == reason).count() {
-                count if count < WARNINGS_OF_REASON_MAX => self.message(finding, *way, connections),
-                WARNINGS_OF_REASON_MAX => left_out(reason),
-                _ => continue,
-            };
+            let count = warnings.iter().filter(|known| known.reason == reason).count();
+            if count > WARNINGS_OF_REASON_MAX {
+                continue;
+            }
 
-            let warning = CommandWarning { reason, message };
-            if !warnings.contains(&warning) {
-                warnings.push(warning);
+            let Some(message) = self.message(finding, *way, connections) else { continue };
+            if warnings.iter().all(|known| known.message != message) {
+                let message = if count < WARNINGS_OF_REASON_MAX { message } else { left_out(reason) };
+                warnings.push(CommandWarning { reason, message });
             }
         }
         warnings
     }
 
-    fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> String {
+    fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> Option<String> {
         let these = connections.text(way, &|address| self.name_of(address));
         let about = |policy: &ResourceKey, effect: String| {
             format!("{} {effect}{}", self.name(policy), self.removal(policy, "; to remove that rule"))
         };
 
-        match finding {
+        let message = match finding {
             Finding::SideEffect { verdict, cause } => {
-                let remedy = match self.statement.origin {
-                    Origin::Command => "Once the change is stored, `appliance ctl undo` takes it back",
-                    Origin::Manifests => {
-                        "`appliance ctl history` lists the revisions that `undo` can take back"
-                    }
-                };
-                format!("this also {} {these}: {}. {remedy}", verb(*verdict), self.cause(cause, *verdict))
+                let cause = self.cause(cause, *verdict);
+                format!("this also {} {these}: {cause}. {}", verb(*verdict), remedy(self.statement.origin))
             }
+            Finding::Conflict(conflict) => conflict.warning(self.after, &self.comparer)?,
             Finding::Overrules { verdict: Verdict::Deny, new, earlier } => format!(
                 "this also closes {these}: {} allows that, but deny wins over allow in any order{}",
                 self.quoted(earlier),
@@ -100,7 +98,8 @@ impl Wording<'_> {
             Finding::OtherLimit(policy) => {
                 about(policy, format!("comes first, so its limit still applies to {these}"))
             }
-        }
+        };
+        Some(message)
     }
 
     fn cause(&self, cause: &Cause, verdict: Verdict) -> String {
@@ -217,12 +216,21 @@ fn reason(finding: &Finding) -> WarningReason {
             Verdict::Deny => WarningReason::ClosesMore,
         },
         Finding::Overridden(_)
+        | Finding::Conflict(_)
         | Finding::ClosedTier(_)
         | Finding::AlwaysClosed(_)
         | Finding::OtherOption(_) => WarningReason::Overridden,
         Finding::AlwaysOpen(_) => WarningReason::AlwaysOpen,
         Finding::Remains { .. } => WarningReason::OtherRuleRemains,
         Finding::OtherLimit(_) => WarningReason::Kept,
+    }
+}
+
+fn remedy(origin: Origin) -> &'static str {
+    match origin {
+        Origin::Command => "Once the change is stored, `appliance ctl undo` takes it back",
+        Origin::Manifests => "`appliance ctl history` lists the revisions that `undo` can take back",
+        Origin::Join => "The host has the labels of its token, and `appliance ctl label node` changes them",
     }
 }
 

@@ -209,13 +209,12 @@ fn stated_rules<'a, T>(
 ) -> impl Iterator<Item = &'a Rule> + use<'a, T> {
     let is_stated = inquiry.is_stated;
     let endpoints = inquiry.with_stated.endpoints_at(interface).into_iter().flatten();
-    let policies = endpoints
-        .flat_map(|endpoint| [Stage::Input, Stage::Output].map(|stage| endpoint.rules(stage)))
-        .flatten();
+    let policies = endpoints.flat_map(|endpoint| Stage::ALL.map(|stage| endpoint.rules(stage))).flatten();
 
-    policies
-        .filter(move |policy| is_stated(&policy.key))
-        .flat_map(|policy| policy.ingress.iter().chain(&policy.egress))
+    // A policy can apply in several stages.
+    let stated: BTreeMap<_, _> =
+        policies.filter(|policy| is_stated(&policy.key)).map(|policy| (&policy.key, policy)).collect();
+    stated.into_values().flat_map(|policy| policy.ingress.iter().chain(&policy.egress))
 }
 
 impl<T: Clone + Ord> Search<'_, '_, T> {

@@ -26,7 +26,9 @@ pub(crate) struct Explanation<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct MatchingRule<'a> {
     pub(crate) policy: &'a ResourceKey,
-    direction: PolicyType,
+    pub(crate) direction: PolicyType,
+    /// The position in the list for that direction.
+    pub(crate) index: usize,
     rule: &'a Rule,
 }
 
@@ -73,16 +75,17 @@ impl Evaluator {
 
             let seen = Seen::new(packet, &info);
             let direction = info.direction();
-            let matches = |rule: &&Rule| {
+            let matches = |rule: &Rule| {
                 rule.action != Action::Log
                     && !rule.excludes_port(seen.destination.port())
                     && rule.mismatch(&seen).is_none()
             };
             for policy in endpoint.rules(stage) {
-                if let Some(rule) = policy.of(direction).iter().find(matches)
+                let rules = policy.of(direction);
+                if let Some(index) = rules.iter().position(matches)
                     && is_wanted(&policy.key)
                 {
-                    found.push(MatchingRule { policy: &policy.key, direction, rule });
+                    found.push(MatchingRule { policy: &policy.key, direction, index, rule: &rules[index] });
                 }
             }
         }

@@ -131,6 +131,7 @@ const PROTECTION: &[Limit] = &[
     limit("SSH ports that a host finds", "dataplane/host/src/sockets/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
     limit("listening ports in `status`", "resources/analysis/src/exposure/inventory.rs SERVICES_MAX", Count, "the others are not shown"),
     limit("packets that `status` evaluates for one host", "resources/analysis/src/exposure/probe.rs PACKETS_MAX", Count, "the remaining ports count as open"),
+    limit("policies of one write in YAML that are compared with the others", "resources/analysis/src/effects/statement.rs WRITTEN_POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
     limit("rules of an endpoint in one direction whose effect `status` tries", "resources/analysis/src/exposure/ineffective.rs TRIED_RULES_MAX", Count, "the others are not marked"),
     limit("rules that `status` marks as without effect", "resources/analysis/src/exposure/ineffective.rs COMPARED_RULES_MAX", Count, "the others are not marked"),
     limit("interfaces in the forwarded paths of `status`", "resources/analysis/src/exposure/forwarding.rs INTERFACES_MAX", Count, "the others are not shown"),
