@@ -101,6 +101,12 @@ pub(super) async fn warn_of_trial(env: &mut Environment, client: &Client, trial:
     print_cut_off(env, status.unwrap_or_default())
 }
 
+/// Warns of what the labels of a host that has joined open or close through the existing rules.
+pub(super) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
+    let status = ask_at(client, IMPACTS, json!({"joined": host})).await;
+    env.console.warn_of(&status.warnings);
+}
+
 fn about_packets(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
     changes.into_iter().filter(|change| KINDS.contains(&change.target.kind)).collect()
 }

@@ -118,6 +118,17 @@ fn join_with_a_label_names_the_ports_that_it_closes() {
 }
 
 #[test]
+fn join_with_a_label_names_the_ports_that_it_opens_on_other_hosts() {
+    let two = TwoClusters::start();
+    let _ = two.other.ctl(&["protect", "--yes"]).success();
+    let _ = two.other.ctl(&["allow", "5432/tcp", "--from", "role=web"]).success();
+    let token = two.other.ctl(&["token", "create", "--label", "role=web"]).success();
+
+    let joined = two.testbed.node.ctl_with(&["join", OTHER], &token);
+    assert!(joined.code == 0 && joined.err.contains("this also opens 5432/tcp from "), "{joined:?}");
+}
+
+#[test]
 fn refused_join_changes_nothing() {
     let two = TwoClusters::start();
     let node = &two.testbed.node;

@@ -2,7 +2,7 @@
 
 use appliance_analysis::evaluator::Changes;
 use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
-use appliance_storage::Op;
+use appliance_storage::{Op, PastChange, Record};
 use serde_json::Value;
 
 use super::prepared::{kinds, object_key};
@@ -26,6 +26,20 @@ pub fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Result<Chan
     }
     changes.retain(|key, _| kinds().any(|kind| kind == key.kind));
     Ok(changes)
+}
+
+/// The objects that a revision has changed, before and after it.
+pub fn of_past(change: &PastChange) -> (Changes, Changes) {
+    let mut before = Changes::new();
+    let mut after = Changes::new();
+    for event in &change.events {
+        let Some(key) = object_key(&event.key) else { continue };
+        let decode = |record: &Record| stored::decode(&key, &record.value).ok();
+
+        before.insert(key.clone(), event.before.as_ref().and_then(decode));
+        after.insert(key.clone(), event.after.as_ref().and_then(decode));
+    }
+    (before, after)
 }
 
 /// The objects that a write changes.

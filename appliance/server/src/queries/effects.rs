@@ -8,9 +8,12 @@ use std::time::Duration;
 use appliance_analysis::effects::{self, Change};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
+use appliance_cluster::records;
 use appliance_planner::plan::Plan;
 use appliance_registry::error::ApiError;
+use appliance_registry::policy_cache::{changes, prepared};
 use appliance_registry::registry::Registry;
+use appliance_resources::Kind;
 use appliance_resources::command::CommandWarning;
 use appliance_resources::expiry::Time;
 use tokio::time::{Instant, timeout};
@@ -31,14 +34,14 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    /// Reads the policy. `local` has the rules of this host, for a change that only this host enforces.
-    pub(crate) async fn read(registry: &Registry, local: Changes, now: Time) -> Baseline {
+    /// Reads the policy. `replaced` has the objects that count instead of the stored ones, such as the local rules of this host.
+    pub(crate) async fn read(registry: &Registry, replaced: Changes, now: Time) -> Baseline {
         let start = Instant::now();
         let policy = timeout(TIME_LIMIT, registry.policy()).await;
         let stored = policy.ok().and_then(Result::ok).map(|policy| Arc::clone(&policy.tracer));
 
         let mut unstored = on_trial(registry).unwrap_or_default();
-        unstored.extend(local);
+        unstored.extend(replaced);
         Baseline { stored, unstored, now, time_left: TIME_LIMIT.saturating_sub(start.elapsed()) }
     }
 
@@ -66,6 +69,20 @@ impl Baseline {
             Ok(Err(_)) | Err(_) => vec![effects::not_checked()],
         }
     }
+}
+
+/// The warnings about the join of a host, which is stored already. There are none if the history no longer has it.
+pub(crate) async fn of_join(registry: &Registry, host: &str) -> Result<Vec<CommandWarning>, ApiError> {
+    let Some(member) = registry.reader().get(&records::name_key(host))? else { return Ok(Vec::new()) };
+    let Some(join) = registry.history().change(member.mod_revision)? else { return Ok(Vec::new()) };
+
+    // The Node stays in both states, because it has the addresses of a host that has not reported any yet.
+    let (mut before, mut after) = changes::of_past(&join);
+    before.retain(|key, _| key.kind != Kind::Node);
+    after.retain(|key, _| key.kind != Kind::Node);
+
+    let baseline = Baseline::read(registry, before, prepared::now(registry.reader())).await;
+    Ok(baseline.warnings(Change::of_join(after)).await)
 }
 
 fn on_trial(registry: &Registry) -> Result<Changes, ApiError> {

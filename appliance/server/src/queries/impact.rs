@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries::effects::Baseline;
+use crate::queries::effects::{self, Baseline};
 use crate::queries::{self, traffic};
 
 #[derive(Default, Deserialize)]
@@ -45,6 +45,8 @@ struct ImpactSpec {
     ssh_only: bool,
     /// Only asks which recent flows this trial denies.
     trial: Option<String>,
+    /// Only asks for the warnings about the effect that the join of this host has had.
+    joined: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -55,12 +57,17 @@ struct NodeConnections {
 }
 
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let ImpactSpec { objects, delete, ssh_only, trial } = queries::read_spec(call, "Impact", body)?;
+    let ImpactSpec { objects, delete, ssh_only, trial, joined } = queries::read_spec(call, "Impact", body)?;
     if let Some(name) = trial {
         let flows =
             stopped_flows(api, call, PendingChange::Trial(name), api.registry.reader().revision().0).await?;
         return queries::created("Impact", &json!({}), &json!({"flows": flows}));
     }
+    if let Some(host) = joined {
+        let warnings = Box::pin(effects::of_join(&api.registry, &host)).await?;
+        return queries::created("Impact", &json!({}), &json!({"warnings": warnings}));
+    }
+
     let changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
         return Box::pin(warnings_before_write(api, call, changes)).await;

@@ -17,6 +17,7 @@ use super::args::Join;
 use super::{cluster_error, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::commands::login_check;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::environment::Environment;
@@ -87,6 +88,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     }
     if is_new_member {
         warn_of_closed_ports(env, &client, before.as_ref()).await;
+        login_check::warn_of_join(env, &client, name).await;
     }
     Ok(ExitStatus::Success)
 }
