@@ -105,7 +105,18 @@ impl Cluster {
             self.create("nodes", host, json!({})).await;
         }
         self.describe_network(host).await;
-        Output::default()
+        self.report_addresses().await;
+        Output { err: self.warnings_of_join(host).await, ..Output::default() }
+    }
+
+    /// `ctl join` needs a running node on the new host, so this sends its request.
+    async fn warnings_of_join(&self, host: Machine) -> String {
+        let impact =
+            self.api.post("/apis/appliance/v1/impacts", json!({"spec": {"joined": host}})).await.value();
+        let warnings = impact["status"]["warnings"].as_array().expect("a list of warnings");
+
+        let messages = warnings.iter().map(|warning| warning["message"].as_str().expect("a message"));
+        messages.map(|message| format!("Warning: {message}\n")).collect()
     }
 
     /// `--ssh-on` is refused for a host whose interfaces are not known.

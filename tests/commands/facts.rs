@@ -29,6 +29,8 @@ pub(crate) enum Subject {
     Ban(Machine),
     /// The blocked list, with its content.
     List(List<Machine>),
+    /// The list that rules share.
+    Partners,
     LocalRule(Rule),
     LocalBlock(Machine),
     GitWeb,
@@ -41,6 +43,7 @@ pub(crate) enum Fact {
     Protected { labels: Labels, guests: List<&'static str>, is_observed: bool },
     Ssh(Ssh),
     Hours(Hours),
+    Machines(List<Machine>),
 }
 
 /// Where SSH is open. An empty list of clients or interfaces stands for all. `unprotect` removes only the ports.
@@ -127,6 +130,14 @@ pub(crate) fn listed(facts: &Facts) -> List<Machine> {
     let content =
         |subject: &Subject| if let Subject::List(machines) = subject { Some(*machines) } else { None };
     facts.keys().find_map(content).unwrap_or_default()
+}
+
+/// The content of the list that rules share. It is empty only if there is no such list.
+pub(crate) fn partners(facts: &Facts) -> List<Machine> {
+    match facts.get(&Subject::Partners) {
+        Some(Fact::Machines(machines)) => machines,
+        _ => &[],
+    }
 }
 
 pub(crate) fn exists(exists: bool) -> Option<Fact> {

@@ -58,7 +58,13 @@ impl Model {
                 ..Protect::default()
             }),
             Action::Unprotect(hosts) => hosts.iter().flat_map(|host| self.unprotect(host)).collect(),
-            Action::Add { rule, option, hours } => self.add(rules(rule), option, hours),
+            Action::Add { rule, listed, option, hours } => {
+                let mut wanted = self.add(rules(rule), option, hours);
+                if !listed.is_empty() {
+                    wanted.insert(Subject::Partners, Some(Fact::Machines(listed)));
+                }
+                wanted
+            }
             Action::Remove(rule) => remove(rules(rule)),
             Action::Block { machines, hours } => self.add(each(machines, Subject::Block), None, hours),
             Action::Unblock(machines) => {

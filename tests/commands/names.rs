@@ -29,6 +29,9 @@ pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
 /// The DNS names of the office and of the stranger, and a pattern for both.
 pub(crate) const DOMAINS: [&str; 3] = ["office.example", "stranger.example", "*.example"];
 
+/// The list that rules share.
+pub(crate) const PARTNERS: &str = "partners";
+
 /// The interfaces of each host.
 pub(crate) const PUBLIC: &str = "eth0";
 pub(crate) const VPN: &str = "wg0";

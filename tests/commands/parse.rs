@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::names::{DOMAINS, Label, SSH};
+use crate::names::{DOMAINS, Label, PARTNERS, SSH};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
 /// The flags without a value.
@@ -99,9 +99,12 @@ impl Arguments {
             ("unprotect", _) => Action::Unprotect(machines),
             ("allow" | "deny", _) if is_local => Action::LocalRule { rule: self.rule(), removes },
             ("allow" | "deny", _) if removes => Action::Remove(self.rule()),
-            ("allow" | "deny", _) => {
-                Action::Add { rule: self.rule(), option: self.option(), hours: self.hours() }
-            }
+            ("allow" | "deny", _) => Action::Add {
+                rule: self.rule(),
+                listed: self.list("--list"),
+                option: self.option(),
+                hours: self.hours(),
+            },
             ("block", _) if is_local => Action::LocalBlock { machines, removes },
             ("block", _) if self.has("--list") => Action::BlockList { machines, hours: self.hours() },
             ("block", _) if self.has("--by") => Action::Ban { machines, hours: self.hours() },
@@ -216,6 +219,7 @@ fn peer(word: &'static str) -> Who {
     match word.strip_prefix("site-of:") {
         Some(host) => Who::SiteOf(host),
         None if word == "all" => Who::All,
+        None if word == PARTNERS => Who::Partners,
         None if DOMAINS.contains(&word) => Who::Domain(word),
         None => Who::One(word),
     }

@@ -2,7 +2,7 @@
 
 use appliance_cli::testing::Output;
 
-use crate::facts::{Subject, changed, labels, without_bans};
+use crate::facts::{Subject, changed, labels, partners, without_bans};
 use crate::model::Model;
 use crate::names::{AT_HOST, HOSTS, Machine, OPERATOR};
 use crate::rules_file;
@@ -87,6 +87,11 @@ pub(crate) fn is_impossible(model: &Model, command: &Command) -> bool {
         Action::Label { host, .. } => labels(&model.stored, host).is_none(),
         Action::Add { rule, .. } | Action::LocalRule { rule, removes: false }
             if has_impossible_domain(&rule) =>
+        {
+            true
+        }
+        Action::Add { rule, listed: [], .. } | Action::LocalRule { rule, .. }
+            if rule.has_list() && partners(&model.stored).is_empty() =>
         {
             true
         }

@@ -6,9 +6,9 @@ use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::protection::{COMMAND, is_own_endpoint};
 
 use crate::cluster::Cluster;
-use crate::facts::{FORWARD, Fact, OUTGOING, Subject, labels, ssh};
+use crate::facts::{FORWARD, Fact, OUTGOING, Subject, labels, partners, ssh};
 use crate::model::Model;
-use crate::names::HOSTS;
+use crate::names::{HOSTS, PARTNERS};
 use crate::observed;
 use crate::step::{Action, Command, Protect, list};
 
@@ -51,7 +51,7 @@ fn line(model: &Model, subject: Subject, fact: &Fact) -> Option<Action> {
         }
         (Subject::Rule(rule), _) => {
             let option = Some(fact.permanent_option()?).filter(|option| *option > 0);
-            Some(Action::Add { rule, option, hours: None })
+            Some(Action::Add { rule, listed: &[], option, hours: None })
         }
         (Subject::Block(machine), _) => {
             fact.permanent_option().map(|_| Action::Block { machines: list([machine]), hours: None })
@@ -93,7 +93,8 @@ pub(crate) async fn check(cluster: &Cluster, model: &Model, earlier: &str) -> Re
 
     let names_only_members =
         HOSTS.iter().all(|host| model.members.contains_key(host) || !earlier.contains(host));
-    if commands(earlier).is_empty() || !names_only_members {
+    let lacks_list = earlier.contains(PARTNERS) && partners(&model.stored).is_empty();
+    if commands(earlier).is_empty() || !names_only_members || lacks_list {
         return Ok(());
     }
     run(cluster, SYNC, earlier).await?;
@@ -107,7 +108,7 @@ pub(crate) async fn check(cluster: &Cluster, model: &Model, earlier: &str) -> Re
     if found == wanted { Ok(()) } else { Err(format!("a sync of\n{earlier}has led to\n{after}")) }
 }
 
-/// A file can neither protect a host that has left, nor add a rule for a deleted one.
+/// A file can neither protect a host that has left, nor add a rule for a deleted host or list.
 fn can_be_restored(object: &AnyResource, model: &Model) -> bool {
     let (metadata, is_member) = (object.meta(), |host: &str| model.members.contains_key(host));
     match object {
@@ -123,7 +124,8 @@ fn can_be_restored(object: &AnyResource, model: &Model) -> bool {
             object.block().is_some() && object.ban().is_none() && !metadata.labels.contains_key(LIST)
         }
         _ => metadata.annotations.get(COMMAND).is_some_and(|command| {
-            HOSTS.iter().all(|host| model.nodes.contains_key(host) || !command.contains(host))
+            let lacks_list = command.contains(PARTNERS) && partners(&model.stored).is_empty();
+            !lacks_list && HOSTS.iter().all(|host| model.nodes.contains_key(host) || !command.contains(host))
         }),
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &O
         let warnings: Vec<&str> = output.err.lines().filter(|line| line.starts_with(&beginning)).collect();
         let changed: Vec<&Changed> = changed.iter().filter(|one| one.is_open == is_open).collect();
 
-        let unnamed: Vec<&&Changed> = changed.iter().filter(|one| !is_named(one, &before, &after)).collect();
+        let unnamed: Vec<&&Changed> =
+            changed.iter().filter(|one| !is_named(one, command, &before, &after)).collect();
         let overruled = changed.iter().filter(|one| ends_exception(one, command, &before));
         for one in unnamed.iter().copied().chain(overruled) {
             if !output.err.contains("are left out")
@@ -102,11 +103,9 @@ impl State<'_> {
 
 /// Whether the node can know all that the model knows about the effect of this command.
 fn is_judged(command: &Command, before: &State<'_>, after: &State<'_>) -> bool {
-    // The start of a trial has told its effect, and a join or a leave has no response with warnings.
-    let has_warnings = !matches!(
-        command.action,
-        Action::Confirm | Action::Abort | Action::Join { .. } | Action::Leave(_) | Action::DeleteNode(_)
-    );
+    // The start of a trial has told its effect, and a leave has no response with warnings.
+    let has_warnings =
+        !matches!(command.action, Action::Confirm | Action::Abort | Action::Leave(_) | Action::DeleteNode(_));
 
     // Only the hosts know the addresses of DNS names, and the leader updates those of sites after the command.
     let is_resolved_later = |who: &Who| matches!(who, Who::Domain(_) | Who::SiteOf(_));
@@ -135,10 +134,18 @@ fn changed_verdicts(before: &State<'_>, after: &State<'_>) -> Vec<Changed> {
 }
 
 /// Whether the command has changed a rule for this connection, or the setting of its host that decides.
-fn is_named(changed: &Changed, before: &State<'_>, after: &State<'_>) -> bool {
+fn is_named(changed: &Changed, command: &Command, before: &State<'_>, after: &State<'_>) -> bool {
     let Changed { probe, causes, .. } = *changed;
+
+    // A command that gives the list of an existing rule another content names that rule.
+    let repeated = match command.action {
+        Action::Add { rule, .. } => rule.for_each_port().into_iter().map(Subject::Rule).collect(),
+        _ => Vec::new(),
+    };
     let subjects = before.facts.keys().chain(after.facts.keys());
-    let mut subjects = subjects.filter(|subject| before.facts.get(subject) != after.facts.get(subject));
+    let mut subjects = subjects.filter(|subject| {
+        before.facts.get(subject) != after.facts.get(subject) || repeated.contains(subject)
+    });
 
     subjects.any(|subject| match subject {
         Subject::Rule(rule) | Subject::LocalRule(rule) => [before, after].iter().any(|state| {

@@ -56,6 +56,8 @@ pub(crate) enum Action {
     /// `option` is the limit of an allow. For a deny, 1 means that the rule rejects. 0 turns the option off.
     Add {
         rule: Rule,
+        /// Unless it is empty, the command has `-f` with this new content for [`Who::Partners`].
+        listed: List<Machine>,
         option: Option<u32>,
         hours: Option<usize>,
     },
@@ -162,6 +164,8 @@ pub(crate) enum Who {
     /// One of [`DOMAINS`](crate::names::DOMAINS).
     Domain(&'static str),
     SiteOf(Machine),
+    /// The machines in the list [`PARTNERS`](crate::names::PARTNERS).
+    Partners,
     All,
     /// The hosts that have all these labels.
     Labels(List<Label>),
@@ -199,6 +203,10 @@ impl Rule {
             return vec![self];
         }
         self.ports.iter().map(|port| Rule { ports: slice::from_ref(port), ..self }).collect()
+    }
+
+    pub(crate) fn has_list(&self) -> bool {
+        self.other.contains(&Who::Partners)
     }
 
     pub(crate) fn has_domain(&self) -> bool {

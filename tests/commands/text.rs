@@ -1,16 +1,23 @@
 //! The text of a step, in which sequences are printed and stored, and the command line that `ctl` gets for it.
 //!
 //! The text of an action is its command line without the flags that never vary. `~2` stands for a revision, two steps or changes ago.
+//! In a rule, `--list` is followed by the content of the list.
 
 use std::fmt::{self, Display};
 
-use crate::names::{DATABASE, HOSTS, Label, Machine, OFFICE, ROLE, STRANGER, WEB};
+use crate::names::{DATABASE, HOSTS, Label, Machine, OFFICE, PARTNERS, ROLE, STRANGER, WEB};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who};
 
 impl Command {
     /// The arguments of `ctl`. The judge replaces `~NUMBER` and `TRIAL`.
     pub(crate) fn line(&self) -> String {
-        let action = self.spell(&self.action);
+        let action = match self.action {
+            Action::Add { rule, listed: [_, ..], option, hours } => {
+                let without_list = Action::Add { rule, listed: &[], option, hours };
+                format!("{} --list {PARTNERS} -f -", self.spell(&without_list))
+            }
+            _ => self.spell(&self.action),
+        };
         let line = match &self.action {
             Action::Protect(_) | Action::Leave(_) => action + " --yes",
             // The names exist in no DNS.
@@ -110,7 +117,7 @@ impl Display for Action {
         let text = match self {
             Action::Protect(protect) => protect.to_string(),
             Action::Unprotect(hosts) => format!("unprotect {}", hosts.join(",")),
-            Action::Add { rule, option, hours } => {
+            Action::Add { rule, listed, option, hours } => {
                 let option = match (rule.allows, option) {
                     (_, None) => String::new(),
                     (true, Some(0)) => " --no-limit".to_owned(),
@@ -118,7 +125,7 @@ impl Display for Action {
                     (false, Some(0)) => " --no-reject".to_owned(),
                     (false, Some(_)) => " --reject".to_owned(),
                 };
-                format!("{rule}{option}{}", lifetime(*hours))
+                format!("{rule}{}{option}{}", flag("--list", *listed), lifetime(*hours))
             }
             Action::Remove(rule) => format!("{rule} --remove"),
             Action::LocalRule { rule, removes } => format!("{rule}{}", local(*removes)),
@@ -206,6 +213,7 @@ fn peers(name: &str, peers: List<Who>) -> String {
         match *who {
             Who::One(address) if !HOSTS.contains(&address) => plain.push((0, address.to_owned())),
             Who::One(name) | Who::Domain(name) => plain.push((1, name.to_owned())),
+            Who::Partners => plain.push((1, PARTNERS.to_owned())),
             Who::SiteOf(host) => plain.push((2, format!("site-of:{host}"))),
             Who::All => plain.push((3, "all".to_owned())),
             Who::Labels(labels) => labelled += &flag(name, labels.iter().map(label)),

@@ -1,6 +1,6 @@
 //! What the manual says that a host does with a connection.
 
-use crate::facts::{FORWARD, Fact, Facts, OUTGOING, Subject, labels, listed, ssh, without_bans};
+use crate::facts::{FORWARD, Fact, Facts, OUTGOING, Subject, labels, listed, partners, ssh, without_bans};
 use crate::model::Model;
 use crate::names::{
     DATABASE, HOSTS, Machine, OFFICE, PORTS, PRIVATE, PUBLIC, ROLE, ROUTERS, SECOND_SSH, SERVERS, STRANGER,
@@ -197,6 +197,7 @@ impl Model {
             Who::Domain(pattern) => {
                 domain(machine).is_some_and(|name| name.ends_with(pattern.trim_start_matches('*')))
             }
+            Who::Partners => partners(facts).contains(&machine),
             Who::All => labels(facts, machine).is_some(),
             Who::Labels(wanted) => labels(facts, machine)
                 .is_some_and(|labels| wanted.iter().all(|(key, value)| labels.get(key) == Some(value))),

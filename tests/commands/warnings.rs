@@ -50,7 +50,7 @@ pub(crate) fn check_effect(
 /// Whether a command and the rule or block that decides have the same machine only once by its DNS name, and once by its address.
 /// The node that plans does not know these addresses.
 fn meets_address_by_name(model: &Model, facts: &Facts, rule: &Rule, probe: Probe, cause: &str) -> bool {
-    let by_address = |rule: &Rule| rule.other.contains(&Who::One(probe.other));
+    let by_address = |rule: &Rule| rule.other.contains(&Who::One(probe.other)) || rule.has_list();
     let has_address = ["blocked", "git-web", "git-database", "SSH"].contains(&cause);
     let differs = |subject: &Subject| match subject {
         Subject::Rule(other) | Subject::LocalRule(other) => {

@@ -1,4 +1,4 @@
-//! Runs each ordered pair of commands on the same object: a rule, the protection of a host, and a blocked address.
+//! Runs each ordered pair of commands on the same object: a rule, a list that rules share, the protection of a host, and a blocked address.
 //!
 //! The generator follows its steps with the model, so that the first command of each pair changes something. The second command of
 //! one pair is often the first of the next.
@@ -53,7 +53,7 @@ const FOR_RULES: &[&str] = &[
 const STATES_OF_RULES: &[&str] =
     &["RULE OPTION_OFF; RULE OTHER_OPTION --for LIFETIME", "RULE --remove; RULE OTHER_OPTION --for LIFETIME"];
 
-static OBJECTS: [Object; 4] = [
+static OBJECTS: [Object; 5] = [
     Object {
         name: "allow",
         start: "join host1 --label role=web",
@@ -65,6 +65,20 @@ static OBJECTS: [Object; 4] = [
         start: "join host1 --label role=web; allow any --to all",
         commands: &[FOR_ALL, FOR_RULES],
         states: STATES_OF_RULES,
+    },
+    Object {
+        name: "shared list",
+        start: "join host1 --label role=web; allow 80/tcp --to all",
+        commands: &[
+            FOR_ALL,
+            &[
+                "allow 5432/tcp --from partners --to host1 --list LISTED",
+                "deny 80/tcp --from partners --to host1 --list LISTED",
+                "sync deny 80/tcp --from partners --to host1",
+                "deny 80/tcp --from partners --to host1 --remove",
+            ],
+        ],
+        states: &[],
     },
     Object {
         name: "protection",

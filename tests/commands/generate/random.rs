@@ -25,6 +25,8 @@ struct Generator {
     /// The percentage of commands on trial.
     trials: u8,
     may_have_trial: bool,
+    /// The percentage of peers that are the shared list. Few sequences use it, and in those many rules do.
+    partners: u8,
 }
 
 pub(crate) fn sequence(seed: u64) -> Vec<Step> {
@@ -34,7 +36,9 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
         rules: Vec::new(),
         trials: 15,
         may_have_trial: false,
+        partners: 0,
     };
+    generator.partners = generator.one_of(&[0, 0, 0, 70]);
     generator.join(HOSTS[0]);
     generator.join(HOSTS[1]);
     if generator.rng.percent(30) {
@@ -68,7 +72,12 @@ impl Generator {
             4..7 => Step::Move { host, router: self.one_of(&ROUTERS) },
             _ => {
                 let rule = Rule { other: self.several(|generator| Who::SiteOf(generator.host())), ..rule };
-                Step::Run(self.command("admin", |_| Action::Add { rule, option: None, hours: None }))
+                Step::Run(self.command("admin", |_| Action::Add {
+                    rule,
+                    listed: &[],
+                    option: None,
+                    hours: None,
+                }))
             }
         };
         let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
@@ -152,7 +161,8 @@ impl Generator {
                 let options: &[u32] = if hours.is_some() { &[1, 2] } else { &[0, 1, 2] };
                 let option =
                     self.maybe(40, options).map(|option| if rule.allows { option } else { option.min(1) });
-                Action::Add { rule, option, hours }
+                let listed = if rule.has_list() && self.rng.percent(60) { self.outsiders() } else { &[] };
+                Action::Add { rule, listed, option, hours }
             }
             85..92 if self.rng.percent(30) => Action::Unban(self.outsiders()),
             85..92 => Action::Ban { machines: self.outsiders(), hours },
@@ -164,7 +174,7 @@ impl Generator {
     fn sync(&mut self) -> Action {
         let edit = match self.everyday() {
             Action::Add { rule, option, .. } => {
-                Action::Add { rule, option: option.filter(|option| *option > 0), hours: None }
+                Action::Add { rule, listed: &[], option: option.filter(|option| *option > 0), hours: None }
             }
             Action::Block { machines, .. } | Action::BlockList { machines, .. } => {
                 Action::Block { machines, hours: None }
@@ -237,7 +247,9 @@ impl Generator {
     }
 
     fn peer(&mut self, allows: bool) -> Who {
-        if self.rng.percent(if allows { 30 } else { 3 }) {
+        if self.rng.percent(self.partners) {
+            Who::Partners
+        } else if self.rng.percent(if allows { 30 } else { 3 }) {
             Who::Domain(self.one_of(&DOMAINS))
         } else if self.rng.percent(50) {
             Who::One(self.outsider())
