@@ -9,9 +9,13 @@ use appliance_bench::targets::{median, milliseconds, print_heading, print_ratio,
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::process::rss;
+use serde_json::{Value, json};
 
 const POLICIES: usize = 1_000;
 const TARGET_MS: f64 = 100.0;
+
+/// What the warnings about the effect may add to `allow`.
+const COMPARISON_MS: f64 = 25.0;
 
 /// Blocks, as from fail2ban on several hosts: the time between two, their number, and the processes that run at once.
 const BLOCK_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,6 +37,8 @@ pub(crate) fn run(_arguments: &[String]) {
     print_ratio("ctl get of one object, ms", get, allow);
     let from = median(|round| command(&node, &format!("allow {}/tcp --from 198.51.100.1", 22_000 + round)));
     print_row("ctl allow --from, ms", from, Some(TARGET_MS));
+    print_row("the comparison of the verdicts for one new rule, ms", comparison(&node), Some(COMPARISON_MS));
+
     let status = median(|round| {
         command(&node, &format!("allow {}/tcp --remove", 20_000 + round));
         command(&node, "status")
@@ -40,6 +46,23 @@ pub(crate) fn run(_arguments: &[String]) {
     print_row("ctl status after a write, ms", status, Some(TARGET_MS));
     blocks(&node);
     list(&node);
+}
+
+/// A command cannot leave the comparison out. So this is the time of a request that makes nothing else, for the policy of an `allow`.
+/// A write comes before each request, because the node must then update its prepared policy first.
+fn comparison(node: &Node) -> f64 {
+    median(|round| {
+        let port = format!("{}/tcp", 24_000 + round);
+        let objects = node.ctl(&["allow", &port, "--dry-run", "-o", "json"]).success();
+        let objects: Value = serde_json::from_str(&objects).expect("a list of objects");
+        let request = json!({"spec": {"sshOnly": true, "objects": objects}});
+        command(node, &format!("allow {}/tcp --wait", 25_000 + round));
+
+        milliseconds(|| {
+            let response = node.api().ask("POST", "/apis/appliance/v1/impacts?effects=true", Some(&request));
+            assert_eq!(response.expect("a response").status, 201);
+        })
+    })
 }
 
 fn blocks(node: &Node) {
