@@ -208,7 +208,9 @@ impl Judge<'_> {
         self.model = models.remove(0);
         // It is not known which command has made which revision.
         self.model.changes.clear();
-        self.is_ambiguous = models.iter().any(|other| other.in_force() != self.model.in_force());
+        let differs =
+            |other: &Model| other.in_force() != self.model.in_force() || other.trial != self.model.trial;
+        self.is_ambiguous = models.iter().any(differs);
         Ok(())
     }
 

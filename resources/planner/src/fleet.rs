@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::protection::{self, SSH_PORT, Ssh};
@@ -20,8 +19,6 @@ pub(crate) struct Fleet<'a> {
     /// One entry for each HostEndpoint, and one for each Node that is not protected.
     pub(crate) hosts: Vec<Host>,
     pub(crate) policies: Vec<AnyResource>,
-    /// The sets of `site-of:` that the plan writes.
-    pub(crate) new_sites: Vec<AnyResource>,
 }
 
 /// An endpoint with the settings of its host.
@@ -66,11 +63,7 @@ impl<'a> Fleet<'a> {
             }
         }
         let policies = after(source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect();
-        let new_sites = plan.changes().filter_map(|step| match &step.operation {
-            Operation::Put(set) if set.meta().labels.contains_key(SITES) => Some(set.clone()),
-            _ => None,
-        });
-        Ok(Fleet { new_sites: new_sites.collect(), source, now, hosts, policies })
+        Ok(Fleet { source, now, hosts, policies })
     }
 }
 

@@ -7,7 +7,7 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::protection;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::domain;
-use appliance_resources::{Action, Kind, PolicyType, Selector};
+use appliance_resources::{Action, AnyResource, Kind, PolicyType, Selector};
 
 use super::id::{Ends, RuleId};
 use super::periods::RuleOption;
@@ -15,7 +15,7 @@ use super::{protocols, ssh};
 use crate::block::{Blocked, COUNTED_BANS_MAX};
 use crate::fleet::{self, Fleet, Host};
 use crate::nets::{NetSet, entries};
-use crate::plan::Plan;
+use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
@@ -113,7 +113,7 @@ impl<'a> Check<'a> {
         if self.ends.other.nets.is_empty() && self.ends.other.lists.is_empty() {
             return Ok(());
         }
-        let clients = self.client_networks()?;
+        let clients = self.client_networks(plan)?;
         let mut blocks = in_force(self.fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
         blocks.extend(self.fleet.source.bans(&|net| clients.overlaps(net), COUNTED_BANS_MAX)?);
         let blocked = Blocked::find(blocks.iter(), self.fleet.now, |net| clients.overlaps(net));
@@ -127,8 +127,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// The addresses that the command names, and those of its lists.
-    fn client_networks(&self) -> Result<NetSet, PlanError> {
+    /// The addresses that the command names, and those that its lists have after the plan.
+    fn client_networks(&self, plan: &Plan) -> Result<NetSet, PlanError> {
         let mut nets = self.ends.other.nets.clone();
         let lists: Vec<Selector> =
             self.ends.other.lists.iter().filter_map(|text| text.parse().ok()).collect();
@@ -137,7 +137,12 @@ impl<'a> Check<'a> {
         }
 
         let stored = in_force(self.fleet.source, Kind::GlobalNetworkSet, &format!("!{BLOCK}"))?;
-        for set in stored.iter().chain(&self.fleet.new_sites) {
+        let unchanged = stored.iter().filter(|set| plan.changes().all(|step| step.key != set.key()));
+        let written = plan.changes().filter_map(|step| match &step.operation {
+            Operation::Put(set @ AnyResource::GlobalNetworkSet(_)) if set.block().is_none() => Some(set),
+            _ => None,
+        });
+        for set in unchanged.chain(written) {
             if lists.iter().any(|list| list.matches(&set.meta().labels)) {
                 nets.extend(entries(set));
             }
