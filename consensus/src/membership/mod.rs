@@ -239,8 +239,16 @@ impl Membership {
 
     fn health(&self, node: &RaftNode, id: u64, peer: &PeerActivity) -> MemberHealth {
         let replicated = node.replicated_to(id);
+        let is_recent = |ticks: u32| ticks <= self.config.election_ticks;
+        let answers = if node.log().conf_state().learners.contains(&id) {
+            is_recent(peer.unanswered_ticks) && peer.answers_as_learner()
+        } else {
+            // A voter has had no reason to answer before this member became the leader.
+            is_recent(peer.last_contact_ticks) && is_recent(peer.unanswered_ticks.min(self.leader_ticks))
+        };
+
         MemberHealth {
-            healthy: peer.last_contact_ticks <= self.config.election_ticks && !peer.is_diverged(),
+            healthy: answers && !peer.is_diverged(),
             caught_up: replicated.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= node.commit()),
             silent_ticks: self.silent_ticks(peer),
         }

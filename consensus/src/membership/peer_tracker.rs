@@ -4,7 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raft::eraftpb::MessageType;
+
 use crate::message::StatusReport;
+
+/// A learner must answer this many heartbeats before it can become a voter.
+const LEARNER_HEARTBEATS: u32 = 3;
 
 /// The other members by id.
 #[derive(Default)]
@@ -19,10 +24,26 @@ pub(crate) struct PeerActivity {
     pub(crate) last_contact_ticks: u32,
     /// Ticks since the last message, or since the member was added to the tracker if there was none.
     pub(crate) silent_ticks: u32,
+    /// Ticks since its last response to this member as the leader. Its other messages do not prove that it receives anything.
+    pub(crate) unanswered_ticks: u32,
+    /// The heartbeats that it has answered since its first status.
+    answered_heartbeats: u32,
 }
 
 impl PeerActivity {
-    const NEW: PeerActivity = PeerActivity { reported: None, last_contact_ticks: u32::MAX, silent_ticks: 0 };
+    const NEW: PeerActivity = PeerActivity {
+        reported: None,
+        last_contact_ticks: u32::MAX,
+        silent_ticks: 0,
+        unanswered_ticks: u32::MAX,
+        answered_heartbeats: 0,
+    };
+
+    /// Whether it has answered over the leader's own connection. A replica that becomes a learner first answers over the connection
+    /// that it has opened itself, which it closes when it begins to report its status.
+    pub(crate) fn answers_as_learner(&self) -> bool {
+        self.answered_heartbeats >= LEARNER_HEARTBEATS
+    }
 
     /// Whether it reported that its data differs from the other members' data.
     pub(crate) fn is_diverged(&self) -> bool {
@@ -46,8 +67,20 @@ impl PeerTracker {
         }
     }
 
+    /// A message of raft arrived from a member. Only responses to a leader count.
+    pub(crate) fn received_response(&mut self, from: u64, kind: MessageType) {
+        let Some(peer) = self.0.get_mut(&from) else { return };
+        if matches!(kind, MessageType::MsgHeartbeatResponse | MessageType::MsgAppendResponse) {
+            peer.unanswered_ticks = 0;
+        }
+        if kind == MessageType::MsgHeartbeatResponse && peer.reported.is_some() {
+            peer.answered_heartbeats = peer.answered_heartbeats.saturating_add(1);
+        }
+    }
+
     pub(crate) fn tick(&mut self) {
         for peer in self.0.values_mut() {
+            peer.unanswered_ticks = peer.unanswered_ticks.saturating_add(1);
             peer.last_contact_ticks = peer.last_contact_ticks.saturating_add(1);
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
         }

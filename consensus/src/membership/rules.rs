@@ -29,7 +29,7 @@ pub(crate) struct ClusterView {
 /// The health of a member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MemberHealth {
-    /// A message arrived within an election timeout, and the data does not differ from the other members' data.
+    /// It has answered the leader within an election timeout, and the data does not differ from the other members' data.
     pub(crate) healthy: bool,
     /// It has almost all committed entries.
     pub(crate) caught_up: bool,
@@ -158,7 +158,10 @@ fn steps(view: &ClusterView, change: MemberChange) -> Result<Vec<Step>, Refusal>
 
 fn check_ready(view: &ClusterView, learner: u64) -> Result<(), Refusal> {
     if !view.is_healthy(learner) {
-        return invalid(format!("{learner:016x} does not answer, so it cannot become a voter"));
+        return invalid(format!(
+            "{learner:016x} does not answer the leader, so it cannot become a voter. Check that its node runs, and that the \
+             leader can connect to its peer port"
+        ));
     }
     if !view.is_ready(learner) {
         return invalid(format!("{learner:016x} has not caught up with the log yet; try again in a moment"));

@@ -4,10 +4,12 @@
 //! and starts no thread. [`ready`] does the work that raft asks for, in the only safe order. [`proposals`] and [`reads`]
 //! store the waiting callers. [`checkpoints`] decides when the state is exported and the log is compacted, and
 //! [`snapshots`] handles the snapshots that are sent and received. [`status_report`] reports this member's status to the
-//! other members, and [`divergence`] compares their data. [`replicas`] serves the nodes outside of the raft group.
+//! other members, and [`divergence`] compares their data. [`leader_check`] notices a leader that has lost entries.
+//! [`replicas`] serves the nodes outside of the raft group.
 
 mod checkpoints;
 mod divergence;
+mod leader_check;
 pub(crate) mod proposals;
 pub(crate) mod reads;
 mod ready;
@@ -26,6 +28,7 @@ use crate::message::{
 };
 use crate::raft_core::checkpoints::Checkpoints;
 use crate::raft_core::divergence::Divergence;
+use crate::raft_core::leader_check::LeaderCheck;
 use crate::raft_core::proposals::Proposals;
 use crate::raft_core::reads::Reads;
 use crate::raft_core::replicas::{ReplicaReads, UpdateWaiter};
@@ -50,6 +53,7 @@ pub(crate) struct RaftCore<M> {
     snapshots: Snapshots,
     checkpoints: Checkpoints,
     divergence: Divergence,
+    leader_check: LeaderCheck,
     /// Why this member's data is not valid. The driver then stops the member.
     pub(crate) diverged: Option<String>,
     /// Messages to send at the end of [`RaftCore::process_ready`], besides raft's own.
@@ -96,6 +100,7 @@ impl<M: StateMachine> RaftCore<M> {
             snapshots: Snapshots::default(),
             checkpoints: Checkpoints::new(config, entries, bytes),
             divergence: Divergence::default(),
+            leader_check: LeaderCheck::Due,
             diverged: None,
             outbox: Vec::new(),
             send,
@@ -222,6 +227,7 @@ impl<M: StateMachine> RaftCore<M> {
                 self.read_for(from, message);
             }
             IncomingPayload::Message(message) => {
+                self.membership.peers.received_response(from, message.get_msg_type());
                 if let Some(loss) = self.node.step(message) {
                     self.stop_diverged(loss);
                 }
@@ -273,7 +279,7 @@ impl<M: StateMachine> RaftCore<M> {
     pub(crate) fn process_ready(&mut self) -> Result<(), WalError> {
         loop {
             // Before every Ready, because the last one may have answered a request for which other reads waited.
-            if let Some(context) = self.reads.next_request() {
+            if let Some(context) = self.reads.next_request(self.node.commit()) {
                 self.node.read_index(context);
             }
             self.membership.process_requests(&mut self.node, &mut self.outbox);

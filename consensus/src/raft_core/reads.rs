@@ -4,6 +4,9 @@
 //! confirmed the leader. Then the read waits until this member has applied the index. One read index request at a time
 //! goes to raft. Reads that arrive meanwhile share the next one.
 //!
+//! The index is never lower than an entry that this member knew to be committed before the request. If it is, the leader has
+//! returned with an older copy of its data.
+//!
 //! Two traps of raft 0.7:
 //!
 //! * A leader that has not committed an entry in its own term drops the request silently, so the request is repeated.
@@ -49,6 +52,8 @@ struct ReadIndexRequest {
     /// The context of each attempt. Raft returns it with the answer. All waiters came before the first attempt, so an answer to any
     /// attempt is new enough.
     contexts: Vec<ProposalId>,
+    /// The commit index of this member before the first attempt.
+    known_commit: u64,
     waiters: Vec<Waiter>,
     attempts: u32,
     ticks: u32,
@@ -84,14 +89,15 @@ impl Reads {
     }
 
     /// Returns the context of the request that must be sent to raft now, if any.
-    pub(crate) fn next_request(&mut self) -> Option<ProposalId> {
+    pub(crate) fn next_request(&mut self, known_commit: u64) -> Option<ProposalId> {
         if self.request.is_some() || self.unsent.is_empty() {
             return None;
         }
         let context = self.next.take_next();
         let waiters = std::mem::take(&mut self.unsent);
         let attempts = if self.timed_out { ATTEMPTS_MAX } else { 1 };
-        self.request = Some(ReadIndexRequest { contexts: vec![context], waiters, attempts, ticks: 0 });
+        self.request =
+            Some(ReadIndexRequest { contexts: vec![context], known_commit, waiters, attempts, ticks: 0 });
         Some(context)
     }
 
@@ -136,19 +142,28 @@ impl Reads {
         Some(context)
     }
 
-    /// Raft answered a request. On a slow link, this is the answer to an earlier attempt.
-    pub(crate) fn confirmed(&mut self, context: &[u8], index: u64) {
+    /// Raft answered a request. On a slow link, this is the answer to an earlier attempt. If the answer proves that the leader
+    /// has lost entries, returns a description of the loss.
+    pub(crate) fn confirmed(&mut self, context: &[u8], index: u64) -> Option<String> {
         let is_answered = |request: &mut ReadIndexRequest| {
             request.contexts.iter().any(|attempt| attempt.to_bytes() == context)
         };
         // Also an answer that is too late for its request shows that there is a leader.
         self.timed_out = false;
         if let Some(request) = self.request.take_if(is_answered) {
+            if index < request.known_commit {
+                self.answer(request.waiters, Err(ReadError::NoLeader));
+                return Some(format!(
+                    "it has committed entry {}, but its leader only entry {index}",
+                    request.known_commit
+                ));
+            }
             self.confirmed.push_back(Confirmed { index, waiters: request.waiters, ticks: 0 });
         } else if let Some(request) = &mut self.request {
             // On a slow link, a single attempt has no answer in time, and neither has any later request.
             request.attempts = 1;
         }
+        None
     }
 
     /// This member has applied all entries up to `applied`. Answers the reads that waited for them.
@@ -195,7 +210,7 @@ mod tests {
         let mut reads = Reads::new(1, 1);
         assert_eq!(reads.leader_changed(), None, "no read waits");
         let mut read = add(&mut reads);
-        let first = reads.next_request().unwrap();
+        let first = reads.next_request(0).unwrap();
         let second = reads.leader_changed().unwrap();
         let third = reads.tick().unwrap();
         assert!(first != second && second != third);
@@ -209,23 +224,23 @@ mod tests {
     fn read_that_arrives_during_a_request_waits_for_the_next() {
         let mut reads = Reads::new(1, 1);
         let mut first = add(&mut reads);
-        let request = reads.next_request().unwrap();
+        let request = reads.next_request(0).unwrap();
         let mut second = add(&mut reads);
-        assert_eq!(reads.next_request(), None, "one request at a time");
+        assert_eq!(reads.next_request(0), None, "one request at a time");
 
         reads.confirmed(&request.to_bytes(), 5);
         reads.applied(5);
 
         assert_eq!(first.try_recv().unwrap(), Ok(5));
         assert!(second.try_recv().is_err(), "the second read arrived after the confirmation began");
-        assert!(reads.next_request().is_some());
+        assert!(reads.next_request(0).is_some());
     }
 
     #[test]
     fn confirmed_read_waits_until_its_index_is_applied() {
         let mut reads = Reads::new(1, 1);
         let mut answer = add(&mut reads);
-        let request = reads.next_request().unwrap();
+        let request = reads.next_request(0).unwrap();
         reads.confirmed(&request.to_bytes(), 9);
 
         reads.applied(8);
@@ -236,10 +251,22 @@ mod tests {
     }
 
     #[test]
+    fn index_below_a_known_commit_proves_that_the_leader_has_lost_entries() {
+        let mut reads = Reads::new(1, 1);
+        let mut answer = add(&mut reads);
+        let request = reads.next_request(9).unwrap();
+
+        let loss = reads.confirmed(&request.to_bytes(), 8);
+
+        assert_eq!(loss.unwrap(), "it has committed entry 9, but its leader only entry 8");
+        assert_eq!(answer.try_recv().unwrap(), Err(ReadError::NoLeader));
+    }
+
+    #[test]
     fn confirmed_read_times_out_if_its_index_is_not_applied() {
         let mut reads = Reads::new(1, 1);
         let mut answer = add(&mut reads);
-        let request = reads.next_request().unwrap();
+        let request = reads.next_request(0).unwrap();
         reads.confirmed(&request.to_bytes(), 9);
         reads.applied(8);
 
@@ -253,7 +280,7 @@ mod tests {
     fn repeated_request_has_a_new_context_and_accepts_a_late_answer() {
         let mut reads = Reads::new(1, 1);
         let mut answer = add(&mut reads);
-        let first = reads.next_request().unwrap();
+        let first = reads.next_request(0).unwrap();
 
         let second = (0..RETRY_TICKS).find_map(|_| reads.tick()).expect("repeated");
         assert_ne!(first, second);
@@ -263,7 +290,7 @@ mod tests {
         assert_eq!(answer.try_recv().unwrap(), Ok(3));
 
         let mut later = add(&mut reads);
-        reads.next_request();
+        reads.next_request(0);
         reads.confirmed(&second.to_bytes(), 3);
         assert!(later.try_recv().is_err(), "this read arrived after the attempt");
     }
@@ -272,7 +299,7 @@ mod tests {
     fn request_without_an_answer_times_out() {
         let mut reads = Reads::new(1, 1);
         let mut answer = add(&mut reads);
-        reads.next_request();
+        reads.next_request(0);
 
         let asked = (0..RETRY_TICKS * ATTEMPTS_MAX).filter_map(|_| reads.tick()).count();
 
@@ -286,14 +313,14 @@ mod tests {
         let mut reads = Reads::new(1, 1);
         let ticks_until_answer = |reads: &mut Reads| {
             let mut answer = add(reads);
-            reads.next_request();
+            reads.next_request(0);
             (1..).find(|_| reads.tick().is_none() && answer.try_recv().is_ok())
         };
         assert_eq!(ticks_until_answer(&mut reads), Some(RETRY_TICKS * ATTEMPTS_MAX));
         assert_eq!(ticks_until_answer(&mut reads), Some(RETRY_TICKS));
 
         let mut answer = add(&mut reads);
-        reads.next_request();
+        reads.next_request(0);
         reads.leader_changed().expect("the new leader receives the request");
         let request = reads.tick().expect("repeated");
         reads.confirmed(&request.to_bytes(), 5);
@@ -306,12 +333,12 @@ mod tests {
     fn late_answer_gives_the_open_request_all_its_attempts() {
         let mut reads = Reads::new(1, 1);
         let mut first = add(&mut reads);
-        let too_early = reads.next_request().unwrap();
+        let too_early = reads.next_request(0).unwrap();
         (0..RETRY_TICKS * ATTEMPTS_MAX).for_each(|_| _ = reads.tick());
         assert_eq!(first.try_recv().unwrap(), Err(ReadError::NoLeader));
 
         let mut second = add(&mut reads);
-        let request = reads.next_request().unwrap();
+        let request = reads.next_request(0).unwrap();
         reads.confirmed(&too_early.to_bytes(), 3);
         (1..RETRY_TICKS * ATTEMPTS_MAX).for_each(|_| _ = reads.tick());
         reads.confirmed(&request.to_bytes(), 3);
@@ -327,7 +354,7 @@ mod tests {
         let mut refused = add(&mut reads);
         assert_eq!(refused.try_recv().unwrap(), Err(ReadError::Busy));
 
-        reads.next_request();
+        reads.next_request(0);
         reads.stop();
 
         for mut answer in waiting {

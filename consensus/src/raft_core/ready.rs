@@ -21,6 +21,7 @@ use raft::{INVALID_ID, Ready};
 use crate::error::WalError;
 use crate::message::{Outgoing, Payload, ProposalId};
 use crate::panics::stop_member;
+use crate::raft_core::leader_check::LeaderCheck;
 use crate::raft_core::{RaftCore, snapshots};
 use crate::raft_node::append_merge;
 use crate::state_machine::StateMachine;
@@ -35,7 +36,9 @@ impl<M: StateMachine> RaftCore<M> {
         self.append(&ready)?;
         self.send_messages(ready.take_persisted_messages());
         for read in ready.take_read_states() {
-            self.reads.confirmed(&read.request_ctx, read.index);
+            if let Some(loss) = self.reads.confirmed(&read.request_ctx, read.index) {
+                self.stop_diverged(loss);
+            }
         }
         let mut light = self.node.advance_append(ready);
         if let Some(commit) = light.commit_index() {
@@ -171,6 +174,7 @@ impl<M: StateMachine> RaftCore<M> {
         let leader = self.node.leader();
         if self.membership.set_leader(leader) {
             self.proposals.leader_changed(leader);
+            self.leader_check = LeaderCheck::Due;
             if let Some(context) = leader.and_then(|_| self.reads.leader_changed()) {
                 self.node.read_index(context);
             }

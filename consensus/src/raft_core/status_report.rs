@@ -17,6 +17,7 @@ impl<M: StateMachine> RaftCore<M> {
         }
         self.status_ticks = 0;
         self.check_divergence();
+        self.check_leader();
         // A replica reports only the beginning of a connection and a restored snapshot.
         if self.node.is_in_group() {
             self.report_status();
@@ -46,6 +47,7 @@ impl<M: StateMachine> RaftCore<M> {
     /// Another member reported its status.
     pub(super) fn received_status(&mut self, from: u64, status: StatusReport) {
         self.membership.received_status(from, status);
+        self.suspect_leader(from, status.commit);
         // The data of a member that has diverged proves nothing about others.
         if !status.diverged && has_member(self.node.log().conf_state(), from) {
             self.compare_data(from, status.data());

@@ -49,6 +49,10 @@ pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<Re
         MessageType::MsgAppend if message.log_term == 0 && message.index > last => {
             "it follows entries that this member does not have"
         }
+        // The sender has committed entries that this leader has lost. Raft would count it as having all later ones.
+        MessageType::MsgAppendResponse if !message.reject && message.index > last => {
+            "it acknowledges entries that this member does not have"
+        }
         // Raft would forward it, but the leader accepts no messages in the name of other members. The sender repeats it.
         MessageType::MsgReadIndex if raft.state != StateRole::Leader => "this member does not lead",
         // Raft requires that the whole log of a new leader is durable.
@@ -64,9 +68,29 @@ pub(crate) fn reject<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<Re
     Some(Rejected::Ignored(reason))
 }
 
+/// Describes the first committed entry for which an append has another term. Every later leader has all committed entries, so the
+/// sender has returned with an older copy of its data. Raft would ignore the difference, or panic.
+pub(crate) fn conflict_with_committed<S: Storage>(raft: &Raft<S>, message: &Message) -> Option<String> {
+    if message.msg_type != MessageType::MsgAppend || message.term < raft.term {
+        return None;
+    }
+
+    let log = &raft.raft_log;
+    let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+    let committed = [(message.index, message.log_term)].into_iter().chain(entries);
+    committed.take_while(|(index, _)| *index <= log.committed).find_map(|(index, term)| {
+        // The term of a compacted entry is not known, which raft reports as 0.
+        let own = log.term(index).ok().filter(|own| *own != 0 && term != 0 && *own != term)?;
+        Some(format!("it has committed entry {index} in term {own}, but its leader has one of term {term}"))
+    })
+}
+
 /// Whether another member than the known leader sends as the leader of this term. A term has only one leader. A replica
 /// also receives entries while no leader is known.
+///
+/// After a revert of their disks, the voters can elect a second one. A learner starts no election, so it would never forget the first.
 fn contradicts_leader<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
     let is_known = raft.leader_id != INVALID_ID && message.from != INVALID_ID;
-    message.term == raft.term && is_known && raft.leader_id != message.from
+    let is_silent = raft.election_elapsed > 2 * raft.election_timeout();
+    message.term == raft.term && is_known && !is_silent && raft.leader_id != message.from
 }

@@ -102,7 +102,7 @@ impl RaftNode {
     }
 
     /// Handles a message from another member. The file of a snapshot must have been received. If the message proves that
-    /// this member has lost entries, returns a description of the loss.
+    /// this member or its leader has lost entries, returns a description of the loss.
     pub(crate) fn step(&mut self, mut message: Message) -> Option<String> {
         if message.from == INVALID_ID && self.is_in_group() {
             // From the source of this node, which was a replica until now. The leader itself sends the entries.
@@ -111,6 +111,11 @@ impl RaftNode {
         if message.from == INVALID_ID {
             // From the source of this replica. It contains only committed entries, which are valid in every later term.
             message.term = message.term.max(self.term());
+        }
+        if let Some(conflict) = message_filter::conflict_with_committed(&self.raw.raft, &message) {
+            return Some(conflict);
+        }
+        if message.from == INVALID_ID {
             self.remove_committed(&mut message);
         }
         match message_filter::reject(&self.raw.raft, &message) {

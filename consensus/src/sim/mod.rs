@@ -3,6 +3,7 @@
 //! Each member runs the real code: `RaftCore`, raft, the log, raft-engine. The [`disk`], the [`state_machine`], the
 //! [`network`], the clients and the clock are simulated. Nodes outside of the raft group are [`replicas`]. A seed determines the whole [`schedule`]. The [`checker`]
 //! looks at every step. Some tests inject a bug ([`schedule::InjectedBug`]), which the checker must find.
+//! [`reverts`] has schedules of its own, in which members return with older copies of their disks.
 //!
 //! `SIM_SEED=7 cargo test -p appliance-consensus sim` runs one schedule and prints its trace. `SIM_SEEDS=100000` runs
 //! this many schedules.
@@ -18,6 +19,7 @@ mod network;
 mod power;
 mod process;
 mod replicas;
+mod reverts;
 pub(crate) mod rng;
 mod schedule;
 mod simulation;
