@@ -68,7 +68,7 @@ impl Subject {
         }
         let lookup = async {
             let _permit = LOOKUPS.acquire().await;
-            addresses_of(&name).await
+            addresses_of(&name, names).await
         };
         match timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(addresses)) => Reply::Addresses(addresses.into_iter().collect()),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use appliance_resources::rule::domain;
 
+use crate::dns::aliases::Aliases;
 use crate::dns::message::Response;
 use crate::dns::recency::Recency;
 use crate::dns::updates::Update;
@@ -34,6 +35,13 @@ const GRACE_SECONDS: u32 = 3_600;
 /// A lookup that is older than this has probably not caused a new connection.
 const LOOKUP_SECONDS: u32 = 120;
 
+/// For so long after its end, a name still explains the denied connections to its address.
+const EXPLAINS_SECONDS: u32 = 7 * 86_400;
+
+/// Upper limit for the node's own queries whose responses are ignored, and for how long each is.
+const HIDDEN_MAX: usize = 64;
+const HIDDEN_SECONDS: u32 = 10;
+
 #[derive(Default)]
 pub(super) struct Book {
     /// By the id of their patterns.
@@ -42,6 +50,9 @@ pub(super) struct Book {
     /// The sum of the members of all lists.
     addresses: usize,
     recent: Recency<(IpAddr, Arc<str>), Seen>,
+    aliases: Aliases,
+    /// The time of each query of the node that must teach nothing, by its id and name.
+    hidden: Recency<(u16, String), u32>,
     /// How many addresses have given way before their end.
     pub(super) displaced: u64,
 }
@@ -111,17 +122,78 @@ impl Book {
 
     /// Notes a response. An address that a list has already is added again, in case the kernel has lost it.
     pub(super) fn learn(&mut self, response: &Response, now: u32) -> Vec<Update> {
-        let end = now.saturating_add(response.ttl.min(TTL_SECONDS_MAX) + GRACE_SECONDS);
-        let (name, lists) = (Arc::<str>::from(response.name.as_str()), self.lists_for(&response.name));
+        let hidden_at = self.hidden.get(&(response.id, response.name.clone()));
+        if hidden_at.is_some_and(|at| now.saturating_sub(*at) <= HIDDEN_SECONDS) {
+            return Vec::new();
+        }
+
+        let asked = Arc::<str>::from(response.name.as_str());
+        let mut names = vec![(Arc::clone(&asked), u32::MAX)];
+        names.extend(self.aliases.names_of(&asked, now).into_iter().filter(|(name, _)| *name != asked));
+
+        let end = end_after(response.ttl, now);
         let mut updates = Vec::new();
-        for address in response.addresses.iter().copied() {
-            self.remember(address, &name, Seen { at: now, end });
-            for list in lists.iter().copied() {
-                updates.extend(self.admit(list, address, end));
-                updates.push(Update::Add { list, address });
+        for (name, leads_here_until) in names {
+            let lists = self.lists_for(&name);
+            for (target, ttl) in response.targets.iter().filter(|_| !lists.is_empty()) {
+                let alias_end = now.saturating_add((*ttl).min(TTL_SECONDS_MAX) + LOOKUP_SECONDS);
+                self.aliases.add(target, &name, alias_end.min(leads_here_until));
+            }
+
+            for address in response.addresses.iter().copied() {
+                self.remember(address, &name, Seen { at: now, end });
+                for list in lists.iter().copied() {
+                    updates.extend(self.admit(list, address, end));
+                    updates.push(Update::Add { list, address });
+                }
             }
         }
         updates
+    }
+
+    /// The response to this query of the node will teach nothing.
+    pub(super) fn hide_query(&mut self, id: u16, name: &str, now: u32) {
+        self.hidden.insert((id, name.to_owned()), now);
+        if self.hidden.len() > HIDDEN_MAX {
+            self.hidden.remove_oldest();
+        }
+    }
+
+    /// The names of the addresses that end soon. If the name of an address is forgotten, each exact name of its list can be the one.
+    pub(super) fn names_to_renew(&self, now: u32, limit: usize) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for list in self.lists.values() {
+            let patterns = list.domains.patterns();
+            for (address, _) in list.members.iter().filter(|(_, end)| ends_soon(**end, now)) {
+                let mut known: Vec<String> =
+                    self.recent_names(*address).map(|(name, _)| name.to_string()).collect();
+                known.retain(|name| domain::matches_any(patterns, std::slice::from_ref(name)));
+                if known.is_empty() {
+                    known.extend(patterns.iter().filter(|pattern| domain::is_name(pattern)).cloned());
+                }
+
+                names.extend(known);
+                if names.len() >= limit {
+                    return names;
+                }
+            }
+        }
+        names
+    }
+
+    /// A name still has these addresses. Those that its lists have stay for longer, and no other one is added.
+    pub(super) fn renew(&mut self, name: &str, addresses: &BTreeSet<IpAddr>, ttl: u32, now: u32) {
+        let end = end_after(ttl, now);
+        let name = Arc::<str>::from(name);
+        for id in self.lists_for(&name) {
+            for address in addresses.iter().copied() {
+                if self.lists[&id].members.get(&address).is_some() {
+                    self.admit(id, address, end);
+                    let at = self.recent.get(&(address, Arc::clone(&name))).map_or(0, |seen| seen.at);
+                    self.remember(address, &name, Seen { at, end });
+                }
+            }
+        }
     }
 
     /// Compares a list with its sets in the kernel. The first time, it adopts their members, whose time to live is not known.
@@ -146,10 +218,7 @@ impl Book {
     /// The addresses that end soon, unless the host uses them.
     pub(super) fn ending(&self, now: u32) -> BTreeSet<IpAddr> {
         let members = self.lists.values().flat_map(|list| list.members.iter());
-        members
-            .filter(|(_, end)| end.saturating_sub(now) < GRACE_SECONDS / 2)
-            .map(|(address, _)| *address)
-            .collect()
+        members.filter(|(_, end)| ends_soon(**end, now)).map(|(address, _)| *address).collect()
     }
 
     /// Keeps the addresses that are in use, and removes those that have ended.
@@ -184,9 +253,14 @@ impl Book {
         names
     }
 
-    /// The names that have probably led a program to an address, the latest first.
+    /// The names that have probably led a program to an address, the latest first. A program can also use an address that has ended.
     pub(super) fn causes(&self, address: IpAddr, now: u32) -> Vec<Arc<str>> {
-        let seen = self.seen(address, now);
+        let mut seen = self.seen(address, now);
+        if seen.is_empty() {
+            let ended = self.recent_names(address).filter(|(_, seen)| now - seen.end <= EXPLAINS_SECONDS);
+            seen.extend(ended.map(|(name, seen)| (name, seen.at)).max_by_key(|(_, at)| *at));
+        }
+
         let recent = seen.iter().filter(|(_, at)| now.saturating_sub(*at) <= LOOKUP_SECONDS).count();
         seen.into_iter().take(recent.max(1)).map(|(name, _)| Arc::clone(name)).collect()
     }
@@ -255,12 +329,21 @@ impl Book {
     }
 }
 
+fn end_after(ttl: u32, now: u32) -> u32 {
+    now.saturating_add(ttl.min(TTL_SECONDS_MAX) + GRACE_SECONDS)
+}
+
+fn ends_soon(end: u32, now: u32) -> bool {
+    end.saturating_sub(now) < GRACE_SECONDS / 2
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
     use crate::dns::message::Outcome;
+    use crate::dns::message::tests::response;
 
     fn list(patterns: &str) -> Arc<Domains> {
         Arc::new(Domains::new(&patterns.split(',').map(str::to_owned).collect::<Vec<_>>()))
@@ -273,7 +356,15 @@ mod tests {
     fn learn(book: &mut Book, name: &str, number: usize, ttl: u32, now: u32) -> Vec<Update> {
         let (name, addresses) = (name.to_owned(), vec![address(number)]);
         book.learn(
-            &Response { id: 0, outcome: Outcome::Answer, name, addresses, ttl, is_truncated: false },
+            &Response {
+                id: 0,
+                outcome: Outcome::Answer,
+                name,
+                addresses,
+                ttl,
+                targets: Vec::new(),
+                is_truncated: false,
+            },
             now,
         )
     }
@@ -369,8 +460,55 @@ mod tests {
         }
         let causes = |now| book.causes(address(1), now).join(",");
         assert_eq!(
-            [1_002, 2_000, 1_001 + GRACE_SECONDS].map(causes),
-            ["a.example,b.example", "a.example", ""]
+            [1_002, 2_000, 1_001 + GRACE_SECONDS, 1_002 + GRACE_SECONDS + EXPLAINS_SECONDS].map(causes),
+            ["a.example,b.example", "a.example", "a.example", ""]
         );
+    }
+
+    #[test]
+    fn address_stays_while_its_name_resolves_to_it() {
+        let names = list("a.example,*.b.example");
+        let mut book = book(&[&names]);
+        book.compare(names.id(), &[address(9)].into(), 0);
+        learn(&mut book, "x.b.example", 1, 0, 0);
+        learn(&mut book, "x.b.example", 2, 0, 0);
+        learn(&mut book, "other.example", 2, 0, 0);
+        assert_eq!(book.names_to_renew(0, 9), BTreeSet::new());
+
+        let now = GRACE_SECONDS - 1;
+        assert_eq!(book.names_to_renew(now, 9), ["x.b.example".to_owned()].into());
+        book.renew("x.b.example", &[address(1), address(3)].into(), 0, now);
+        book.expire(&BTreeSet::new(), GRACE_SECONDS);
+
+        assert_eq!(members(&book, &names), [address(9), address(1)]);
+        assert_eq!(book.names(address(1), GRACE_SECONDS), ["x.b.example"]);
+        let of_adopted = book.names_to_renew(TTL_SECONDS_MAX + GRACE_SECONDS, 9);
+        assert!(of_adopted.contains("a.example"), "{of_adopted:?}");
+    }
+
+    #[test]
+    fn response_for_the_target_of_an_alias_counts_until_the_alias_ends() {
+        let names = list("a.example");
+        let mut book = book(&[&names]);
+        let mut respond = |question: &str, records: &[&str], now| {
+            book.learn(&Response::parse(&response(question, records)).unwrap(), now).len()
+        };
+
+        assert_eq!(respond("a.example", &["a.example CNAME b.example"], 0), 0);
+        assert_eq!(respond("b.example", &["b.example CNAME c.example", "c.example A 10.0.0.1"], 1), 1);
+        assert_eq!(respond("c.example", &["c.example A 10.0.0.2"], 2), 1);
+        assert_eq!(respond("z.example", &["z.example CNAME c.example", "c.example A 10.0.0.3"], 3), 0);
+        assert_eq!(respond("c.example", &["c.example A 10.0.0.4"], 60 + LOOKUP_SECONDS), 0);
+        assert_eq!(members(&book, &names), [address(1), address(2)]);
+    }
+
+    #[test]
+    fn hidden_query_teaches_nothing() {
+        let mut book = book(&[&list("a.example"), &list("b.example")]);
+        book.hide_query(0, "a.example", 0);
+
+        assert_eq!(learn(&mut book, "a.example", 1, 0, 0), []);
+        assert_eq!(learn(&mut book, "b.example", 1, 0, 0).len(), 1);
+        assert_eq!(learn(&mut book, "a.example", 1, 0, HIDDEN_SECONDS + 1).len(), 1);
     }
 }

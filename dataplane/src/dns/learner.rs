@@ -15,11 +15,13 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::connections::Connections;
 use crate::dns::names::Names;
+use crate::dns::renewal;
 use crate::dns::streams::Streams;
 use crate::dns::updates::Updates;
 use crate::nft::Family;
@@ -48,6 +50,7 @@ pub(crate) struct Learner {
     /// Asks the keeper for a comparison, and for a message when that is done.
     keeper: mpsc::SyncSender<oneshot::Sender<()>>,
     updates: Arc<Updates>,
+    renewal: AbortHandle,
 }
 
 struct Reader {
@@ -93,7 +96,16 @@ impl Learner {
         let (sender, requests) = mpsc::sync_channel(1);
         thread::Builder::new().name("dns-keeper".to_owned()).spawn(move || keeper.run(&requests))?;
         let reader = thread::Builder::new().name("dns-reader".to_owned()).spawn(move || reader.run())?;
-        Ok(Learner { names: names.clone(), queue_error, reader: Some(reader), stop, keeper: sender, updates })
+        let renewal = tokio::spawn(renewal::run(names.clone())).abort_handle();
+        Ok(Learner {
+            names: names.clone(),
+            queue_error,
+            reader: Some(reader),
+            stop,
+            keeper: sender,
+            updates,
+            renewal,
+        })
     }
 
     /// Learns for these lists from now on. Their sets and rules must be in the kernel. Returns when the sets have their members.
@@ -118,6 +130,7 @@ impl Learner {
 impl Drop for Learner {
     /// Waits for the reader, because the queue has room for only one.
     fn drop(&mut self) {
+        self.renewal.abort();
         if rustix::io::write(&self.stop, &1_u64.to_ne_bytes()).is_ok() {
             drop(self.reader.take().map(JoinHandle::join));
         }

@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use crate::dns::message::{Outcome, Response, query};
+use crate::dns::names::Names;
 use crate::nft::Family;
 
 /// How long one server may take.
@@ -28,8 +29,15 @@ pub(super) struct Answer {
     pub(super) ttl: Duration,
 }
 
-/// The addresses of a name in both families. The error says why there is none.
-pub async fn addresses_of(name: &str) -> Result<BTreeSet<IpAddr>, String> {
+/// Whether the learner admits the addresses of a response, as it does for any program.
+#[derive(Clone, Copy)]
+pub(super) enum Learning<'a> {
+    Usual,
+    Hidden(&'a Names),
+}
+
+/// The addresses of a name in both families. The error says why there is none. The lookup opens no address in `names`.
+pub async fn addresses_of(name: &str, names: &Names) -> Result<BTreeSet<IpAddr>, String> {
     if !domain::is_name(name) {
         return Err("it is no exact name".to_owned());
     }
@@ -38,7 +46,7 @@ pub async fn addresses_of(name: &str) -> Result<BTreeSet<IpAddr>, String> {
         return Err(format!("its /etc/hosts has the address {address}, which no rule by name admits"));
     }
     let (mut addresses, mut why) = (BTreeSet::new(), "it has no address in DNS".to_owned());
-    for (_, result) in both_families(name).await {
+    for (_, result) in both_families(name, Learning::Hidden(names)).await {
         match result {
             Ok(answer) => addresses.extend(answer.addresses),
             Err(error) => why = error,
@@ -48,17 +56,27 @@ pub async fn addresses_of(name: &str) -> Result<BTreeSet<IpAddr>, String> {
 }
 
 /// The result for each family. An error describes the failure of the last server.
-pub(super) async fn both_families(name: &str) -> [(Family, Result<Answer, String>); 2] {
+pub(super) async fn both_families(
+    name: &str,
+    learning: Learning<'_>,
+) -> [(Family, Result<Answer, String>); 2] {
     let servers = resolvers::of_programs();
-    let (v4, v6) =
-        tokio::join!(one_family(&servers, name, Family::V4), one_family(&servers, name, Family::V6));
+    let (v4, v6) = tokio::join!(
+        one_family(&servers, name, Family::V4, learning),
+        one_family(&servers, name, Family::V6, learning)
+    );
     [(Family::V4, v4), (Family::V6, v6)]
 }
 
-async fn one_family(servers: &[SocketAddr], name: &str, family: Family) -> Result<Answer, String> {
+async fn one_family(
+    servers: &[SocketAddr],
+    name: &str,
+    family: Family,
+    learning: Learning<'_>,
+) -> Result<Answer, String> {
     let mut failure = String::new();
     for server in servers {
-        let why = match timeout(SERVER_TIMEOUT, ask(*server, name, family)).await {
+        let why = match timeout(SERVER_TIMEOUT, ask(*server, name, family, learning)).await {
             Ok(Ok(Response { outcome: Outcome::Answer, addresses, ttl, .. })) => {
                 let addresses =
                     addresses.into_iter().filter(|address| Family::of_address(*address) == family);
@@ -74,9 +92,12 @@ async fn one_family(servers: &[SocketAddr], name: &str, family: Family) -> Resul
     Err(failure)
 }
 
-async fn ask(server: SocketAddr, name: &str, family: Family) -> io::Result<Response> {
+async fn ask(server: SocketAddr, name: &str, family: Family, learning: Learning<'_>) -> io::Result<Response> {
     // An attacker must guess this number and the port to forge a response.
     let id = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as u16;
+    if let Learning::Hidden(names) = learning {
+        names.book().hide_query(id, name, names.now());
+    }
     let query = query(id, name, family);
     let parse =
         |bytes: &[u8]| Response::parse(bytes).filter(|response| response.id == id && response.name == name);

@@ -23,6 +23,8 @@ pub(super) struct Response {
     pub(super) addresses: Vec<IpAddr>,
     /// The longest time to live among them, in seconds.
     pub(super) ttl: u32,
+    /// The names to which the CNAME records lead from the question, each with the time to live of its record.
+    pub(super) targets: Vec<(String, u32)>,
     pub(super) is_truncated: bool,
 }
 
@@ -62,6 +64,7 @@ impl Response {
             name: text(question.qname())?,
             addresses: Vec::new(),
             ttl: 0,
+            targets: Vec::new(),
             is_truncated: header.tc(),
         };
         if header.rcode() == Rcode::NOERROR && !header.tc() {
@@ -80,6 +83,7 @@ impl Response {
                 (Class::IN, Rtype::CNAME) => {
                     aliases.push((
                         owner,
+                        ttl,
                         record.into_record::<Cname<Name<'a>>>().ok()??.into_data().into_cname(),
                     ));
                 }
@@ -102,8 +106,11 @@ impl Response {
         }
         let mut name = question;
         for _ in 0..ALIASES_MAX {
-            let Some((_, target)) = aliases.iter().find(|(owner, _)| owner.name_eq(&name)) else { break };
+            let Some((_, ttl, target)) = aliases.iter().find(|(owner, ..)| owner.name_eq(&name)) else {
+                break;
+            };
             name = *target;
+            self.targets.extend(text(target).map(|target| (target, *ttl)));
         }
         for (_, ttl, address) in
             addresses.iter().filter(|(owner, _, address)| owner.name_eq(&name) && is_usable(*address))
@@ -187,6 +194,7 @@ pub(super) mod tests {
         ];
         let parsed = Response::parse(&response("A.Example", &records)).unwrap();
         assert_eq!((parsed.name.as_str(), parsed.ttl), ("a.example", 60));
+        assert_eq!(parsed.targets, [("b.example".to_owned(), 60), ("c.example".to_owned(), 60)]);
         assert_eq!(addresses(&response("a.example", &records)).unwrap(), ["192.0.2.1", "2001:db8::1"]);
         assert_eq!(addresses(&response("a.example", &["a.example CNAME b.example"])), Some(Vec::new()));
         assert_eq!(addresses(&response("a.example", &["a.example CNAME a.example"])), Some(Vec::new()));

@@ -8,10 +8,12 @@
 //!
 //! For an outgoing rule, the `learner` reads the responses that the programs of the host receive. The kernel holds each until its
 //! addresses are in the sets. A transaction for each address would starve nft, so the node sends datagrams to rules that change the sets
-//! (`updates`). For an incoming rule, the `follower` looks the names up, and its addresses are ordinary members.
+//! (`updates`). The book remembers `aliases` across responses, and `renewal` keeps the addresses that are still right.
+//! For an incoming rule, the `follower` looks the names up, and its addresses are ordinary members.
 //!
 //! DNS does not depend on the node: the kernel holds responses only while the learner renews a lease.
 
+mod aliases;
 mod book;
 pub(crate) mod follower;
 pub(crate) mod learner;
@@ -19,6 +21,7 @@ mod lookup;
 mod message;
 mod names;
 mod recency;
+mod renewal;
 pub(crate) mod rules;
 mod streams;
 pub(crate) mod updates;

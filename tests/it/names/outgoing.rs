@@ -162,3 +162,17 @@ fn trace_status_impact_and_the_rules_file_know_the_names() {
     assert_eq!(internet.ctl("export").success(), file);
     assert!(internet.learns("api.pay.example.com"));
 }
+
+#[test]
+fn trace_opens_no_address_and_says_that_a_program_must_look_the_name_up() {
+    let internet = with_names();
+    let (name, address) = ("new.pay.example.com", IpAddr::from([198, 18, 7, 7]));
+    internet.resolver.set(name, Record::Fixed(vec![address]));
+    let trace = || internet.ctl(&format!("trace --from h1 --to {name}:443")).success();
+
+    assert_has(&trace(), &["does not admit 198.18.7.7 at the moment"]);
+    assert!(!internet.may_send(address));
+
+    assert!(internet.learns(name));
+    assert!(!trace().contains("at the moment"));
+}

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use appliance_resources::address::Family;
 use appliance_resources::network::resolvers::{RESOLVERS_MAX, parse};
 use appliance_resources::protection::DNS_PORT;
 use rustix::net::netdevice::name_to_index;
@@ -36,7 +37,7 @@ const FILES_MAX: usize = 16;
 
 /// The servers on other machines. A file that cannot be read names none.
 pub fn read() -> BTreeSet<IpAddr> {
-    read_below(Path::new("/"))
+    read_below(Path::new("/"), is_own_address)
 }
 
 /// The servers whose responses the host trusts: those of [`read`], and the local caches that its programs ask.
@@ -104,8 +105,18 @@ fn with_zone(server: IpAddr, line: &str) -> SocketAddr {
     }
 }
 
-fn read_below(root: &Path) -> BTreeSet<IpAddr> {
-    let is_local = |server: &IpAddr| server.is_loopback() || server.is_unspecified();
+/// The kernel chooses an address of this host as the source for that same address. No packet is sent.
+fn is_own_address(address: IpAddr) -> bool {
+    let any = Family::of_address(address).unspecified();
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
+        socket.connect((address, DNS_PORT))?;
+        socket.local_addr()
+    });
+    source.is_ok_and(|source| source.ip() == address)
+}
+
+fn read_below(root: &Path, is_own: fn(IpAddr) -> bool) -> BTreeSet<IpAddr> {
+    let is_local = |server: &IpAddr| server.is_loopback() || server.is_unspecified() || is_own(*server);
     let mut servers: Vec<IpAddr> = SYSTEM.iter().flat_map(|path| servers_in(&root.join(path))).collect();
     // Without any server, the C library asks the host itself.
     if servers.is_empty() || servers.iter().any(is_local) {
@@ -155,11 +166,19 @@ fn servers_of_a_cache_count_only_if_the_host_uses_one() {
         let path = root.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
-        read_below(root.path()).iter().map(IpAddr::to_string).collect::<Vec<_>>()
+        read_below(root.path(), |address| address == Ipv4Addr::new(10, 0, 0, 9))
+            .iter()
+            .map(IpAddr::to_string)
+            .collect::<Vec<_>>()
     };
     assert_eq!(after_writing("etc/resolv.conf", b"# B\xfcro\nnameserver 10.0.0.1"), ["10.0.0.1"]);
     assert_eq!(after_writing("etc/dnsmasq.d/upstream", b"server=10.0.0.2"), ["10.0.0.1"]);
     assert_eq!(after_writing("etc/resolv.conf", b"nameserver 127.0.0.53"), ["10.0.0.2"]);
+    assert_eq!(
+        after_writing("etc/resolv.conf", b"nameserver 10.0.0.9"),
+        ["10.0.0.2"],
+        "an address of the host"
+    );
     assert_eq!(after_writing(SYSTEM[1], b"nameserver fd00::3"), ["10.0.0.2", "fd00::3"]);
 }
 

@@ -1,5 +1,6 @@
 //! Adds to a trace what its hosts know about DNS names. Only each host has its own addresses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_agent::dns_names::{Reply, Request, Subject, TIME_LIMIT};
@@ -9,6 +10,7 @@ use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_registry::error::ApiError;
 use appliance_resources::Status;
 use appliance_resources::address::Family;
+use appliance_resources::rule::domain;
 use appliance_resources::text::printable;
 use futures_util::future::join_all;
 
@@ -51,8 +53,30 @@ pub(super) async fn add_known(api: &Api, tracer: &Tracer, question: &mut Questio
             ));
             continue;
         };
-        for ((client, server), names) in pairs.iter().zip(all) {
+
+        // The lookup of a trace opens no address, but that of a program would.
+        let is_client = tracer.member_at(&question.from, question) == Some(node.as_str());
+        let looked_up = match &question.to {
+            Peer::Domain { name, .. } if is_client => Some(name.clone()),
+            _ => None,
+        };
+        let mut unknown = BTreeSet::new();
+        for ((client, server), mut names) in pairs.iter().zip(all) {
+            if let Some(name) = &looked_up
+                && !domain::matches_any(&names.destination, std::slice::from_ref(name))
+            {
+                names.destination.push(name.clone());
+                unknown.insert(server.to_string());
+            }
             question.names.insert((node.clone(), *client, *server), names);
+        }
+
+        if let Some(name) = looked_up.filter(|_| !unknown.is_empty()) {
+            notes.push(format!(
+                "assumed: a program on {node} looks up {name} before it connects. No program has done that lately, so a rule for \
+                 this name does not admit {} at the moment",
+                Vec::from_iter(unknown).join(", ")
+            ));
         }
     }
     notes
