@@ -32,7 +32,7 @@ pub fn read_argument(text: &str) {
 
 /// Reads a file as a list, and returns its networks, one in each line.
 pub fn read_list(bytes: &[u8]) -> Option<String> {
-    let file = list_file::parse(bytes, 16 * 1024 * 1024).ok()?;
+    let file = list_file::parse(bytes, 16 * 1024 * 1024, list_file::BadLines::Refuse).ok()?;
     Some(file.nets.iter().map(|net| format!("{net}\n")).collect())
 }
 

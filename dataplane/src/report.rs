@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use appliance_resources::host::state::Gap;
 use appliance_resources::{
-    EndpointReport, EndpointState, EnforcementState, NodeReportStatus, Refusal, ResourceKey, StagedReport,
-    TrialReport,
+    EndpointReport, EndpointState, EnforcementState, LostChanges, NodeReportStatus, Refusal, ResourceKey,
+    StagedReport, TrialReport,
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -126,6 +126,19 @@ impl Reporter {
         self.publish();
     }
 
+    /// Reports that this host keeps its rules because the cluster has lost changes; `None` if it follows the cluster.
+    pub(crate) fn lost_changes(&mut self, lost: Option<Box<LostChanges>>) {
+        if self.report.lost_changes == lost {
+            return;
+        }
+        if lost.is_none() {
+            // The last revision is one of the lost history, so a client must not take it for that of its own change.
+            self.report.revision = 0;
+        }
+        self.report.lost_changes = lost;
+        self.publish();
+    }
+
     /// Reports that the last change failed. The old policy is still in force.
     pub(crate) fn failed(&mut self, reason: String) {
         if self.report.state != EnforcementState::WaitingForSync {
@@ -164,6 +177,11 @@ impl Reporter {
             Some(until) => Cow::Owned(Report {
                 state: EnforcementState::Disarmed,
                 message: format!("disarmed by an operator until {until}: the policy is not enforced"),
+                ..self.report.clone()
+            }),
+            None if self.report.lost_changes.is_some() => Cow::Owned(Report {
+                state: EnforcementState::WaitingForSync,
+                message: "because the cluster has lost changes".to_owned(),
                 ..self.report.clone()
             }),
             None => Cow::Borrowed(&self.report),

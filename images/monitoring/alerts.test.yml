@@ -148,3 +148,11 @@ tests:
           - {labels: '{alertname="ApplianceHostPartlyProtected", instance="partly"}', value: 1}
           - {labels: '{alertname="ApplianceDiskNearlyFull", instance="full"}', value: 1}
           - {labels: '{alertname="ApplianceCertificateExpiring", instance="old"}', value: 1}
+
+  - name: lost changes are reported at once, and once for the cluster
+    interval: 1m
+    input_series:
+      - {series: 'appliance_host_gap{job="appliance", instance="a", kind="LostChanges"}', values: 1x3}
+      - {series: 'appliance_member_gap{job="appliance", instance="b", host="device", kind="LostChanges"}', values: 1x3}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: [{labels: '{alertname="ApplianceLostChanges"}', value: 1}]}

@@ -35,6 +35,13 @@ groups:
           summary: "{{ $labels.instance }} does not follow changes of the policy. It keeps its last one."
           remedy: appliance ctl cluster status
 
+      - alert: ApplianceLostChanges
+        expr: group by (job) (appliance_host_gap{kind="LostChanges"} == 1 or appliance_member_gap{kind="LostChanges"})
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster {{ $labels.job }} has lost changes. The hosts that have enforced them keep their last rules.
+          remedy: appliance ctl cluster status; appliance ctl cluster resume
+
       - alert: ApplianceHostUnprotected
         expr: appliance_unprotected == 1
         for: 5m

@@ -227,6 +227,8 @@ object! {
         "every" => every: Option<String>,
         /// Leaves out private and reserved networks. For block and deny, that is always done.
         "publicOnly" => public_only: bool,
+        /// Leaves out up to 10 lines of each file that are no addresses.
+        "skipBadLines" => skip_bad_lines: bool,
         /// Stores this download even if it is much smaller or wider than the list.
         "accept" => accept: bool,
     }

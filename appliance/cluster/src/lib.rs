@@ -24,6 +24,7 @@ pub mod clock;
 pub mod data_dir;
 pub mod faults;
 pub mod host;
+pub mod housekeeping_clock;
 pub mod join;
 pub mod log_limit;
 pub mod members;
@@ -33,6 +34,10 @@ pub mod records;
 pub mod recovery;
 pub mod restart;
 pub mod retry;
+#[cfg(test)]
+#[path = "../../../tests/src/rng.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
+mod rng;
 pub mod running;
 pub mod status;
 pub mod tasks;

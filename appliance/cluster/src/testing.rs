@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use time::OffsetDateTime;
 
 use crate::data_dir::node_identity::{self, NodeIdentity};
+use crate::housekeeping_clock::HousekeepingClock;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::raise_feature_level::raise_without_unreachable;
 use crate::pki::keyring::{Keyring, KeyringOptions};
@@ -103,6 +104,7 @@ impl TestMember {
             records: RecordStore::new(raft.clone(), reader.clone()),
             keyring,
             alarms: Alarms::default(),
+            housekeeping_clock: HousekeepingClock::new(reader.clone()),
             transport: appliance_consensus::transport::TransportStatus::default(),
             cluster_id: identity.cluster_id.clone(),
             member,

@@ -1,16 +1,21 @@
 //! Downloads one file over HTTPS, completely or not at all. The caller limits the time.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_client::{Body, Sender};
-use appliance_cluster::peers::proxy::Proxy;
+use appliance_client::{Body, Sender, wording};
+use appliance_cluster::peers::proxy::{PASSWORD_PAUSE, Proxy};
+use appliance_cluster::peers::retry_after;
 use appliance_planner::list_file::GZIP;
 use appliance_planner::nets::NetSet;
 use appliance_resources::kinds::list_source::check_url;
 use futures_util::future::select_ok;
-use http::header::{ACCEPT, CONTENT_LENGTH, HOST, LOCATION, TRANSFER_ENCODING, USER_AGENT};
+use http::header::{
+    ACCEPT, CONTENT_LENGTH, DATE, HOST, LOCATION, RETRY_AFTER, TRANSFER_ENCODING, USER_AGENT,
+};
+use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -20,10 +25,17 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use self::DownloadError::{Declined, Refused, Unreachable};
+use crate::{location, tls};
+
 /// Upper limit for a file, also when it is unpacked.
 pub(crate) const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const REDIRECTS_MAX: usize = 5;
+
+/// The domains that are reserved or usual for private networks.
+const PRIVATE_DOMAINS: [&str; 6] =
+    [".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".lan"];
 
 /// Time limit for TCP, the proxy and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,29 +52,55 @@ pub(crate) enum DownloadError {
     /// Each member would get the same result.
     #[error("{0}")]
     Refused(String),
+    /// A server or a proxy has declined the request, and must not get the next one soon. It can name the pause.
+    #[error("{0}")]
+    Declined(String, Option<Duration>),
+}
+
+impl DownloadError {
+    fn of_url(mut self, url: &str) -> DownloadError {
+        let (DownloadError::Unreachable(why) | DownloadError::Refused(why) | DownloadError::Declined(why, _)) =
+            &mut self;
+        *why = format!("{}: {why}", without_query(url));
+        self
+    }
 }
 
 pub(crate) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
-    let refused = |why: String| DownloadError::Refused(format!("{}: {why}", without_query(url)));
-    let unreachable = |why: String| DownloadError::Unreachable(format!("{}: {why}", without_query(url)));
-    let mut target = Target::new(url).map_err(refused)?;
+    follow_redirects(url, tls).await.map_err(|error| error.of_url(url))
+}
+
+async fn follow_redirects(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, DownloadError> {
+    let mut target = Target::new(url).map_err(Refused)?;
     target.resolve().await;
+
     for _ in 0..=REDIRECTS_MAX {
-        let response = target.request(tls).await.map_err(unreachable)?;
-        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        let next = match (response.status(), location) {
-            (StatusCode::OK, _) => return read_body(response).await.map_err(refused),
-            (status, Some(location)) if status.is_redirection() => absolute(&target.url, location),
-            // Providers refuse single clients.
-            (status @ (StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS), _) => {
-                return Err(unreachable(format!("the server responds with {status}")));
+        let response = target.request(tls).await?;
+        let next = match (response.status(), response.headers().get(LOCATION)) {
+            // A proxy that has changed the content responds with 203.
+            (StatusCode::OK | StatusCode::NON_AUTHORITATIVE_INFORMATION, _) => {
+                return read_body(response).await.map_err(Refused);
             }
-            (status, _) => return Err(refused(format!("the server responds with {status}"))),
+            (status, Some(location)) if status.is_redirection() => {
+                location::resolve(&target.url, location.as_bytes())
+            }
+            _ => return Err(failure(&response)),
         };
         target =
-            target.redirect(&next).await.map_err(|why| refused(format!("a redirect is refused: {why}")))?;
+            target.redirect(&next).await.map_err(|why| Refused(format!("a redirect is refused: {why}")))?;
     }
-    Err(refused(format!("more than {REDIRECTS_MAX} redirects")))
+    Err(Refused(format!("more than {REDIRECTS_MAX} redirects")))
+}
+
+fn failure(response: &Response<Incoming>) -> DownloadError {
+    let header = |name| response.headers().get(name)?.to_str().ok();
+    let why = format!("the server responds with {}", response.status());
+
+    match header(RETRY_AFTER).and_then(|value| retry_after::parse(value, header(DATE))) {
+        Some(pause) => Declined(format!("{why}, and asks for a pause of {} s", pause.as_secs()), Some(pause)),
+        None if response.status().is_client_error() => Declined(why, None),
+        None => Refused(why),
+    }
 }
 
 /// A URL for messages. Its query may have a key, and logs leave the cluster.
@@ -83,7 +121,7 @@ struct Target {
 impl Target {
     fn new(url: &str) -> Result<Target, String> {
         check_url(url).map_err(|why| format!("the URL {why}"))?;
-        let url: Uri = url.parse().map_err(|error| format!("the URL is not valid: {error}"))?;
+        let url: Uri = url.parse().map_err(|_| "the URL is not valid; write special characters as %7B")?;
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         Ok(Target { host, port: url.port_u16().unwrap_or(443), url, addresses: Vec::new() })
     }
@@ -108,7 +146,9 @@ impl Target {
         if !self.addresses.is_empty() && self.addresses.iter().all(is_private) {
             return Ok(next);
         }
-        if next.addresses.is_empty() {
+        // Behind a proxy, often only the proxy can resolve public names.
+        let has_proxy = Proxy::of_environment(&next.host)?.is_some();
+        if next.addresses.is_empty() && (!has_proxy || is_private_name(&next.host)) {
             return Err(format!("cannot resolve {}, so its address may be private", next.host));
         }
         if next.addresses.iter().any(is_private) {
@@ -117,37 +157,45 @@ impl Target {
         Ok(next)
     }
 
-    async fn request(&self, tls: &Arc<ClientConfig>) -> Result<Response<Incoming>, String> {
-        let proxy = Proxy::of_environment(&self.host)?;
+    async fn request(&self, tls: &Arc<ClientConfig>) -> Result<Response<Incoming>, DownloadError> {
+        let proxy = Proxy::of_environment(&self.host).map_err(Unreachable)?;
         let Ok(sender) = timeout(CONNECT_TIMEOUT, self.open(proxy.as_ref(), tls)).await else {
-            return Err(format!(
+            return Err(Unreachable(format!(
                 "no connection to {} within {} s; a host with --outgoing closed needs `allow --out` for that port",
                 proxy.map_or_else(|| self.host_and_port(), |proxy| proxy.address),
                 CONNECT_TIMEOUT.as_secs()
-            ));
+            )));
         };
         let query = self.url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let request = Request::get(format!("{}{query}", self.url.path()))
-            .header(HOST, authority(&self.url))
+            .header(HOST, self.url.authority().map_or("", Authority::as_str))
             .header(USER_AGENT, "appliance")
             .header(ACCEPT, "*/*")
             .body(Body::default())
-            .map_err(|error| error.to_string())?;
-        sender?.send_request(request).await.map_err(|error| format!("no response: {error}"))
+            .map_err(|_| Refused("the URL is not valid".to_owned()))?;
+        sender?.send_request(request).await.map_err(|error| Unreachable(wording::http(&error)))
     }
 
-    async fn open(&self, proxy: Option<&Proxy>, tls: &Arc<ClientConfig>) -> Result<Sender, String> {
-        let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
+    async fn open(&self, proxy: Option<&Proxy>, tls: &Arc<ClientConfig>) -> Result<Sender, DownloadError> {
+        let name = ServerName::try_from(self.host.clone());
+        let name = name.map_err(|_| Refused(format!("{} is no valid name of a server", self.host)))?;
         let stream = match proxy {
-            Some(proxy) => proxy
-                .tunnel(TcpStream::connect(&proxy.address).await, &self.host_and_port())
-                .await
-                .map_err(|error| error.to_string())?,
-            None => self.connect().await?,
+            Some(proxy) => {
+                let tunnel = proxy.tunnel(TcpStream::connect(&proxy.address), &self.host_and_port()).await;
+                tunnel.map_err(|error| match error.kind() {
+                    // The other members probably have the same password.
+                    ErrorKind::PermissionDenied => Declined(error.to_string(), Some(PASSWORD_PAUSE)),
+                    _ => Unreachable(error.to_string()),
+                })?
+            }
+            None => self.connect().await.map_err(Unreachable)?,
         };
+
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        let stream = stream.map_err(|error| format!("TLS with {} has failed: {error}", self.host))?;
-        appliance_client::handshake(stream).await.map_err(|error| error.to_string())
+        let stream = stream.map_err(|error| {
+            Unreachable(format!("TLS with {} has failed: {}", self.host, tls::explain(&error)))
+        })?;
+        appliance_client::handshake(stream).await.map_err(|error| Unreachable(wording::http(&error)))
     }
 
     /// Uses the addresses that were checked, because a second lookup could give others.
@@ -178,7 +226,7 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, String> {
         response.headers().contains_key(CONTENT_LENGTH) || response.headers().contains_key(TRANSFER_ENCODING);
     let (mut body, mut bytes) = (response.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the download is cut off: {error}"))?;
+        let frame = frame.map_err(|error| format!("the download is cut off: {}", wording::http(&error)))?;
         let Some(data) = frame.data_ref() else { continue };
         if bytes.len() + data.len() > FILE_BYTES_MAX {
             return Err(format!("the file has more than {FILE_BYTES_MAX} bytes"));
@@ -192,23 +240,8 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// The URL that a header `Location` stands for.
-fn absolute(base: &Uri, location: &str) -> String {
-    let origin = format!("https://{}", authority(base));
-    if location.starts_with("//") {
-        format!("https:{location}")
-    } else if location.starts_with('/') {
-        format!("{origin}{location}")
-    } else if location.starts_with('?') {
-        format!("{origin}{}{location}", base.path())
-    } else if without_query(location).contains("://") {
-        location.to_owned()
-    } else {
-        let directory = base.path().rsplit_once('/').map_or("", |(directory, _)| directory);
-        format!("{origin}{directory}/{location}")
-    }
-}
-
-fn authority(url: &Uri) -> &str {
-    url.authority().map_or("", |authority| authority.as_str())
+/// Whether a name can only belong to a private network.
+fn is_private_name(name: &str) -> bool {
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
 }

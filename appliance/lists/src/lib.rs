@@ -14,6 +14,7 @@
 
 pub mod ages;
 mod download;
+mod location;
 pub mod refresh;
 mod schedule;
 pub mod state;

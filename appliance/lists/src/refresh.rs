@@ -6,7 +6,7 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::author;
 use appliance_planner::list::List;
-use appliance_planner::list_file;
+use appliance_planner::list_file::{self, BadLines};
 use appliance_planner::list_source::{Origin, how_to_accept};
 use appliance_planner::nets::NETS_MAX;
 use appliance_planner::text::command_line;
@@ -42,7 +42,7 @@ pub struct Refresh<'a> {
     is_recorded: bool,
     /// The number of entries by URL.
     entries: BTreeMap<String, usize>,
-    warnings: Vec<String>,
+    warnings: Vec<(WarningReason, String)>,
 }
 
 impl<'a> Refresh<'a> {
@@ -82,8 +82,8 @@ impl<'a> Refresh<'a> {
             Ok(done) => {
                 let mut left_out = Vec::new();
                 if let Some(plan) = &mut done.plan {
-                    for warning in &self.warnings {
-                        plan.warn(WarningReason::Other, warning);
+                    for (reason, warning) in &self.warnings {
+                        plan.warn(*reason, warning);
                     }
                     let omissions =
                         plan.warnings.iter().filter(|warning| warning.reason == WarningReason::LeftOut);
@@ -106,7 +106,9 @@ impl<'a> Refresh<'a> {
     async fn download(&mut self, list: &mut List, now: Time) -> Result<(), DownloadError> {
         let deadline = Instant::now() + DOWNLOAD_TIMEOUT;
         let tls = tls::config(now).map_err(DownloadError::Unreachable)?;
-        for url in list.origin.spec().map(|spec| spec.urls.clone()).unwrap_or_default() {
+        let spec = list.origin.spec().cloned().unwrap_or_default();
+        let bad_lines = BadLines::skipped_if(spec.skip_bad_lines);
+        for url in spec.urls {
             let name = without_query(&url);
             let Ok(bytes) = timeout_at(deadline, download::get(&url, &tls)).await else {
                 let seconds = DOWNLOAD_TIMEOUT.as_secs();
@@ -115,12 +117,13 @@ impl<'a> Refresh<'a> {
                 )));
             };
             let bytes = bytes?;
-            let parsed = spawn_blocking(move || list_file::parse(&bytes, FILE_BYTES_MAX)).await;
+            let parsed = spawn_blocking(move || list_file::parse(&bytes, FILE_BYTES_MAX, bad_lines)).await;
             let parsed = parsed.map_err(|error| DownloadError::Refused(error.to_string()))?;
             let file = parsed.map_err(|error| DownloadError::Refused(error.describe(name)))?;
-            if let Some(warning) = file.warning {
-                self.warnings.push(format!("{name} {warning}"));
-            }
+            self.warnings
+                .extend(file.warning.map(|warning| (WarningReason::Other, format!("{name} {warning}"))));
+            self.warnings
+                .extend(file.skipped.map(|skipped| (WarningReason::LeftOut, format!("{name} {skipped}"))));
             self.entries.insert(url, file.nets.len());
             list.nets.extend(file.nets);
             if list.nets.len() > NETS_MAX {
@@ -179,6 +182,13 @@ impl<'a> Refresh<'a> {
     async fn record_failure(&self, error: &DownloadError) {
         let Some(followed) = &self.followed else { return };
         let (mut attempt, member) = (followed.last(), self.cluster.member.0);
+        (attempt.declined, attempt.retry_after) = match error {
+            DownloadError::Declined(_, pause) => {
+                (attempt.declined.saturating_add(1), pause.unwrap_or_default().as_secs())
+            }
+            DownloadError::Unreachable(_) | DownloadError::Refused(_) => (0, 0),
+        };
+
         let problem = match error {
             DownloadError::Unreachable(why) => {
                 // The second attempt of a member begins a new round.
@@ -187,7 +197,7 @@ impl<'a> Refresh<'a> {
                 }
                 format!("{} cannot download {why}", self.cluster.node_name)
             }
-            DownloadError::Refused(why) => {
+            DownloadError::Refused(why) | DownloadError::Declined(why, _) => {
                 attempt.unreachable_from.clear();
                 why.split_whitespace().collect::<Vec<_>>().join(" ")
             }

@@ -1,5 +1,5 @@
 //! When a member downloads a list. The member of the last attempt is the first in line, and the Raft group follows. Each waits longer
-//! than the one before it, and the record of an attempt makes all begin again.
+//! than the one before it, and the record of an attempt makes all begin again. If a server declines the request, all members wait.
 
 use std::time::Duration;
 
@@ -11,6 +11,9 @@ const SOON: Duration = Duration::from_secs(2);
 /// Upper limits for the wait after an attempt without a connection, and after any other failure.
 const RECONNECT_MAX: Duration = Duration::from_secs(5 * 60);
 const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The wait doubles with each request that a server declines, up to this time.
+const BACKOFF_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// Limits for the wait for each earlier member in line. The upper one is longer than any download.
 const TURN_MIN: Duration = Duration::from_secs(5);
@@ -30,14 +33,21 @@ pub(crate) struct Schedule<'a> {
 impl Schedule<'_> {
     /// The time from when a member first saw the last attempt to its turn. `None` if it has none.
     pub(crate) fn wait(&self, member: u64) -> Option<Duration> {
-        let Attempt { unreachable_from, problem, .. } = self.last;
+        let Attempt { unreachable_from, problem, declined, retry_after, .. } = self.last;
         let mut line = self.group.to_vec();
-        if self.last.number > 0 {
+        if *declined > 0 {
+            // Providers also refuse single clients, so the next member has the next attempt.
+            let next = line.iter().position(|id| *id == self.last.member).map_or(0, |position| position + 1);
+            line.rotate_left(next);
+        } else if self.last.number > 0 {
             line.retain(|id| *id != self.last.member);
             line.insert(0, self.last.member);
         }
         let pause = if self.is_outdated {
             SOON
+        } else if *declined > 0 {
+            let backoff = self.period.min(RETRY_MAX).saturating_mul(2_u32.saturating_pow(declined - 1));
+            backoff.min(BACKOFF_MAX).max(Duration::from_secs(*retry_after))
         } else if unreachable_from.contains(&member) {
             self.period.min(RECONNECT_MAX) + SOON * 2
         } else if !unreachable_from.is_empty() {
@@ -69,4 +79,12 @@ fn members_take_turns() {
     assert_eq!(waits(&last, 0), [3_660, 3_600, 3_720]);
     last.unreachable_from.insert(2);
     assert_eq!(waits(&last, 0), [2, 304, 62]);
+
+    last.unreachable_from.clear();
+    for (declined, retry_after, pause) in
+        [(1, 0, 3_600), (2, 60, 7_200), (40, 0, 21_600), (1, 86_400, 86_400)]
+    {
+        let last = Attempt { declined, retry_after, ..last.clone() };
+        assert_eq!(waits(&last, 0), [pause + 60, pause + 120, pause]);
+    }
 }

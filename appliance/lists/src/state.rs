@@ -24,6 +24,10 @@ pub(crate) struct Attempt {
     pub(crate) problem: Option<String>,
     /// The members that could not reach a server in this round.
     pub(crate) unreachable_from: BTreeSet<u64>,
+    /// How often in a row a server has declined the request.
+    pub(crate) declined: u32,
+    /// The pause that it has asked for then, in seconds.
+    pub(crate) retry_after: u64,
     /// The time of the last success.
     pub(crate) succeeded: Option<u64>,
     /// The number of entries for each URL at the last success.

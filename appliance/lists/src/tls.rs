@@ -1,13 +1,15 @@
 //! The TLS settings for downloads: the certificate authorities of the system, and the time of the cluster.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_client::{tls_error, wording};
 use appliance_resources::expiry::{EARLIEST, Time};
 use rustls::crypto::ring::default_provider;
 use rustls::time_provider::TimeProvider;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
@@ -29,6 +31,19 @@ pub(crate) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(builder.with_root_certificates(authorities()?).with_no_client_auth()))
 }
 
+/// Why a handshake has failed, and what to change.
+pub(crate) fn explain(error: &io::Error) -> String {
+    let why = wording::handshake(error);
+    match tls_error(error) {
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            format!(
+                "{why}. To trust it, add its authority to those of each member's system, or to the file in the node's SSL_CERT_FILE"
+            )
+        }
+        _ => why,
+    }
+}
+
 fn authorities() -> Result<RootCertStore, String> {
     let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let path = chosen.or_else(|| BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
@@ -37,6 +52,9 @@ fn authorities() -> Result<RootCertStore, String> {
     let pem = std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let mut authorities = RootCertStore::empty();
     authorities.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
+    if authorities.is_empty() {
+        return Err(format!("{} has no certificate in the format PEM", path.display()));
+    }
     Ok(authorities)
 }
 

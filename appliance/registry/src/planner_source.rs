@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::records::record_store::get_local;
 use appliance_cluster::records::{
-    self, MemberId, MemberRecord, OPEN_TRIAL, feature_level, reported_addresses,
+    self, ABSENT, MemberId, MemberRecord, OPEN_TRIAL, feature_level, reported_addresses,
 };
 use appliance_planner::never_block::Remainder;
 use appliance_planner::rollback::Rollback;
@@ -15,7 +14,7 @@ use appliance_planner::source::{PlanError, Source};
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
-use appliance_storage::{Key, Reader, Record, Revision};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use ipnet::IpNet;
 
 use crate::bans::Bans;
@@ -56,6 +55,11 @@ impl StoreSource<'_> {
             local: Vec::new(),
             on_trial: on_trial.unwrap_or_default(),
         })
+    }
+
+    /// The same store, in which these changes are in force instead of those of the open trial.
+    pub(crate) fn with_changes(self, on_trial: Changes) -> Self {
+        StoreSource { on_trial, ..self }
     }
 }
 
@@ -125,20 +129,29 @@ impl Source for StoreSource<'_> {
     }
 
     fn visibility(&self, host: &str) -> Result<Visibility, PlanError> {
-        let Some(id) = get_local::<MemberId>(self.reader, &records::name_key(host)).map_err(unreadable)?
-        else {
-            return Ok(Visibility::default());
-        };
-        let member =
-            get_local::<MemberRecord>(self.reader, &records::member_key(id.value)).map_err(unreadable)?;
+        let member = member_by_name(self.reader, host).map_err(unreadable)?;
         let network = self.network(host)?.unwrap_or_default();
-        Ok(member.map(|member| member.value.visibility(&network)).unwrap_or_default())
+        Ok(member.map(|member| member.visibility(&network)).unwrap_or_default())
     }
 
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
         let name = self.reader.get(&records::name_key(host)).map_err(unreadable)?;
         Ok(name.is_some_and(|name| name.create_revision.0 > revision))
     }
+}
+
+/// The member with this name, or else the host that has not returned yet after a recovery or a restore.
+pub(crate) fn member_by_name(reader: &Reader, host: &str) -> Result<Option<MemberRecord>, Fatal> {
+    let name = reader.get(&records::name_key(host))?;
+    if let Some(id) = name.and_then(|record| records::decode::<MemberId>(&record.value).ok()) {
+        return Ok(reader
+            .get(&records::member_key(id))?
+            .and_then(|record| records::decode(&record.value).ok()));
+    }
+
+    let (_, absent) = reader.list(&Key::from(ABSENT))?;
+    let mut absent = absent.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok());
+    Ok(absent.find(|member| member.name == host))
 }
 
 /// Adds to a rollback what it needs from the history.

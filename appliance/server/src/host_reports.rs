@@ -10,9 +10,10 @@ use appliance_cluster::records::{MemberId, author};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_protocol::path;
 use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
 use appliance_registry::stored;
 use appliance_resources::host::state::GapKind;
-use appliance_storage::{Outline, Reader, Revision};
+use appliance_storage::{Fatal, Outline, Reader, Revision};
 use tokio::time::timeout;
 
 /// Time limit for the answer of the leader. The status must also work while the network does not.
@@ -63,11 +64,31 @@ pub(crate) fn received(cluster: &ClusterHandle) -> Hosts {
 /// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.
 pub(crate) fn settled_policy(reader: &Reader) -> u64 {
     let is_settled = |outline: Outline| {
-        author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS
-            && outline.changes.iter().any(|change| stored::is_enforced(&change.key))
+        author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS && is_enforced(&outline)
     };
+    find_recent(reader, is_settled).unwrap_or(0)
+}
+
+/// The last change of an object, or 0. A command that has nothing to change waits for it with `--wait`.
+pub(crate) fn last_policy(registry: &Registry) -> Result<u64, Fatal> {
+    if let Some(recent) = find_recent(registry.reader(), |outline| is_enforced(&outline)) {
+        return Ok(recent);
+    }
+
+    let history = registry.history();
+    for revision in history.revisions()?.into_iter().rev() {
+        if history.outline(revision)?.as_ref().is_some_and(is_enforced) {
+            return Ok(revision.0);
+        }
+    }
+    Ok(0)
+}
+
+fn is_enforced(outline: &Outline) -> bool {
+    outline.changes.iter().any(|change| stored::is_enforced(&change.key))
+}
+
+fn find_recent(reader: &Reader, is_wanted: impl Fn(Outline) -> bool) -> Option<u64> {
     let mut revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX);
-    revisions
-        .find(|revision| reader.outline(Revision(*revision)).ok().flatten().is_some_and(is_settled))
-        .unwrap_or(0)
+    revisions.find(|revision| reader.outline(Revision(*revision)).ok().flatten().is_some_and(&is_wanted))
 }

@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use appliance_cluster::access::token::TokenText;
 use appliance_cluster::address::{Host, JoinTarget, parse_node_name};
 use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::data_dir::node_identity::{self, IdentityError, NodeIdentity};
@@ -16,6 +17,7 @@ use appliance_cluster::join::client::{self, JoinError, JoiningNode};
 use appliance_cluster::join::search::{self, Answer};
 use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::peers::peers_file;
+use appliance_cluster::peers::proxy::PASSWORD_PAUSE;
 use appliance_cluster::pki::key_files::KeyFiles;
 use appliance_cluster::pki::tls;
 use appliance_cluster::records::MemberId;
@@ -143,12 +145,31 @@ impl StartMode {
                 identity
             }
             StartMode::Join { target, .. } => {
-                joiner.join(&Entry::new(&target, config.proxy.as_ref()), config.token.as_ref()).await?
+                join(joiner, &Entry::new(&target, config.proxy.as_ref()), config.token.as_ref()).await?
             }
         };
         match reseed::requested(data_dir).filter(|_| !identity.removed) {
             Some(reason) => Ok(reseed::reseed(joiner, &identity, &reason).await?),
             None => Ok(identity),
+        }
+    }
+}
+
+/// Waits after a proxy has refused the password. If the node ended instead, systemd would start it again, and each start would send
+/// that password.
+async fn join(
+    joiner: &JoiningNode<'_>,
+    entry: &Entry,
+    token: Option<&TokenText>,
+) -> Result<NodeIdentity, JoinError> {
+    loop {
+        match joiner.join(entry, token).await {
+            Err(JoinError::Request(error)) if error.needs_password() && entry.refusal().is_some() => {
+                tracing::error!("{error}");
+                joiner.progress.send_replace(format!("this host waits to join its cluster: {error}"));
+                tokio::time::sleep(PASSWORD_PAUSE).await;
+            }
+            result => return result,
         }
     }
 }

@@ -14,10 +14,12 @@ use std::time::{Duration, Instant};
 
 use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::enforce::enforcer::{Enforcer, EnforcerContext};
+use appliance_agent::enforce::history_guard::OwnMember;
 use appliance_agent::live_trace::local::LocalTracer;
 use appliance_agent::questions;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
 use appliance_cluster::data_dir::{DataDir, hardware};
+use appliance_cluster::housekeeping_clock::HousekeepingClock;
 use appliance_cluster::join::client::JoiningNode;
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -132,7 +134,11 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let context = EnforcerContext {
         settings: config.enforcer(),
         data_dir: &data_dir,
-        node_name: &identity.node_name,
+        member: OwnMember {
+            cluster_id: &identity.cluster_id,
+            id: identity.member_id,
+            name: &identity.node_name,
+        },
         always_open: cluster.always_open.clone(),
         removed: identity.removed,
         reports: &cluster.reports,
@@ -358,6 +364,7 @@ fn cluster_handle(
         records: RecordStore::new(member.raft.clone(), member.reader.clone()),
         keyring,
         alarms: Alarms::default(),
+        housekeeping_clock: HousekeepingClock::new(member.reader.clone()),
         reports,
         transport: member.transport_status(),
         entry: Entry::load(data_dir.path(), identity),

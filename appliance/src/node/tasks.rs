@@ -24,8 +24,11 @@ use crate::config::Config;
 /// Starts the compaction of the store, the copy for the boot unit, and the periodic snapshots.
 pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHandle, registry: &Registry) {
     let ClusterHandle { records, node_name, data_dir, .. } = cluster;
-    tasks
-        .spawn("compaction", compaction::run(records.clone(), registry.history().clone(), node_name.clone()));
+    let clock = cluster.housekeeping_clock.clone();
+    tasks.spawn(
+        "compaction",
+        compaction::run(records.clone(), registry.history().clone(), clock, node_name.clone()),
+    );
     tasks.spawn("boot copy", boot_copy::run(config.data_dir.clone()));
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
@@ -81,7 +84,10 @@ pub(super) fn of_policy(
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
     tasks.spawn("local rules", registry.local_rules().clone().remove_expired());
-    tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
+    tasks.spawn(
+        "expiry",
+        expiry::run(registry.clone(), cluster.housekeeping_clock.clone(), node_name.clone()),
+    );
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
     tasks.spawn("queued bans", queued_bans::run(config.run_dir.join(SOCKET)));
     tasks.spawn("policy cache", registry.prepare_for_writes());

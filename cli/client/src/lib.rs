@@ -1,6 +1,8 @@
 //! Opens HTTP/1.1 connections to the API of a node, for `appliance ctl` and for other nodes.
 //!
-//! The caller chooses the server and the trusted authorities, retries, and words the errors for its reader.
+//! The caller chooses the server and the trusted authorities, retries, and adds its own advice to the errors that [`wording`] describes.
+
+pub mod wording;
 
 use std::error::Error;
 use std::io;

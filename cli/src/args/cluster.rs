@@ -160,6 +160,18 @@ pub(crate) enum Cluster {
         appliance ctl cluster ping --timeout 30s\n\n\
         Exit status: 0 if all hosts answered, otherwise 1.")]
     Ping(Ping),
+    /// Let the hosts follow the cluster again after it has lost changes
+    #[command(after_help = "Examples:\n  \
+        appliance ctl cluster status    # names the hosts that keep their last rules\n  \
+        appliance ctl cluster resume\n\n\
+        If the cluster returns with older data, for example from a snapshot of a virtual machine, each host that has enforced a\n\
+        later change keeps its last rules. First repeat the changes that you need. After this command, those hosts enforce the\n\
+        rules of the cluster. A host that was protected stays protected.")]
+    Resume {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 /// `cluster ping`.

@@ -273,6 +273,9 @@ pub(crate) struct ListFlags {
     /// Leave out the private and reserved networks in the file
     #[arg(long, requires = "content")]
     pub(crate) public_only: bool,
+    /// Leave out up to 10 lines of the file that are no addresses, and report them
+    #[arg(long, requires = "content")]
+    pub(crate) skip_bad_lines: bool,
 }
 
 #[derive(Debug, Args)]

@@ -476,7 +476,9 @@ impl Command {
         match self {
             Command::Diff(_) | Command::Edit(_) => false,
             Command::Join(_) | Command::Recover(_) | Command::Leader(_) | Command::Kubeconfig(_) => true,
-            Command::Cluster(verb) => matches!(verb, cluster::Cluster::RaiseFeatureLevel(_)),
+            Command::Cluster(verb) => {
+                matches!(verb, cluster::Cluster::RaiseFeatureLevel(_) | cluster::Cluster::Resume { .. })
+            }
             Command::Member(verb) => !matches!(verb, cluster::Member::List(_)),
             Command::Token(verb) => !matches!(verb, cluster::Token::List(_)),
             Command::Credential(verb) => !matches!(verb, cluster::Credential::List(_)),

@@ -171,6 +171,10 @@ pub(super) fn tls_reason(error: &(dyn Error + 'static)) -> Option<String> {
 }
 
 fn explain(error: &rustls::Error) -> String {
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateRequired, CertificateUnknown, DecryptError, UnknownCA,
+    };
+
     match error {
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
@@ -191,10 +195,12 @@ fn explain(error: &rustls::Error) -> String {
             "by the clock of the node, the client certificate has expired or is not valid yet; create a new kubeconfig, or set that clock"
                 .to_string()
         }
-        rustls::Error::AlertReceived(alert) => {
-            format!("it rejected the client certificate ({alert:?}); is this the kubeconfig of this cluster?")
+        rustls::Error::AlertReceived(
+            BadCertificate | CertificateRequired | CertificateUnknown | DecryptError | UnknownCA,
+        ) => {
+            "it rejected the client certificate; is this the kubeconfig of this cluster?".to_owned()
         }
-        other => other.to_string(),
+        other => appliance_client::wording::tls(other),
     }
 }
 

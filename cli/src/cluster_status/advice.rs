@@ -3,6 +3,7 @@
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
+use appliance_resources::host::state::GapKind;
 use time::OffsetDateTime;
 
 use super::certificate_left;
@@ -169,6 +170,8 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<String> {
         Some(state) if *state == Disarmed => advice.push(format!(
             "{name} reports {state}, so it accepts all traffic. To close it, run there: appliance arm"
         )),
+        // An alarm names all such hosts, and the command for them.
+        Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
             .push(format!(
                 "{name} reports {state}. For the reason: appliance ctl get nodereport {name} -o yaml"

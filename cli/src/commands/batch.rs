@@ -205,7 +205,7 @@ impl<'a> Batch<'a> {
         env.console.out(&summary.out);
         env.console.err(&summary.err);
         env.console.err(&self.places);
-        if let Some(client) = client {
+        if let Some(client) = client.filter(|_| self.revision > 0 || !summary.failed) {
             wait::until_enforced(client, self.flags, self.revision, &self.written).await?;
         }
         Ok(if summary.failed { ExitStatus::Failure } else { ExitStatus::Success })

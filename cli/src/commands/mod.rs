@@ -124,6 +124,7 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Explain(args) => explain::run(&args, env),
         Command::Endpoint(args) => endpoint::run(&args, env).await,
         Command::Cluster(cluster::args::Cluster::Status(args)) => cluster::status::run(&args, env).await,
+        Command::Cluster(cluster::args::Cluster::Resume { yes }) => cluster::resume::run(yes, env).await,
         Command::Cluster(cluster::args::Cluster::Ping(args)) => cluster::ping::run(&args, env).await,
         Command::Cluster(cluster::args::Cluster::RaiseFeatureLevel(args)) => {
             cluster::feature_level::run(&args, env).await

@@ -106,12 +106,18 @@ async fn restore(
     if flags.impact {
         command.print_impact(env, &status).await?;
     }
-    if status.changed == Some(true) && !is_dry_run {
+    if is_dry_run {
+        return Ok(ExitStatus::Success);
+    }
+
+    let mut written = 0;
+    if status.changed == Some(true) {
         let verb = if undo { "Undid" } else { "Restored" };
         env.console.out(&format!("{verb} revision {revision} as revision {}.\n", status.revision));
-        let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
-        wait::until_enforced(&command.client, &waiting, status.revision, &[]).await?;
+        written = status.revision;
     }
+    let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
+    wait::until_enforced(&command.client, &waiting, written, &[]).await?;
     Ok(ExitStatus::Success)
 }
 

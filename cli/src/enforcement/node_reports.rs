@@ -9,6 +9,7 @@ use appliance_resources::{
     DriftReport, EndpointState, EnforcementState, Kind, ResourceKey, TrialState, UncoveredInterface,
 };
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::object;
@@ -30,6 +31,7 @@ pub(crate) struct Report {
     pub(crate) staged: Vec<Entry>,
     pub(crate) trial: Option<TrialReport>,
     pub(crate) drift: DriftReport,
+    pub(crate) lost_changes: Option<IgnoredAny>,
 }
 
 /// What a node reports about an endpoint, a refused object or a staged policy.

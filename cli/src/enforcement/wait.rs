@@ -32,16 +32,24 @@ enum Progress {
 }
 
 /// With `--wait`, waits until every member enforces `revision`. The error names the members that do not, or the
-/// `written` objects that a member does not enforce. Revision 0 means that nothing was written.
+/// `written` objects that a member does not enforce.
+///
+/// Revision 0 means that nothing was written. The command may repeat one whose wait has failed, so it waits for the last change.
 pub(crate) async fn until_enforced(
     client: &Client,
     flags: &WriteFlags,
     revision: u64,
     written: &[ResourceKey],
 ) -> Result<(), CommandError> {
-    if !flags.wait || revision == 0 {
+    if !flags.wait || flags.dry_run.is_some() {
         return Ok(());
     }
+    let revision = match revision {
+        0 => cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision,
+        written => Some(written),
+    };
+    let Some(revision) = revision else { return Ok(()) };
+
     let started = Instant::now();
     let _activity =
         client.progress().begin(format_args!("waiting until all nodes enforce revision {revision}"));
@@ -136,6 +144,9 @@ fn progress<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], revi
             Some(Report { state: Known(Enforcing), .. }) if reached >= revision => {}
             Some(Report { disconnected: Some(_), .. }) => {
                 waiting.push(format!("{name} (not connected, at revision {reached})"))
+            }
+            Some(Report { lost_changes: Some(_), .. }) => {
+                waiting.push(format!("{name} (it keeps its last rules until: appliance ctl cluster resume)"))
             }
             _ => waiting.push(format!("{name} ({state} at revision {reached})")),
         }

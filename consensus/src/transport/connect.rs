@@ -143,7 +143,7 @@ async fn entry_handshake(
     );
     let mut config = ClientConfig::clone(&shared.options.tls.borrow().client);
     config.alpn_protocols = vec![ALPN.to_vec()];
-    let (mut connection, server) = start_tls(stream, Arc::new(config), purpose).await?;
+    let (mut connection, server) = start_tls(stream, Arc::new(config), entry.server_name(), purpose).await?;
     let member = server.ok_or(HandshakeError::NotPeer)?.id;
     check_server(server, shared.local(), member).map_err(HandshakeError::Rejected)?;
     // A certificate stays valid after its member was removed or restricted.
@@ -204,7 +204,7 @@ async fn handshake(
 ) -> Result<(Connection, u64), HandshakeError> {
     let stream = connect_tcp(address).await.map_err(HandshakeError::Tcp)?;
     let config = shared.options.tls.borrow().client.clone();
-    let (mut connection, server) = start_tls(stream, config, purpose).await?;
+    let (mut connection, server) = start_tls(stream, config, SERVER_NAME, purpose).await?;
     if let Err(rejection) = check_server(server, shared.local(), peer.member) {
         connection.reject(&rejection).await;
         return Err(HandshakeError::Rejected(rejection));
@@ -218,11 +218,12 @@ async fn handshake(
 async fn start_tls(
     stream: TcpStream,
     config: Arc<ClientConfig>,
+    name: &str,
     purpose: Purpose,
 ) -> Result<(Connection, Option<ClusterMember>), HandshakeError> {
     tune(&stream, purpose).map_err(HandshakeError::Tcp)?;
-    let name =
-        ServerName::try_from(SERVER_NAME).map_err(|error| HandshakeError::Tls(io::Error::other(error)))?;
+    let name = ServerName::try_from(name.to_owned())
+        .map_err(|error| HandshakeError::Tls(io::Error::other(error)))?;
     let stream = TlsConnector::from(config).connect(name, stream).await.map_err(HandshakeError::Tls)?;
     let certificates = stream.get_ref().1.peer_certificates();
     // A restricted node must not become the source of a log.

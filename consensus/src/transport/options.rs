@@ -59,6 +59,9 @@ pub trait Entry: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens a connection that is ready for TLS.
     fn connect(&self) -> BoxFuture<'_, io::Result<TcpStream>>;
 
+    /// The name in the TLS handshake, by which a load balancer can choose the cluster.
+    fn server_name(&self) -> &str;
+
     /// Whether the connections go through a proxy. Then the replica tries the entry before the peer ports.
     fn has_proxy(&self) -> bool;
 }
@@ -99,7 +102,8 @@ impl fmt::Debug for Restrictions {
 pub struct PeerTls {
     /// For connections that this member accepts.
     pub server: Arc<ServerConfig>,
-    /// For connections that this member opens, with the server name [`super::SERVER_NAME`].
+    /// For connections that this member opens, whose servers have the name [`super::SERVER_NAME`]. With an [`Entry`], it
+    /// must check that name, whichever one the handshake has.
     pub client: Arc<ClientConfig>,
 }
 

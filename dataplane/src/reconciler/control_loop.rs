@@ -279,7 +279,11 @@ impl<N: Nft> ControlLoop<N> {
                 let table = matches!(self.state, State::Enforced).then_some(self.render.table.as_str());
                 return self.live_trace.on_command(id, command, &reply, table);
             }
+            Input::Hold(lost) => return self.reporter.lost_changes(Some(lost)),
             Input::InSync { revision } => {
+                // After lost changes, the revisions of the store can be lower than the last enforced one.
+                self.revision = revision;
+                self.reporter.lost_changes(None);
                 self.calculator.on_in_sync();
                 self.trials.on_in_sync();
                 revision

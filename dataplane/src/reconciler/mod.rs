@@ -29,6 +29,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use appliance_host::interfaces::{self, Interfaces, Monitor};
+use appliance_resources::LostChanges;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
@@ -61,6 +62,8 @@ pub enum Input {
         /// The revision of the store.
         revision: u64,
     },
+    /// The store lacks changes that this host has enforced. Nothing more arrives until the next [`Input::InSync`].
+    Hold(Box<LostChanges>),
     /// A command for a trace of real packets.
     LiveTrace {
         /// The same for all commands of a trace.

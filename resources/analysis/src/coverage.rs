@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::host::state::{Gap, GapKind, HostState, Protection};
+use appliance_resources::host::state::{Gap, GapKind, HostState, Protection, lost_changes_message};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
@@ -65,6 +65,12 @@ impl Coverage {
                 .any(|setting| setting.name == "ipv6Support" && setting.value == "false"),
             other_gaps: enforcement_gap(report)
                 .into_iter()
+                .chain(
+                    report
+                        .lost_changes
+                        .iter()
+                        .map(|_| gap(GapKind::LostChanges, &lost_changes_message("this host"))),
+                )
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .chain(report.dns_problems.iter().cloned())
                 .collect(),

@@ -363,6 +363,9 @@ pub(crate) fn url_flags(spec: &ListSourceSpec) -> Vec<String> {
     if spec.public_only && !spec.block {
         flags.push("--public-only".to_owned());
     }
+    if spec.skip_bad_lines {
+        flags.push("--skip-bad-lines".to_owned());
+    }
     flags
 }
 

@@ -63,9 +63,14 @@ impl List {
 
     /// Checks the URLs, because they are used before the ListSource is written.
     pub(crate) fn with_urls(name: String, download: DownloadSpec, purpose: Purpose) -> Result<List, String> {
-        let DownloadSpec { urls, every, public_only, accept } = download;
-        let spec =
-            ListSourceSpec { urls, every, public_only, block: matches!(purpose, Purpose::Block { .. }) };
+        let DownloadSpec { urls, every, public_only, skip_bad_lines, accept } = download;
+        let spec = ListSourceSpec {
+            urls,
+            every,
+            public_only,
+            skip_bad_lines,
+            block: matches!(purpose, Purpose::Block { .. }),
+        };
         let source = ListSource { metadata: ObjectMeta::named(&name), spec: spec.clone() };
         AnyResource::from(source).validate().map_err(|errors| errors.to_string())?;
         Ok(List { name, nets: Vec::new(), origin: Origin::Urls(spec), is_accepted: accept })

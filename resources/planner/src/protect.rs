@@ -7,13 +7,14 @@ use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{HostNetwork, NoPackets};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Outgoing, SSH_PORT, Ssh};
 use appliance_resources::rule::interface;
 use appliance_resources::{
-    Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
-    parse_net,
+    Action, AnyResource, FelixConfiguration, HostEndpoint, KeptProtection, Kind, Labels, Node, PolicyType,
+    ResourceKey, parse_net,
 };
 use ipnet::IpNet;
 
@@ -343,17 +344,61 @@ pub fn join(
     labels: &Labels,
     ssh_ports: &BTreeSet<u16>,
 ) -> Result<Plan, PlanError> {
-    let (stored, mut plan, host) = (Stored::read(source)?, Plan::default(), node.metadata.name.clone());
+    let protect = Protect { labels: labels.clone(), ssh_ports: ssh_ports.clone(), ..Protect::default() };
+    plan_unattended(source, node, protect)
+}
+
+/// Plans what the cluster has lost of the protection that a host has kept.
+///
+/// If the cluster still has its endpoint, the labels there stay. Only the settings return without which the host would be more open,
+/// or its SSH server unreachable.
+pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> Result<Plan, PlanError> {
+    let host = &node.metadata.name;
+    let stored = Stored::read(source)?;
+    let closes_host = |endpoint: &&HostEndpoint| {
+        let covers = endpoint.metadata.name == kept.endpoint || endpoint.spec.interface_name == ANY_INTERFACE;
+        endpoint.spec.node == *host && covers && !endpoint.is_observed()
+    };
+    let endpoint = stored.endpoints.iter().filter_map(as_endpoint).find(closes_host);
+    if endpoint.is_some_and(|endpoint| !protection::is_own_endpoint(endpoint)) {
+        return Ok(Plan::default());
+    }
+
+    let mut labels = kept.labels.clone();
+    labels.retain(|key, value| match endpoint {
+        Some(_) => [OUTGOING, FORWARD].contains(&key.as_str()) && value == "closed",
+        None => protection::check_label(key, value).is_ok(),
+    });
+
+    let ssh = stored.configuration(host).map(Ssh::of).unwrap_or_default();
+    let kept_clients = kept.ssh_from.iter().filter_map(|text| text.parse().ok());
+    let protect = Protect {
+        labels,
+        ssh_ports: ssh.ports.iter().chain(&kept.ssh_ports).copied().collect(),
+        ssh_from: ssh.from.is_empty().then(|| kept_clients.collect()),
+        ssh_on: ssh.on.is_empty().then(|| kept.ssh_on.clone()),
+        guests: endpoint.is_none().then(|| kept.guests.clone()),
+        ..Protect::default()
+    };
+    plan_unattended(source, node, protect)
+}
+
+/// Plans a protection for which the host is not asked, and which has neither a preview nor a trial.
+fn plan_unattended(source: &dyn Source, node: Node, mut protect: Protect) -> Result<Plan, PlanError> {
+    let stored = Stored::read(source)?;
+    let host = node.metadata.name.clone();
     let old = source.get(&ResourceKey::global(Kind::Node, &host))?;
     let mut node = old.clone().unwrap_or_else(|| node.into());
-    node.meta_mut().labels.extend(labels.clone());
-    let mut ssh_ports = ssh_ports.clone();
+    node.meta_mut().labels.extend(protect.labels.clone());
+
+    protect.is_join = true;
     // An older version reports no ports.
-    if ssh_ports.is_empty() {
-        ssh_ports = stored.configuration(&host).map(Ssh::of).unwrap_or_default().ports;
-        ssh_ports.insert(SSH_PORT);
+    if protect.ssh_ports.is_empty() {
+        protect.ssh_ports = stored.configuration(&host).map(Ssh::of).unwrap_or_default().ports;
+        protect.ssh_ports.insert(SSH_PORT);
     }
-    let protect = Protect { labels: labels.clone(), ssh_ports, is_join: true, ..Protect::default() };
+
+    let mut plan = Plan::default();
     protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
     plan.put(node, old.as_ref());
     stored.plan_shared(source, &mut plan)?;

@@ -28,6 +28,8 @@ pub const PING: &str = "/cluster/ping";
 pub const SNAPSHOT: &str = "/cluster/snapshot";
 /// `POST`: makes a new cluster of one member.
 pub const RECOVER: &str = "/cluster/recover";
+/// `POST`: lets the hosts follow a cluster that has lost some of their changes.
+pub const RESUME: &str = "/cluster/resume";
 /// `POST`: replaces the data of a member by a copy from the others.
 pub const RESEED: &str = "/cluster/reseed";
 /// `POST`: makes this node a member of another cluster.

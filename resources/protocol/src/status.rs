@@ -20,6 +20,9 @@ pub struct ClusterStatus {
     pub term: Option<u64>,
     /// The revision of this member's store.
     pub revision: Option<u64>,
+    /// The last revision that has changed what hosts enforce. Older versions do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_revision: Option<u64>,
     /// What all members can enforce. Versions without feature levels do not report it.
     pub feature_level: Option<u32>,
     /// The id of the member that answered.

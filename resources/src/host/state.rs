@@ -24,7 +24,7 @@ object! {
         /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
         /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
         /// further sources), LocalRule (root has added a rule without the cluster), DnsName (a rule by name
-        /// does not follow DNS) or Other.
+        /// does not follow DNS), LostChanges (the cluster has lost changes that the host has enforced) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -80,6 +80,8 @@ string_enum! {
         LocalRule,
         /// The host cannot learn the addresses of the names in its rules, or keeps old ones because a lookup fails.
         DnsName,
+        /// The host keeps its last rules, because the cluster has lost changes that the host has enforced.
+        LostChanges,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -128,7 +130,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 12] = [
+    pub const ALL: [GapKind; 13] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -140,6 +142,7 @@ impl GapKind {
         GapKind::FullLimit,
         GapKind::LocalRule,
         GapKind::DnsName,
+        GapKind::LostChanges,
         GapKind::Other,
     ];
 
@@ -154,11 +157,20 @@ impl GapKind {
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated
+            | GapKind::LostChanges
             | GapKind::Disarmed
             | GapKind::Disabled
             | GapKind::Other => true,
         }
     }
+}
+
+/// The message about the hosts that keep their last rules. `hosts` has their names.
+pub fn lost_changes_message(hosts: &str) -> String {
+    format!(
+        "the cluster has lost changes, for example because a virtual machine was restored, so no new change is enforced on {hosts}. \
+         Repeat the changes that you need, and then run: appliance ctl cluster resume"
+    )
 }
 
 /// The message about a trial of `protect` that has ended without a decision.

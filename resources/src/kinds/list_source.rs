@@ -64,6 +64,8 @@ object! {
         "block" => block: bool,
         /// Leaves out private and reserved networks. A blocked list always does.
         "publicOnly" => public_only: bool,
+        /// Leaves out up to 10 lines of each file that are no addresses. Otherwise one such line stops the updates of the list.
+        "skipBadLines" => skip_bad_lines: bool,
     }
 }
 

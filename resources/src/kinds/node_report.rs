@@ -10,6 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
+use crate::Labels;
 use crate::host::state::{Gap, HostState};
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
@@ -90,6 +91,34 @@ object! {
         "settings" => settings: Vec<SettingReport>,
         /// The last trial on the host. It stays here until the next trial begins.
         "trial" => trial: Option<TrialReport>,
+        /// Present while the host keeps its last rules, because it has enforced changes that the cluster no longer has.
+        "lostChanges" => lost_changes: Option<Box<LostChanges>>,
+    }
+
+    /// What a host reports after its cluster has returned with older data, for example from a snapshot of a virtual machine.
+    #[derive(Eq)]
+    pub struct LostChanges {
+        /// The time of the last change that the host has enforced, in milliseconds since 1970.
+        "lastChange" => last_change: u64,
+        /// The protection of the host, which `cluster resume` writes again if the cluster lacks it.
+        "protection" => protection: Option<KeptProtection>,
+    }
+
+    /// How a host is protected.
+    #[derive(Eq)]
+    pub struct KeptProtection {
+        /// The name of its HostEndpoint.
+        "endpoint" => endpoint: String,
+        /// The labels of that endpoint.
+        "labels" => labels: Labels,
+        /// The ports of its SSH server.
+        "sshPorts" => ssh_ports: Vec<u16>,
+        /// The networks of `protect --ssh-from`.
+        "sshFrom" => ssh_from: Vec<String>,
+        /// The interfaces of `protect --ssh-on`.
+        "sshOn" => ssh_on: Vec<String>,
+        /// The bridges of `protect --guests`.
+        "guests" => guests: Vec<String>,
     }
 
     /// A change of policy that the host enforces, or has enforced, for a limited time.

@@ -52,6 +52,11 @@ impl<T: FieldType> FieldType for Option<T> {
     };
 }
 
+/// For a large field that is rarely set.
+impl<T: FieldType> FieldType for Box<T> {
+    const SHAPE: Shape = T::SHAPE;
+}
+
 impl<T: FieldType> FieldType for Vec<T> {
     const SHAPE: Shape = Shape::List(&T::SHAPE);
 }

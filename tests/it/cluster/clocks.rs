@@ -55,3 +55,38 @@ fn host_with_a_wrong_clock_is_named_on_all_nodes() {
     set_clock_offset(&offset_files[2], 0);
     cluster.wait_healthy();
 }
+
+#[test]
+fn jump_of_the_leaders_clock_deletes_no_rule_block_or_token() {
+    let mut cluster = Cluster::form(1, seed());
+    let clock = cluster.nodes[0].adjustable_clock();
+    let ctl = |cluster: &Cluster, line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>()).success();
+    let stored = |cluster: &Cluster| {
+        ["get gnp", "get globalnetworksets", "token list -o json"].map(|line| ctl(cluster, line))
+    };
+    for line in [
+        "deny 81/tcp --to all --for 12h",
+        "block 192.0.2.1 --for 7d",
+        "block 192.0.2.2 --by jail --for 1h",
+        "token create",
+    ] {
+        ctl(&cluster, line);
+    }
+    let before = stored(&cluster);
+
+    // The deletion of a short block shows that the leader has made a pass with the wrong clock. The second time, it starts with that.
+    for restarts in [false, true] {
+        ctl(&cluster, "block 198.51.100.1 --for 5s");
+        set_clock_offset(&clock, 20 * 86_400);
+        if restarts {
+            cluster.restart(0);
+        }
+        let sets = || cluster.ctl(0, &["get", "globalnetworksets"]);
+        let _ = cluster.eventually("the short block to be deleted", sets, |sets| {
+            sets.code == 0 && !sets.out.contains("198")
+        });
+        set_clock_offset(&clock, 0);
+
+        assert_eq!(stored(&cluster), before);
+    }
+}

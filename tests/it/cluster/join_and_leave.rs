@@ -203,6 +203,41 @@ fn host_that_leaves_closed_stays_closed_and_can_join_again() {
 }
 
 #[test]
+fn leave_is_complete_or_changes_nothing_if_trials_are_required() {
+    let two = TwoClusters::joined();
+    let settings = "{apiVersion: appliance/v1, kind: SafetySettings, metadata: {name: default}, spec: {requireTrial: true}}";
+    let _ = two.other.ctl_with(&["apply", "-f", "-"], settings).success();
+    assert!(two.other.ctl(&["delete", "node", "h1"]).failure().contains("require a trial"));
+
+    assert!(two.testbed.node.ctl_on_host(&["leave", "--open"]).failure().contains("nothing was changed"));
+    assert!(two.other.ctl(&["get", "hostendpoints"]).success().contains("h1"));
+
+    let _ = two.testbed.node.ctl_on_host(&["leave", "--closed"]).success();
+    two.assert_nothing_is_left_of_h1();
+}
+
+#[test]
+fn repeated_command_waits_for_the_host_that_lacks_its_change() {
+    let mut two = TwoClusters::start();
+    let token = two.other.ctl(&["token", "create", "--restricted"]).success();
+    let _ = two.testbed.node.ctl_with(&["join", OTHER], &token).success();
+    let set = "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkSet, metadata: {name: s}, spec: {nets: [192.0.2.0/24]}}";
+    let run = |other: &Node, line: &str| other.ctl_with(&line.split(' ').collect::<Vec<_>>(), set);
+    let lines =
+        ["block 192.0.2.1", "unblock 192.0.2.1", "apply -f -", "label globalnetworkset s a=b --overwrite"];
+    two.testbed.node.stop();
+
+    for line in lines {
+        let _ = run(&two.other, line).success();
+        let repeated = run(&two.other, &format!("{line} --wait --timeout 1s")).failure();
+        assert!(repeated.contains("not yet enforced") && repeated.contains("h1"), "{line}: {repeated}");
+    }
+
+    two.testbed.node.run();
+    let _ = run(&two.other, "unblock 192.0.2.1 --wait").success();
+}
+
+#[test]
 fn leader_that_leaves_open_accepts_all_traffic() {
     let two = TwoClusters::joined();
     let _ = two.other.ctl(&["leader", "transfer", "h1"]).success();

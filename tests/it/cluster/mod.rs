@@ -29,6 +29,7 @@ mod renewal;
 mod replica_connections;
 mod replicas;
 mod restricted;
+mod reverts;
 mod stays_closed;
 mod stolen;
 mod transactions;

@@ -4,11 +4,12 @@ use std::fs;
 
 use appliance_tests::cluster::Cluster;
 use appliance_tests::ctl::program;
+use appliance_tests::dns::HostFiles;
 use appliance_tests::node::{FOLLOWING, Node};
 use appliance_tests::packets::open;
 use appliance_tests::replicas::write;
 
-use super::network::{PASSWORD, Site, balancer, ctl, proxy, servers, wait_prints};
+use super::network::{PASSWORD, Site, balancer, balancer_for_name, ctl, proxy, servers, wait_prints};
 
 fn assert_follows(cluster: &Cluster, node: &Node, set: &str) {
     write(cluster, cluster.running()[0], set);
@@ -85,6 +86,40 @@ fn replica_returns_after_idle_timeouts_and_the_cluster_access_does_not_admit_its
         || open(&front.namespace, cluster.hosts[0].ipv4.into(), 6443),
         Result::is_err,
     );
+}
+
+#[test]
+fn balancer_can_choose_the_cluster_by_the_typed_name_or_by_that_of_older_versions() {
+    let cluster = servers(1);
+    for (number, name) in [(1, "fw.example.com"), (2, "appliance")] {
+        let front = cluster.network.host(50 + number);
+        let _balancer = balancer_for_name(&front, &cluster, name);
+        let mut site = Site::new(&cluster, number, "443");
+        let files = HostFiles::new("127.0.0.1");
+        files.write("etc/hosts", &format!("{} fw.example.com\n", front.ipv4));
+        site.node.stop();
+        site.node.set_wrapper(&files.wrapper());
+        site.node.run();
+
+        let _ = site.join(&cluster, "fw.example.com:443").success();
+
+        assert_follows(&cluster, &site.node, &format!("set-{number}"));
+        wait_prints(&cluster, &site.node, "cluster status", "h1");
+    }
+}
+
+#[test]
+fn host_that_the_leader_cannot_reach_gets_no_vote() {
+    let cluster = servers(1);
+    let (front, site) = (cluster.network.host(50), Site::new(&cluster, 1, "443"));
+    let _balancer = balancer(&front, &cluster, "5m", "");
+    let _ = ctl(&site.node, &format!("join {}:443 --token {}", front.ipv4, cluster.token(0, &[]))).success();
+
+    for node in [&cluster.nodes[0], &site.node] {
+        let refusal = ctl(node, "member promote shop1").failure();
+        assert!(refusal.contains("peer port"), "{refusal}");
+        assert_follows(&cluster, &site.node, &format!("set-{}", node.pid().expect("it runs")));
+    }
 }
 
 #[test]

@@ -92,6 +92,17 @@ pub(super) fn balancer(host: &Host, cluster: &Cluster, idle_timeout: &str, bind_
     start(host, "usr/sbin/haproxy", ["-db", "-f"], &config, 443)
 }
 
+/// haproxy on port 443, which passes only the connections with this server name to the first server.
+pub(super) fn balancer_for_name(host: &Host, cluster: &Cluster, name: &str) -> KillOnDrop {
+    let config = format!(
+        "global\n maxconn 100\nlisten shared\n mode tcp\n bind :443\n timeout connect 2s\n timeout client 5m\n timeout server 5m\n \
+         tcp-request inspect-delay 5s\n tcp-request content accept if {{ req.ssl_sni -i {name} }}\n tcp-request content reject\n \
+         server h1 {}:6443\n",
+        cluster.hosts[0].ipv4
+    );
+    start(host, "usr/sbin/haproxy", ["-db", "-f"], &config, 443)
+}
+
 /// tinyproxy on port 3128.
 pub(super) fn proxy(host: &Host) -> KillOnDrop {
     let config =

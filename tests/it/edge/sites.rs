@@ -32,6 +32,24 @@ fn site_of_admits_one_site_and_follows_its_address() {
         assert_eq!(answer["verdict"], verdict, "{trace:?}");
     }
 
+    let case = |shop: &str, verdict: &str| {
+        format!(
+            "{{from: {{endpoint: protected-{shop}}}, to: {{endpoint: protected-h1}}, ports: [8055], expect: {verdict}}}"
+        )
+    };
+    let test = format!(
+        "{{apiVersion: appliance/v1, kind: PolicyTest, metadata: {{name: shops}}, spec: {{cases: [{}, {}]}}}}",
+        case("shop1", "Allow"),
+        case("shop2", "Deny")
+    );
+    let _ = node.ctl_with(&["apply", "-f", "-"], &test).success();
+    assert!(ctl(node, "test").success().contains("2 passed"));
+    let _ = ctl(node, "allow 8055/tcp --from site-of:role=till").success();
+    for line in ["allow 8055/tcp --from site-of:role=shop", "protect shop2 --label role=till --yes --now"] {
+        let refusal = ctl(node, line).failure();
+        assert!(refusal.contains("shops"), "{line}: {refusal}");
+    }
+
     // The first site gets a new address, and the router keeps the old one, as a stranger would.
     let (site, [first, second, third, _]) = (&mut sites[0], server.ipv4.octets());
     let new = std::net::IpAddr::from([first, second, third, 200]);
@@ -45,4 +63,24 @@ fn site_of_admits_one_site_and_follows_its_address() {
     site.node.run();
     cluster.eventually("the rule to follow", || reaches(site), |reaches| *reaches);
     assert!(!tcp(&site.router.namespace, server.ipv4.into(), 8055));
+}
+
+#[test]
+fn site_keeps_its_address_until_its_device_returns_to_a_recovered_cluster() {
+    let mut cluster = servers(1);
+    let mut site = Site::new(&cluster, 1, "6443, 2380, 8055");
+    let _ = site.join(&cluster, &format!("{}:6443", cluster.hosts[0].ipv4)).success();
+    wait_prints(&cluster, &cluster.nodes[0], "status shop1", "Behind NAT");
+    let _ = ctl(&cluster.nodes[0], "allow 8055/tcp --from site-of:shop1 --to all").success();
+
+    site.node.stop();
+    cluster.nodes[0].stop();
+    cluster.nodes[0].set_environment("APPLIANCE_FORCE_NEW_CLUSTER", "true");
+    cluster.nodes[0].run();
+
+    // This rule has a new set, which gets its addresses as the leader would give them to the old one.
+    let planned = ctl(&cluster.nodes[0], "allow 8056/tcp --from site-of:role=shop --to all");
+    assert!(planned.err.contains(&format!("now it has {}", site.router.ipv4)), "{planned:?}");
+    let sets = ctl(&cluster.nodes[0], "get globalnetworksets -o yaml").success();
+    assert_eq!(sets.matches(&format!("- {}", site.router.ipv4)).count(), 2, "{sets}");
 }

@@ -174,9 +174,37 @@ fn redirect_from_a_public_to_a_private_address_is_refused_also_with_a_proxy() {
     check(&testbed.node);
     assert_eq!(server.requests("Proxy-Authorization: Basic YTpi"), 3);
 
+    // Only the proxy could resolve these names.
+    for (name, is_followed) in [("cdn.invalid", true), ("wiki.internal", false)] {
+        server.respond("/named", &format!("302 Found\r\nLocation: https://{name}/a\r\n\r\n"));
+        let _ =
+            ctl(&testbed.node, &format!("block --list other --url https://{PUBLIC}:{PORT}/named")).failure();
+        assert_eq!(server.requests(&format!("CONNECT {name}:443")), usize::from(is_followed), "{name}");
+    }
+
     let other = ListServer::start(&testbed.x);
     restart_with(&mut testbed.node, &other.environment());
-    assert_has(&ctl(&testbed.node, "refresh feed").failure(), &["invalid peer certificate"]);
+    assert_has(&ctl(&testbed.node, "refresh feed").failure(), &["TLS with", "its certificate"]);
+}
+
+#[test]
+fn server_that_asks_for_a_pause_gets_it_and_a_bad_line_can_be_skipped() {
+    let (testbed, server) = with_server();
+    let node = &testbed.node;
+    let url = server.publish("/a", "192.0.2.1\n192.0.2.300\n");
+    assert_has(&ctl(node, &format!("block --list feed --url {url}")).failure(), &["/a:2:"]);
+    let set = ctl(node, &format!("block --list feed --url {url} --every 1s --skip-bad-lines"));
+    assert_has(&set.err, &["has a bad line", "line 2"]);
+    assert_has(&ctl(node, "status").success(), &["has a bad line"]);
+    assert_has(&ctl(node, "export").success(), &["--skip-bad-lines"]);
+
+    server.respond("/a", "429 Too Many Requests\r\nRetry-After: 3600\r\n\r\n");
+    wait_for_finding(node, "asks for a pause of 3600 s");
+    let requests = server.requests("GET /a");
+    // Another list with the same period shows that the time for several attempts has passed.
+    change(node, &format!("block --list other --every 1s --url {}", server.publish("/b", THREE)));
+    eventually_true("downloads of the other list", || server.requests("GET /b") > 3);
+    assert_eq!(server.requests("GET /a"), requests);
 }
 
 #[test]

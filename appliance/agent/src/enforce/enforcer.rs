@@ -9,6 +9,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use appliance_cluster::data_dir::{DataDir, layout, left_open};
 use appliance_cluster::status::alarms::Alarms;
@@ -31,6 +32,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::connections::local::LocalConnections;
+use crate::enforce::history_guard::{HistoryGuard, OwnMember};
 use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::Syncer;
 use crate::enforce::translator::Refusals;
@@ -40,6 +42,9 @@ use crate::trials::in_force::{self, TrialInForce};
 
 /// Messages between the syncer and the reconciler. Each message is a batch, and can have a large network set.
 const INPUTS_MAX: usize = 8;
+
+/// How long a stop waits for the last record of the enforced changes.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Endpoints that an error message names.
 const LISTED_ENDPOINTS_MAX: usize = 8;
@@ -91,7 +96,7 @@ impl EnforcerSettings<'_> {
 pub struct EnforcerContext<'a> {
     pub settings: EnforcerSettings<'a>,
     pub data_dir: &'a DataDir,
-    pub node_name: &'a str,
+    pub member: OwnMember<'a>,
     /// Connections of the cluster that policy must not close.
     pub always_open: watch::Receiver<AlwaysOpen>,
     /// Whether this member was removed from its cluster, so that its own copy of the policy is the newest it can get.
@@ -143,6 +148,8 @@ enum Enforcement {
         running: DropGuard,
         syncer: JoinHandle<Result<(), Fatal>>,
         reconciler: JoinHandle<Result<(), StartError>>,
+        /// Writes the file of the [`HistoryGuard`].
+        recorder: JoinHandle<()>,
     },
 }
 
@@ -231,7 +238,7 @@ impl Enforcer {
         let (enforcement, traffic) = if context.settings.enforce {
             let local = LocalConnections {
                 registry: registry.clone(),
-                node_name: context.node_name.to_owned(),
+                node_name: context.member.name.to_owned(),
                 always_open: context.always_open.clone(),
                 report: report.clone(),
                 dns: context.dns.clone(),
@@ -257,7 +264,7 @@ impl Enforcer {
         tasks.spawn_with("trial in force", context.settings.report_lifetime(), trials);
         let writer = StatusWriter {
             registry: registry.clone(),
-            node_name: context.node_name.to_owned(),
+            node_name: context.member.name.to_owned(),
             report: counted,
             refusals,
             reports: context.reports.clone(),
@@ -287,13 +294,14 @@ impl Enforcer {
     /// Saves the traffic, and stops the syncer and the reconciler. The kernel keeps its policy.
     pub async fn stop(self) {
         self.traffic.stop().await;
-        if let Enforcement::On { running, syncer, reconciler } = self.enforcement {
+        if let Enforcement::On { running, syncer, reconciler, recorder } = self.enforcement {
             syncer.abort();
             drop(running);
             // A finished task was already polled by `ended`, and must not be polled again.
             if !reconciler.is_finished() {
                 let _ = reconciler.await;
             }
+            let _ = tokio::time::timeout(RECORD_TIMEOUT, recorder).await;
         }
     }
 }
@@ -317,20 +325,23 @@ fn start_tasks(
         samples: context.kernel.samples && context.settings.traffic.bytes > 0,
         rule_names,
         dns_names: context.dns.clone(),
-        ..Options::new(context.node_name)
+        ..Options::new(context.member.name)
     };
     let stop = shutdown.clone().cancelled_owned();
     // Read it before the reconciler writes a new one.
     let last_enforced = saved_ruleset::last_revision(&context.data_dir.join(layout::DATAPLANE));
     let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
+
+    let file = context.data_dir.join(layout::DATAPLANE).join(layout::APPLIED);
+    let (guard, recorder) = HistoryGuard::open(file, registry, context.member, shutdown.clone());
     let (raft, reader) = (registry.raft().clone(), registry.reader().clone());
-    let syncer = Syncer::new(raft, reader, inputs, refusals, last_enforced, context.removed);
+    let syncer = Syncer::new(raft, reader, inputs, refusals, guard, last_enforced, context.removed);
     let syncer = if left_open::is_set(context.data_dir.path()) {
         tokio::spawn(syncer.run_without_policy())
     } else {
         tokio::spawn(syncer.run())
     };
-    Enforcement::On { running: shutdown.drop_guard(), syncer, reconciler }
+    Enforcement::On { running: shutdown.drop_guard(), syncer, reconciler, recorder: tokio::spawn(recorder) }
 }
 
 fn switched_off() -> NodeReportStatus {

@@ -2,7 +2,7 @@
 //!
 //! The syncer lists all resources, reports that the dataplane is in sync, and then watches for changes. A watch that
 //! was closed continues where it ended. If that history is compacted, the syncer lists again, and reports as deleted
-//! what no longer exists.
+//! what no longer exists. If the cluster has lost changes that this host has enforced, the syncer passes nothing on.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,11 +12,13 @@ use appliance_consensus::{Raft, ReadError};
 use appliance_dataplane::Input;
 use appliance_registry::bans::records::has_owner;
 use appliance_registry::{bans, stored};
-use appliance_resources::{Kind, Refusal, ResourceKey};
+use appliance_resources::host::state::lost_changes_message;
+use appliance_resources::{Kind, LostChanges, Refusal, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::enforce::history_guard::HistoryGuard;
 use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
 use crate::keys::is_needed;
@@ -38,6 +40,8 @@ enum State {
     Listed { revision: Revision },
     /// Receives changes.
     Watching { watcher: Watcher },
+    /// The kernel keeps its rules until an operator gives up the changes that the cluster has lost.
+    Holding { lost: LostChanges },
 }
 
 /// Passes the policy from the store to the dataplane.
@@ -48,8 +52,11 @@ pub(crate) struct Syncer {
     refusals: watch::Sender<Refusals>,
     translator: Translator,
     trials: TrialEvents,
+    guard: HistoryGuard,
     last_enforced: Option<u64>,
     removed: bool,
+    /// Whether a leader has confirmed at the start that the store has all changes.
+    is_current: bool,
 }
 
 impl Syncer {
@@ -60,12 +67,24 @@ impl Syncer {
         reader: Reader,
         inputs: mpsc::Sender<Input>,
         refusals: watch::Sender<Refusals>,
+        guard: HistoryGuard,
         last_enforced: Option<u64>,
         removed: bool,
     ) -> Syncer {
         let trials = TrialEvents::new((raft.clone(), reader.clone()));
         let translator = Translator::default();
-        Syncer { raft, reader, inputs, refusals, translator, trials, last_enforced, removed }
+        Syncer {
+            raft,
+            reader,
+            inputs,
+            refusals,
+            translator,
+            trials,
+            guard,
+            last_enforced,
+            removed,
+            is_current: false,
+        }
     }
 
     /// Runs until the store or the dataplane stops.
@@ -82,6 +101,7 @@ impl Syncer {
                     Err(_compacted) => State::Empty,
                 }),
                 State::Watching { watcher } => self.watch(watcher).await?,
+                State::Holding { lost } => self.hold(lost).await?,
             };
             match next {
                 Some(next) => state = next,
@@ -128,7 +148,10 @@ impl Syncer {
                 return Ok(());
             }
             match self.raft.read_index().await {
-                Ok(index) => return self.reader.wait_applied(index).await,
+                Ok(index) => {
+                    self.is_current = true;
+                    return self.reader.wait_applied(index).await;
+                }
                 Err(ReadError::Stopped) => return Err(appliance_storage::Stopped),
                 Err(ReadError::NoLeader | ReadError::Busy | ReadError::Removed) => {
                     tokio::time::sleep(CATCH_UP_PAUSE).await
@@ -153,6 +176,10 @@ impl Syncer {
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
         let prefixes = stored::enforced_prefixes();
         let (revision, mut records) = self.reader.list_again(&prefixes, |key| !has_owner(key), |_| None)?;
+        if let Some(lost) = self.guard.check_list(self.is_current)? {
+            return Ok(Some(State::Holding { lost }));
+        }
+
         // The addresses and the bans can be newer than `revision`. Then the watch repeats their last changes.
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
         // The records of all bans together would need more memory than the node.
@@ -170,6 +197,8 @@ impl Syncer {
         if let Some(error) = failure {
             return Err(error);
         }
+        self.guard.on_list(revision, &updates)?;
+
         let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
         let listed =
             self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;
@@ -190,7 +219,13 @@ impl Syncer {
                 Ok(Some(State::Watching { watcher }))
             }
             Ok(events) => {
-                let updates = events.iter().filter_map(|event| self.translator.on_event(event)).collect();
+                if let Some(lost) = self.guard.check_events()? {
+                    return Ok(Some(State::Holding { lost }));
+                }
+                let updates: Vec<_> =
+                    events.iter().filter_map(|event| self.translator.on_event(event)).collect();
+                self.guard.on_events(&events, &updates)?;
+
                 // The objects of a confirmed trial have the same revision as its end.
                 let trials = self.trials.on_events(&events);
                 let revision = watcher.progress().0;
@@ -199,6 +234,17 @@ impl Syncer {
             }
             Err(closed) => state_after(closed),
         }
+    }
+
+    async fn hold(&mut self, lost: LostChanges) -> Result<Option<State>, Fatal> {
+        tracing::error!("{}", lost_changes_message("this host"));
+        if self.inputs.send(Input::Hold(Box::new(lost.clone()))).await.is_err() {
+            return Ok(None);
+        }
+
+        self.guard.until_resumed(&lost).await?;
+        tracing::warn!("an operator has given up the lost changes, so this host follows the cluster again");
+        Ok(Some(State::Empty))
     }
 
     /// Sends a message, and waits while the queue is full. Returns false if the dataplane has stopped.

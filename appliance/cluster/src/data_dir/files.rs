@@ -99,7 +99,7 @@ pub(crate) fn exists(path: &Path) -> Result<bool, FileError> {
 }
 
 /// Creates a private directory, if it does not exist.
-pub(crate) fn create_directory(path: &Path) -> Result<(), FileError> {
+pub fn create_directory(path: &Path) -> Result<(), FileError> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).map_err(cannot("create", path))
 }
 

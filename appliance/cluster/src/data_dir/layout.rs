@@ -39,6 +39,9 @@ pub const DISARMS: &str = "disarms.jsonl";
 /// In [`DATAPLANE`]: the flows of the last days, and the last match of each rule.
 pub const TRAFFIC: &str = "traffic.json";
 
+/// In [`DATAPLANE`]: the last changes that this host has enforced, by which it notices a cluster that has lost them.
+pub const APPLIED: &str = "applied.json";
+
 /// Addresses of all members.
 pub(crate) const PEERS: &str = "peers.json";
 

@@ -93,8 +93,10 @@ impl DataDir {
                 false => drop(files::remove(path)?),
             }
         }
-        // It says nothing about the revisions of another cluster.
-        files::remove(&self.join(layout::DATAPLANE).join(REVISION_FILE))?;
+        // These files say nothing about the revisions of another cluster.
+        for name in [REVISION_FILE, layout::APPLIED] {
+            files::remove(&self.join(layout::DATAPLANE).join(name))?;
+        }
         files::sync(&self.path)?;
         files::remove(&identity).map(drop)
     }

@@ -23,7 +23,7 @@ use crate::data_dir::files::{self, FileError, cannot};
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::data_dir::{hardware, layout};
 use crate::join::protocol::{JoinRequest, JoinResponse, PATH};
-use crate::join::{pinned_ca, reachability};
+use crate::join::reachability;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
@@ -31,6 +31,7 @@ use crate::peers::peers_file::{self, MemberAddresses};
 use crate::pki::authority::Pem;
 use crate::pki::certificate::split_bundle;
 use crate::pki::key_files::{KeyFiles, KeyFilesError};
+use crate::pki::member_verifier;
 use crate::pki::node_keys::NodeKeys;
 use crate::pki::seal::{SealError, SealKey};
 use crate::pki::tls::{self, TlsError};
@@ -138,9 +139,11 @@ impl JoiningNode<'_> {
     /// Joins the cluster of `target` with a token.
     pub async fn join(&self, target: &Entry, token: Option<&TokenText>) -> Result<NodeIdentity, JoinError> {
         let token = token.ok_or_else(|| JoinError::NoToken { target: target.to_string() })?.0.trim();
-        let tls = pinned_ca::client_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
+        let tls = member_verifier::pinned_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
         let join = self.begin(None)?;
         tracing::info!("joining the cluster of {target} as member {}", join.member);
+
+        let target = target.with_working_name(&tls).await;
         let answer = self.ask(&[target.server(Identity::Any)], &tls, &join, Some(token)).await?;
         let identity = self.store(join, answer)?;
         target.save(self.data_dir)?;
@@ -246,8 +249,10 @@ impl JoiningNode<'_> {
         self.progress.send_replace(waits_for.clone());
         let log_if_temporary = |error: &RequestError| {
             // An old address can belong to another cluster by now, and the next one can still be right.
-            let is_temporary = error.is_temporary()
-                || (servers.len() > 1 && matches!(error, RequestError::OtherAuthority { .. }));
+            let is_temporary = match servers {
+                [_] => error.is_temporary() && !error.needs_password(),
+                _ => error.is_temporary() || matches!(error, RequestError::OtherAuthority { .. }),
+            };
             if is_temporary {
                 tracing::warn!("{error}; trying again");
                 self.progress.send_replace(format!("{waits_for}; the last attempt failed: {error}"));
@@ -360,7 +365,7 @@ pub(crate) async fn renew_keys(
 pub async fn report_other_cluster(target: &JoinTarget, token: &TokenText, identity: &NodeIdentity) {
     let text = token.0.trim();
     let pin = text.parse::<JoinToken>().map(|token| token.pin);
-    let Some(tls) = pin.ok().and_then(|pin| pinned_ca::client_config(&pin).ok()) else { return };
+    let Some(tls) = pin.ok().and_then(|pin| member_verifier::pinned_config(&pin).ok()) else { return };
     let placeholder = vec![format!("{}:0", identity.node_name)];
     let request = JoinRequest {
         token: Some(text.to_owned()),

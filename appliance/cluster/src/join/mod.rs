@@ -7,7 +7,6 @@
 
 pub(crate) mod attempt;
 pub mod client;
-pub mod pinned_ca;
 pub mod protection;
 pub mod protocol;
 pub(crate) mod reachability;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::data_dir::node_identity::cluster_number;
+use crate::housekeeping_clock::HousekeepingClock;
 use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::pki::issuer::Issuer;
@@ -32,6 +33,7 @@ pub struct ClusterHandle {
     pub records: RecordStore,
     pub keyring: Arc<Keyring>,
     pub alarms: Alarms,
+    pub housekeeping_clock: HousekeepingClock,
     /// What the nodes report to this node while it leads.
     pub reports: NodeReports,
     /// The connections to the other members.

@@ -10,7 +10,6 @@ use std::time::Duration;
 use appliance_consensus::{ChangeError, LeaderTask, MemberChange, Pace};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Author, Key, Op};
-use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_list::MemberList;
@@ -153,10 +152,10 @@ async fn delete_stored_reports(cluster: &ClusterHandle) -> Result<(), RecordStor
     Ok(())
 }
 
-/// Does not delete credentials: with a wrong clock, this task would delete those of running programs. They are deleted
+/// Does not delete credentials: with a clock that stays wrong, this task would delete those of running programs. They are deleted
 /// when an operator creates a new one.
 async fn delete_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
-    let now = OffsetDateTime::now_utc();
+    let now = cluster.housekeeping_clock.now();
     let tokens = cluster.records.list_local::<TokenRecord>(records::TOKENS)?;
     let expired = tokens.into_iter().filter(|token| now - token.value.expires > TOKEN_KEPT);
     let then: Vec<Op> = expired.take(TOKENS_DELETED_MAX).map(|token| Op::Delete { key: token.key }).collect();
@@ -169,6 +168,8 @@ async fn delete_expired_tokens(cluster: &ClusterHandle) -> Result<(), RecordStor
 
 #[cfg(test)]
 mod tests {
+    use time::OffsetDateTime;
+
     use super::*;
     use crate::records::{REMOVED, RemovedRecord, record_store};
     use crate::testing::TestMember;

@@ -110,20 +110,40 @@ async fn promote_in_raft(cluster: &ClusterHandle, id: MemberId) -> Result<(), Ch
     let status = raft.status();
     let was_replica = !status.is_in_group(id.0);
     if was_replica {
+        check_reachable(cluster, id, status.leader).await?;
         // The leader removes surplus learners, so this one takes the place of another.
         if let Some(other) = status.learners.last().filter(|_| status.group().count() >= GROUP_SIZE) {
             proposal::change_members(raft, MemberChange::Remove(*other)).await?;
         }
         proposal::change_members(raft, MemberChange::AddLearner(id.0)).await?;
     }
-    // The leader refuses a new learner until it has connected and caught up.
-    let is_temporary = |error: &ChangeError| was_replica && matches!(error, ChangeError::Refused { .. });
+    // The leader refuses a new learner until it has answered and caught up.
+    let is_temporary = |error: &ChangeError| matches!(error, ChangeError::Refused { .. });
     let promote = || proposal::change_members(raft, MemberChange::Promote(id.0));
     let promoted = NEW_LEARNER.run(is_temporary, promote).await;
     if was_replica && matches!(promoted, Err(ChangeError::Refused { .. })) {
         proposal::change_members(raft, MemberChange::Remove(id.0)).await?;
     }
     promoted
+}
+
+/// Voters connect to each other. A learner that accepts no connection would be cut off, so a replica is checked before it becomes one.
+async fn check_reachable(
+    cluster: &ClusterHandle,
+    id: MemberId,
+    leader: Option<u64>,
+) -> Result<(), ChangeError> {
+    let other = if id == cluster.member { leader } else { Some(id.0) };
+    let Some(other) = other else { return Ok(()) };
+    // The leader decides. Another replica may be behind NAT itself, so its failure says nothing about that host.
+    let can_tell = id == cluster.member || !cluster.records.raft().status().is_replica;
+    if !can_tell || cluster.transport.probe(other).await.is_some() {
+        return Ok(());
+    }
+
+    let reason = "no connection to the peer port is possible between that member and the voters, so it stays a replica. \
+                  A voter must run, and must not be behind NAT, a proxy or a load balancer";
+    Err(ChangeError::Refused { reason: reason.to_owned() })
 }
 
 /// Makes a voter a learner, which stays one until an operator promotes it.
@@ -234,6 +254,18 @@ async fn announce_removal(
         }
     }
     Err(MembershipError::Conflict)
+}
+
+/// Tells a host to follow the cluster again, although the cluster lacks its changes up to the time `last_change`.
+pub async fn resume(
+    cluster: &ClusterHandle,
+    author: &Author,
+    member: &MemberRef,
+    last_change: u64,
+) -> Result<(), MembershipError> {
+    let action = format!("gave up the lost changes of {member}");
+    let resume = |record: &mut MemberRecord| record.resumed = Some(last_change);
+    edit_record(cluster, author, records::member_key(member.id), Some(&action), resume).await.map(drop)
 }
 
 /// Changes a member's record. Returns whether there is one.

@@ -3,16 +3,18 @@
 //! The file is beside the keys, because it can have a password, and ends with the membership.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use appliance_consensus::transport;
 use futures_util::future::BoxFuture;
+use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use super::member_client::{Identity, Server};
+use super::member_client::{self, Identity, RequestError, Server};
 use super::proxy::{self, Proxy};
-use crate::address::{JoinTarget, parse_member_address};
+use crate::address::{Host, JoinTarget, parse_member_address};
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::data_dir::node_identity::NodeIdentity;
@@ -24,6 +26,9 @@ pub struct Entry {
     /// `host:port`.
     address: String,
     proxy: Option<Proxy>,
+    /// The DNS name in the address, for TLS. Without it, a load balancer sees the name that all members have, as from older versions.
+    #[serde(default, rename = "serverName", skip_serializing_if = "Option::is_none")]
+    server_name: Option<String>,
 }
 
 /// The value of the setting `proxy`. `off` has none.
@@ -41,7 +46,33 @@ impl ProxySetting {
 
 impl Entry {
     pub fn new(target: &JoinTarget, proxy: Option<&ProxySetting>) -> Entry {
-        Entry { address: target.to_string(), proxy: proxy.and_then(|setting| setting.0.clone()) }
+        let proxy = proxy.and_then(|setting| setting.0.clone());
+        let server_name = match &target.host {
+            Host::Name(name) => Some(name.clone()),
+            Host::Address(_) => None,
+        };
+        Entry { address: target.to_string(), proxy, server_name }
+    }
+
+    /// This entry, or the same without its server name if only that leads to the cluster. A load balancer that was set up for older
+    /// versions knows only their name.
+    pub(crate) async fn with_working_name(&self, tls: &Arc<ClientConfig>) -> Entry {
+        let plain = Entry { server_name: None, ..self.clone() };
+        let connect =
+            async |entry: &Entry| member_client::connect(&entry.server(Identity::Any), tls.clone()).await;
+
+        let may_be_the_name = self.server_name.is_some()
+            && match connect(self).await {
+                Ok(_) => false,
+                Err(RequestError::Connect { source, .. }) => source.kind() == io::ErrorKind::Other,
+                Err(_) => true,
+            };
+        if may_be_the_name && connect(&plain).await.is_ok() { plain } else { self.clone() }
+    }
+
+    /// Why the proxy is not used now, if it has refused a request.
+    pub fn refusal(&self) -> Option<String> {
+        self.proxy()?.refusal(&self.address)
     }
 
     /// `None` for the founder of a cluster. A host that has joined with an older version has no file.
@@ -51,7 +82,7 @@ impl Entry {
             Ok(None) => {}
             Err(error) => tracing::warn!("{error}; set join and proxy if this host needs them"),
         }
-        Some(Entry { address: identity.joined.clone()?, proxy: None })
+        Some(Entry { address: identity.joined.clone()?, proxy: None, server_name: None })
     }
 
     /// Replaces the parts of the stored entry that the settings name.
@@ -63,8 +94,8 @@ impl Entry {
     ) -> Result<(), FileError> {
         let Some(stored) = Entry::load(data_dir, identity) else { return Ok(()) };
         let mut entry = stored.clone();
-        if let Some(target) = join {
-            entry.address = target.to_string();
+        if let Some(target) = join.filter(|target| target.to_string() != stored.address) {
+            entry = Entry { proxy: entry.proxy, ..Entry::new(target, None) };
         }
         if let Some(ProxySetting(proxy)) = proxy {
             entry.proxy.clone_from(proxy);
@@ -78,7 +109,8 @@ impl Entry {
 
     /// The API of whichever member answers at the entry.
     pub fn server(&self, identity: Identity) -> Server {
-        Server { address: self.address.clone(), proxy: self.proxy().cloned(), identity }
+        let server_name = transport::Entry::server_name(self).to_owned();
+        Server { address: self.address.clone(), proxy: self.proxy().cloned(), server_name, identity }
     }
 
     fn proxy(&self) -> Option<&Proxy> {
@@ -90,6 +122,10 @@ impl Entry {
 impl transport::Entry for Entry {
     fn connect(&self) -> BoxFuture<'_, io::Result<TcpStream>> {
         Box::pin(async { self.server(Identity::Any).connect_tcp().await })
+    }
+
+    fn server_name(&self) -> &str {
+        self.server_name.as_deref().unwrap_or(transport::SERVER_NAME)
     }
 
     fn has_proxy(&self) -> bool {

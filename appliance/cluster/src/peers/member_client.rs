@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use appliance_client::{ConnectError, Sender, TlsStream, tls_error};
+use appliance_client::{ConnectError, Sender, TlsStream, tls_error, wording};
 use appliance_consensus::transport::{member_cluster, member_uri};
 use appliance_protocol::header::FORWARDED;
 use bytes::Bytes;
@@ -50,12 +50,14 @@ pub struct Server {
     /// `host:port` of its API.
     pub address: String,
     pub proxy: Option<Proxy>,
+    /// The name in the TLS handshake, by which a load balancer can choose the cluster. It need not be in the certificate.
+    pub server_name: String,
     pub identity: Identity,
 }
 
 impl Server {
     pub fn direct(address: String, identity: Identity) -> Server {
-        Server { address, proxy: None, identity }
+        Server { address, proxy: None, server_name: COMMON_SERVER_NAME.to_owned(), identity }
     }
 
     /// Whether the caller has chosen the member. Otherwise the one that answers may pass a request on to the leader.
@@ -65,7 +67,7 @@ impl Server {
 
     pub(super) async fn connect_tcp(&self) -> io::Result<TcpStream> {
         match &self.proxy {
-            Some(proxy) => proxy.tunnel(own_socket::connect(&proxy.address).await, &self.address).await,
+            Some(proxy) => proxy.tunnel(own_socket::connect(&proxy.address), &self.address).await,
             None => own_socket::connect(&self.address).await,
         }
     }
@@ -150,6 +152,11 @@ impl RequestError {
         }
     }
 
+    /// Whether the proxy wants a password, or another one.
+    pub fn needs_password(&self) -> bool {
+        matches!(self, RequestError::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied && source.get_ref().is_some())
+    }
+
     /// The member did not answer within the time limit.
     pub(crate) fn no_answer(target: &str) -> RequestError {
         RequestError::Unavailable { target: target.to_owned(), reason: "it does not answer".to_owned() }
@@ -197,7 +204,7 @@ pub(crate) async fn send<T: DeserializeOwned>(
         .map_err(|error| invalid(error.to_string()))?;
     let response = sender.send_request(request).await.map_err(|error| {
         let closed = error.is_canceled() || error.is_closed() || error.is_incomplete_message();
-        unavailable(if closed { CLOSED_WITHOUT_RESPONSE.to_owned() } else { error.to_string() })
+        unavailable(if closed { CLOSED_WITHOUT_RESPONSE.to_owned() } else { wording::http(&error) })
     })?;
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
@@ -224,9 +231,8 @@ pub async fn open(server: &Server, tls: Arc<ClientConfig>) -> Result<Sender, Req
 /// Connects to the API of a member, and checks its identity.
 pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStream, RequestError> {
     let target = server.to_string();
-    // The certificate of every member has this name, whatever its address.
     let stream =
-        appliance_client::connect(server.connect_tcp(), COMMON_SERVER_NAME, tls, CONNECT_TIMEOUT).await;
+        appliance_client::connect(server.connect_tcp(), &server.server_name, tls, CONNECT_TIMEOUT).await;
     Err(match stream {
         Ok(stream) if server.identity.accepts(&uri_of(&stream)) => return Ok(stream),
         Ok(_) => RequestError::OtherMember { target },
@@ -241,7 +247,7 @@ pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStrea
             Some(InvalidCertificate(problem)) => {
                 RequestError::Untrusted { target, reason: describe(problem) }
             }
-            _ => RequestError::Connect { target, source },
+            _ => RequestError::Connect { target, source: io::Error::other(wording::handshake(&source)) },
         },
     })
 }
@@ -265,7 +271,7 @@ fn describe(problem: &CertificateError) -> String {
     match problem {
         CertificateError::NotValidYetContext { not_before, .. } => by_clock("is valid from", not_before),
         CertificateError::ExpiredContext { not_after, .. } => by_clock("has expired at", not_after),
-        other => format!("it is not valid: {other:?}"),
+        other => wording::certificate(other),
     }
 }
 

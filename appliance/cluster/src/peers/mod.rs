@@ -13,3 +13,4 @@ pub(crate) mod peer_directory;
 mod peer_records;
 pub mod peers_file;
 pub mod proxy;
+pub mod retry_after;

@@ -15,6 +15,7 @@ pub mod key_files;
 pub mod keyring;
 #[cfg(test)]
 mod keyring_tests;
+pub mod member_verifier;
 pub mod node_keys;
 pub(crate) mod renewal;
 pub(crate) mod seal;

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use appliance_consensus::transport::PeerTls;
-use rustls::client::ClientConfig;
 use rustls::server::{ServerSessionMemoryCache, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::pki::member_verifier::{self, Trusted};
 use crate::pki::node_keys::NodeKeys;
 
 /// With HTTP/2 a client with many watches needs one connection.
@@ -57,10 +57,8 @@ pub fn peer_tls(keys: &NodeKeys) -> Result<PeerTls, TlsError> {
         .with_client_cert_verifier(members)
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(failed)?;
-    let client = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
+    let client = member_verifier::client_config(Trusted::Known(trusted(keys)?))
         .map_err(failed)?
-        .with_root_certificates(trusted(keys)?)
         .with_client_auth_cert(chain, key)
         .map_err(failed)?;
     Ok(PeerTls { server: Arc::new(server), client: Arc::new(client) })

@@ -92,6 +92,9 @@ pub struct MemberRecord {
     /// Its host has a public address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub public: bool,
+    /// The `lastChange` of the lost changes that an operator has given up with `cluster resume`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed: Option<u64>,
     #[serde(flatten)]
     pub other: Other,
 }
@@ -207,6 +210,7 @@ impl MemberRecord {
             relay: None,
             unused_ports: BTreeSet::new(),
             public: false,
+            resumed: None,
             other: Other::new(),
         }
     }

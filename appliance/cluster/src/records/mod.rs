@@ -82,6 +82,9 @@ pub const UPLOADS: &str = "/appliance/v1/uploads/";
 /// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
+/// The prefix of the last revision that a recovery has taken from an earlier cluster, by the id of that cluster.
+const ORIGINS: &str = "/appliance/v1/origins/";
+
 /// The feature level of the cluster; see [`self::feature_level`].
 pub const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 
@@ -145,6 +148,10 @@ pub fn token_key(id: &str) -> Key {
 
 pub fn credential_key(id: &str) -> Key {
     Key::from(format!("{CREDENTIALS}{id}"))
+}
+
+pub fn origin_key(cluster_id: &str) -> Key {
+    Key::from(format!("{ORIGINS}{cluster_id}"))
 }
 
 pub fn ca_key() -> Key {

@@ -78,9 +78,10 @@ impl Plan<'_> {
     ) -> Result<(SnapshotInfo, SnapshotCa), OperatorError> {
         let first_snapshot = directory.join(FIRST_SNAPSHOT);
         let cluster = self.identity.store_cluster();
+        let origin = inspect(snapshot)?;
         let parameters = NewCluster {
             cluster,
-            applied: inspect(snapshot)?.applied.max(1),
+            applied: origin.applied.max(1),
             above: revision_floor::find(self.data_dir, now),
             revision_jump: self.revision_jump,
             without: left_out(self.is_backup),
@@ -93,6 +94,11 @@ impl Plan<'_> {
             check_node_exists(&store, &self.identity.node_name)?;
         }
         let ca = self.delete_unusable_ca(&mut store)?;
+        if let Some(old) = self.identity.recovered_from.as_ref().filter(|_| !self.is_backup) {
+            // The other hosts follow by themselves. One that has enforced a later change must keep it.
+            let last_revision = record_store::put(records::origin_key(old), &origin.revision.0)?;
+            self.apply(&mut store, "the last revision of the old cluster", vec![last_revision])?;
+        }
         self.retire_members(&mut store, now)?;
         // If the store is damaged later, it is repaired from its newest snapshot and the log. The log begins after
         // these entries, so the snapshot must contain them.

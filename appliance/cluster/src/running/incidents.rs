@@ -1,4 +1,4 @@
-//! Raises alarms about copied disks and wrong clocks, with the name of the host and the remedy.
+//! Raises alarms about copied disks, wrong clocks and a proxy that refuses this host, with the name of the host and the remedy.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use time::OffsetDateTime;
 use crate::address::parse_member_address;
 use crate::clock;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::peers::entry::Entry;
 use crate::records::{self, MemberId, MemberRecord};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +34,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
                 now.date()
             ));
         }
+        texts.extend(cluster.entry.as_ref().and_then(Entry::refusal));
         let status = cluster.records.raft().status();
         if round == 0 || valid_until < Some(now) {
             valid_until = last_expiry(&cluster, &status.voters);

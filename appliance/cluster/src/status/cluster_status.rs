@@ -16,7 +16,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::peers::own_addresses::only_loopback;
 use crate::records::{MemberId, MemberRecord};
-use crate::status::node_reports::HostStatus;
+use crate::status::node_reports::{HostStatus, lost_changes_alarm};
 use crate::status::trust_notes;
 
 /// A member that has not reported for longer is not reachable. Members report every second, or with each tick if ticks are longer.
@@ -91,6 +91,7 @@ impl StatusInputs<'_> {
             self.records.iter().map(|record| (record.id, record)).collect();
         let mut members: Vec<MemberStatus> =
             ids.into_iter().map(|id| self.member(id, records.get(&id).copied())).collect();
+        alarms.extend(lost_changes_alarm(self.records, self.hosts));
         alarms.extend(self.alarms_of_others());
         alarms.extend(members.iter().filter(|member| member.diverged).map(|member| {
             format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
@@ -112,6 +113,7 @@ impl StatusInputs<'_> {
             leader: self.raft.leader.filter(|_| !self.removed).map(|id| MemberId(id).to_string()),
             term: Some(self.raft.term),
             revision: Some(self.revision),
+            policy_revision: None,
             feature_level: Some(self.feature_level),
             node: self.own.to_string(),
             members,
@@ -387,6 +389,7 @@ mod tests {
             age_ms: 0,
             alarms: Vec::new(),
             host_state: None,
+            lost_changes: None,
         };
         let inputs = StatusInputs {
             absent: &[],

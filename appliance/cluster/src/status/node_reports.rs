@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
-use appliance_resources::host::state::HostState;
+use appliance_resources::host::state::{HostState, lost_changes_message};
 use appliance_resources::{
-    AnyResource, EnforcementState, Kind, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
+    AnyResource, EnforcementState, Kind, LostChanges, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
 };
 use appliance_storage::{
     ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
@@ -40,6 +40,9 @@ const BATCH_MAX: usize = 256;
 
 /// The size of the reports in one transaction, well below the limit of the store.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// Hosts that an alarm names.
+const NAMED_HOSTS_MAX: usize = 10;
 
 /// How often the reports of removed nodes are deleted.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -71,6 +74,27 @@ pub struct HostStatus {
     /// Older nodes do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_state: Option<HostState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_changes: Option<Box<LostChanges>>,
+}
+
+/// The alarm about the members that keep their last rules because the cluster has lost changes.
+pub fn lost_changes_alarm(
+    members: &[MemberRecord],
+    hosts: &BTreeMap<MemberId, HostStatus>,
+) -> Option<String> {
+    let holds = |member: &&MemberRecord| {
+        let lost = hosts.get(&member.id).and_then(|host| host.lost_changes.as_ref());
+        lost.is_some_and(|lost| member.resumed != Some(lost.last_change))
+    };
+    let mut names: Vec<String> = members.iter().filter(holds).map(|member| member.name.clone()).collect();
+    names.sort_unstable();
+
+    if names.len() > NAMED_HOSTS_MAX {
+        let others = names.split_off(NAMED_HOSTS_MAX - 1).len();
+        names.push(format!("and {others} more hosts"));
+    }
+    (!names.is_empty()).then(|| lost_changes_message(&names.join(", ")))
 }
 
 /// The last report of a node.
@@ -79,6 +103,7 @@ struct LatestReport {
     revision: u64,
     alarms: Vec<String>,
     host_state: Option<HostState>,
+    lost_changes: Option<Box<LostChanges>>,
     /// A [`NodeReportStatus`].
     status: Vec<u8>,
     received: Instant,
@@ -187,6 +212,7 @@ impl NodeReports {
             revision: report.revision,
             alarms: report.alarms.clone(),
             host_state: report.host_state.clone(),
+            lost_changes: report.lost_changes.clone(),
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
@@ -266,7 +292,7 @@ impl NodeReports {
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
-                Some(Ok(NodeReportStatus { state, revision, alarms, host_state, .. })) => {
+                Some(Ok(NodeReportStatus { state, revision, alarms, host_state, lost_changes, .. })) => {
                     let status = report.unwrap_or_default();
                     let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
                     if latest.get(&id).is_some_and(is_known) {
@@ -280,6 +306,7 @@ impl NodeReports {
                             revision,
                             alarms,
                             host_state,
+                            lost_changes,
                             status,
                             received,
                             disconnected: None,

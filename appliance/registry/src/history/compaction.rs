@@ -10,10 +10,12 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_cluster::housekeeping_clock::HousekeepingClock;
 use appliance_cluster::records::feature_level::{self, BANS, LARGE_VALUES};
 use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
 use appliance_cluster::records::{ARCHIVE, author};
 use appliance_storage::{Command, Fatal, Key, Revision};
+use time::OffsetDateTime;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::archive::{self, Part};
@@ -32,7 +34,7 @@ const INTERVALS_FOR_INDEX: usize = 12;
 const POLICY_CHANGES: usize = 10_000;
 
 /// Runs until it is aborted.
-pub async fn run(store: RecordStore, history: History, node_name: String) {
+pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock, node_name: String) {
     // Only a leader compacts, so the first round waits for the election.
     let _ = store.raft().wait_status(|status| status.leader.is_some()).await;
     let mut ticks = interval(INTERVAL);
@@ -47,7 +49,7 @@ pub async fn run(store: RecordStore, history: History, node_name: String) {
         {
             tracing::debug!("cannot delete abandoned uploads now: {error}");
         }
-        match compactor.compact_if_due(round == 0).await {
+        match compactor.compact_if_due(round == 0, clock.now()).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
             Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
@@ -64,23 +66,28 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    pub(crate) async fn compact_if_due(&self, updates_index: bool) -> Result<(), RecordStoreError> {
+    pub(crate) async fn compact_if_due(
+        &self,
+        updates_index: bool,
+        now: OffsetDateTime,
+    ) -> Result<(), RecordStoreError> {
         if updates_index && !self.store.raft().status().is_replica {
             self.history.prepare().await?;
         }
-        if !self.store.raft().status().is_leader() || self.due()?.is_none() {
+        if !self.store.raft().status().is_leader() || self.due(now)?.is_none() {
             return Ok(());
         }
         self.store.catch_up().await?;
-        match self.due()? {
+        match self.due(now)? {
             Some(before) => self.compact(before).await,
             None => Ok(()),
         }
     }
 
     /// The revision to compact to.
-    fn due(&self) -> Result<Option<Revision>, Fatal> {
-        Ok(self.store.reader().compaction_due(author::now_ms())?.max(self.due_by_size()?))
+    fn due(&self, now: OffsetDateTime) -> Result<Option<Revision>, Fatal> {
+        let now_ms = u64::try_from(now.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
+        Ok(self.store.reader().compaction_due(now_ms)?.max(self.due_by_size()?))
     }
 
     /// `None` while some members cannot read a history from which large changes are missing.

@@ -21,3 +21,4 @@ mod tests;
 
 pub use self::limit::Usage;
 pub use self::past::{History, ListError};
+pub use self::retention::Class;

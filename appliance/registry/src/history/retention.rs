@@ -14,7 +14,7 @@ use crate::bans::records::net_in_key;
 
 /// What a revision has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub enum Class {
     /// Policy that is small, new or deleted.
     Policy,
     /// Only existing lists and large objects of policy. Without such a change, a reader still sees that a version is missing.
@@ -42,7 +42,7 @@ pub(crate) struct Retained {
 
 impl Class {
     /// `None` for the writes of the archive itself.
-    pub(crate) fn of(changes: &[KeyChange]) -> Option<Class> {
+    pub fn of(changes: &[KeyChange]) -> Option<Class> {
         let is_large_rewrite = |change: &KeyChange| {
             change.existed
                 && change.value_bytes.is_some_and(|bytes| bytes >= LARGE_VALUE_BYTES || is_list(&change.key))

@@ -244,7 +244,7 @@ async fn limit_removes_large_versions_and_keeps_small_changes() {
         let value = noise(100_000);
         versions.push((put(store, Kind::GlobalNetworkSet, "ab", &value).await, value));
         for _ in 0..3 {
-            leader.compact_if_due(false).await.unwrap();
+            leader.compact_if_due(false, time::OffsetDateTime::now_utc()).await.unwrap();
         }
         assert!(history.usage().unwrap().bytes <= 1024 * 1024);
     }
@@ -267,7 +267,7 @@ async fn limit_removes_large_versions_and_keeps_small_changes() {
         "{error}"
     );
     let before = store.reader().revision();
-    leader.compact_if_due(true).await.unwrap();
+    leader.compact_if_due(true, time::OffsetDateTime::now_utc()).await.unwrap();
     assert_eq!(store.reader().revision(), before, "a history within its limit causes no writes");
 }
 
@@ -283,7 +283,7 @@ async fn history_from_before_the_upgrade_counts_only_for_a_limit_that_is_set() {
     assert!(reader.history_bytes(limit.since) < 1_000 && reader.history_bytes(Revision::ZERO) > 1_200_000);
 
     put(store, Kind::SafetySettings, "default", br#"{"spec": {"historyLimitMiB": 1}}"#).await;
-    compactor(store).compact_if_due(false).await.unwrap();
+    compactor(store).compact_if_due(false, time::OffsetDateTime::now_utc()).await.unwrap();
     assert!(reader.compacted() > Revision::ZERO);
 }
 

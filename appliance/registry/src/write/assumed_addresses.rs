@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::records::{self, MemberId, MemberRecord, reported_addresses};
+use appliance_cluster::records::{MemberRecord, reported_addresses};
 use appliance_resources::{AnyResource, is_visible_to_others};
 use appliance_storage::{Fatal, Key, Reader};
+
+use crate::planner_source::member_by_name;
 
 /// Sets `expectedIPs` of each such endpoint to the addresses that the cluster uses for its host.
 pub(super) fn add(
@@ -24,19 +26,11 @@ pub(super) fn add(
         {
             continue;
         }
-        if let Some(member) = member(reader, host)?.as_ref().or(joining) {
+        if let Some(member) = member_by_name(reader, host)?.as_ref().or(joining) {
             endpoint.spec.expected_ips = addresses(member).iter().map(IpAddr::to_string).collect();
         }
     }
     Ok(())
-}
-
-fn member(reader: &Reader, host: &str) -> Result<Option<MemberRecord>, Fatal> {
-    let id = reader
-        .get(&records::name_key(host))?
-        .and_then(|record| records::decode::<MemberId>(&record.value).ok());
-    let Some(id) = id else { return Ok(None) };
-    Ok(reader.get(&records::member_key(id))?.and_then(|record| records::decode(&record.value).ok()))
 }
 
 /// The addresses of a restricted host are only its claims, unless it has connected from them.

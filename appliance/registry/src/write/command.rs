@@ -6,6 +6,7 @@ use appliance_cluster::records::OPEN_TRIAL;
 use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_planner::plan::{Operation, Plan as Planned};
 use appliance_planner::request::Request;
+use appliance_planner::rules_file::at_line;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
@@ -77,7 +78,8 @@ impl Write<'_> {
             };
             Ok((plan, planned))
         };
-        Ok(match self.run(None, options.dry_run, plan).await.map_err(Refused::into_first)? {
+        let outcome = self.run(None, options.dry_run, plan).await;
+        Ok(match outcome.map_err(|refused| with_line(refused.into_first(), command.request))? {
             Outcome::Unstored { planned, ops, revision } => {
                 unstored.extend(ops);
                 Done { plan: Some(planned), revision, unstored }
@@ -154,6 +156,18 @@ impl Write<'_> {
             }
         }
     }
+}
+
+/// A guard names the network set that it refuses. The author of a rules file knows only its line.
+fn with_line(error: ApiError, request: &Request) -> ApiError {
+    let Request::Sync(file) = request else { return error };
+    let status = error.status();
+    let Some(line) = status.details.as_ref().and_then(|details| file.line_of_set(&details.name)) else {
+        return error;
+    };
+
+    let why = status.message.split_once(" is forbidden: ").map_or(status.message.as_str(), |(_, why)| why);
+    Status { message: at_line(line, why), ..status.clone() }.into()
 }
 
 /// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.

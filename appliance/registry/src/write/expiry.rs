@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_cluster::housekeeping_clock::HousekeepingClock;
 use appliance_cluster::records::author;
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::rule::periods;
@@ -14,7 +15,6 @@ use appliance_storage::{Key, Record, Revision};
 use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::error::ApiError;
-use crate::policy_cache::prepared::now;
 use crate::registry::Registry;
 use crate::{bans, open_trial, stored};
 
@@ -32,12 +32,13 @@ pub struct Known {
 }
 
 /// Runs on every member until it is aborted; only the leader does anything.
-pub async fn run(registry: Registry, node_name: String) {
-    registry.raft().repeat_as_leader(RemoveExpired { registry: &registry, node_name }).await;
+pub async fn run(registry: Registry, clock: HousekeepingClock, node_name: String) {
+    registry.raft().repeat_as_leader(RemoveExpired { registry: &registry, clock, node_name }).await;
 }
 
 struct RemoveExpired<'a> {
     registry: &'a Registry,
+    clock: HousekeepingClock,
     node_name: String,
 }
 
@@ -47,7 +48,7 @@ impl LeaderTask for RemoveExpired<'_> {
     const PACE: Pace = Pace::Pause(INTERVAL);
 
     async fn step(&mut self, known: &mut Known) {
-        let now = now(self.registry.reader());
+        let now = self.clock.now().into();
         if let Err(error) = known.remove_expired(self.registry, &self.node_name, now).await {
             tracing::debug!("cannot delete expired objects, will try again: {error}");
         }

@@ -10,19 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_analysis::policy_tests::CaseReport;
-use appliance_cluster::records::TEST_GUARD;
+use appliance_cluster::records::{self, REMOVED, RemovedRecord, TEST_GUARD};
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
-use appliance_storage::{Author, Compare, Key, Op, Revision};
+use appliance_storage::{Author, Compare, Key, Op, Reader, Revision};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
 use super::plan::{Plan, Purpose};
 use super::test_check::{TestCheck, refusal};
-use super::{ClientAddresses, assumed_addresses, own_blocks, trial_expiry};
+use super::{ClientAddresses, assumed_addresses, own_blocks, site_sets, trial_expiry};
 use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
+use crate::planner_source::member_by_name;
 use crate::policy_cache::changes;
 use crate::policy_cache::prepared::object_key;
 use crate::registry::{Current, Registry};
@@ -96,9 +97,12 @@ impl<'a> Guard<'a> {
 
     /// Runs all guards, and adds the condition under which their result holds.
     pub(super) async fn check(&mut self, plan: &mut Plan) -> Result<(), ApiError> {
-        // A dry run prepares a trial, or shows a difference while one is open.
+        // A dry run skips both checks, because it may prepare a trial. The exception is the deletion of a Node: `leave` uses its dry run
+        // to find an open trial that would stop it.
         if !self.dry_run {
             self.check_required_trial(plan)?;
+        }
+        if !self.dry_run || deleted_node(plan).is_some() {
             self.check_open_trial(plan).await?;
         }
         let Some(client) = self.client else { return Ok(()) };
@@ -164,6 +168,12 @@ impl<'a> Guard<'a> {
         if !settings.spec.require_trial || settings.spec.exempt_users.contains(&self.author.name) {
             return Ok(());
         }
+        // No host could try this change: a removed one does not enforce it, and the others only lose an address.
+        if let Some(host) = deleted_node(plan)
+            && has_left(self.registry.reader(), &host.name)?
+        {
+            return Ok(());
+        }
         let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to the command of \
                    \"appliance ctl\", use rollback without --now, or create a Trial";
         Err(Status::forbidden(changed.kind, &changed.name, why).into())
@@ -184,6 +194,9 @@ impl<'a> Guard<'a> {
             return Ok(());
         }
         let left = self.registry.trial_clock().time_left(&trial);
+        if left.is_zero() && self.dry_run {
+            return Ok(());
+        }
         if left.is_zero() {
             // This is rare, and must not make the future of each write larger.
             return Box::pin(trial_expiry::expire(self.registry, self.author, &trial)).await;
@@ -202,6 +215,7 @@ impl<'a> Guard<'a> {
         let mut changes = changes::of_write(ops);
         let joining = if let Purpose::Join(member) = purpose { Some(&**member) } else { None };
         assumed_addresses::add(self.registry.reader(), &mut changes, joining)?;
+        site_sets::add_following(self.registry, &mut changes)?;
         self.registry.test_runs.broken(&policy, changes).await.ok_or_else(|| {
             let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
             unavailable(why).with_cause(StatusCause::TESTS_RUNNING)
@@ -248,9 +262,29 @@ fn busy() -> ApiError {
     .into()
 }
 
+/// The Node, if the request is its deletion. The plan also has the objects that belong to the Node.
+fn deleted_node(plan: &Plan) -> Option<ResourceKey> {
+    plan.all_ops().filter(|_| matches!(plan.purpose, Purpose::Object)).find_map(node_of_deletion)
+}
+
+fn node_of_deletion(op: &Op) -> Option<ResourceKey> {
+    let Op::Delete { key } = op else { return None };
+    ResourceKey::parse(key.as_str()?).filter(|key| key.kind == Kind::Node)
+}
+
+/// Whether the member of this name was removed, and no other host has the name or waits to return under it.
+fn has_left(reader: &Reader, name: &str) -> Result<bool, ApiError> {
+    if member_by_name(reader, name)?.is_some_and(|member| !member.leaving) {
+        return Ok(false);
+    }
+
+    let (_, removed) = reader.list(&Key::from(REMOVED))?;
+    let has_name = |removed: RemovedRecord| removed.name == name;
+    let is_leaving = reader.contains(&records::name_key(name));
+    Ok(is_leaving || removed.iter().any(|record| records::decode(&record.value).is_ok_and(has_name)))
+}
+
 /// A Node is deleted with its protection, which may so far exist only in a trial. The confirmation would then store it.
 fn protection_of_deleted_node(op: &Op) -> Option<Key> {
-    let Op::Delete { key } = op else { return None };
-    let node = ResourceKey::parse(key.as_str()?).filter(|key| key.kind == Kind::Node)?;
-    Some(Key::from(endpoint_key(&node.name).path()))
+    Some(Key::from(endpoint_key(&node_of_deletion(op)?.name).path()))
 }

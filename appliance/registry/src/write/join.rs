@@ -1,4 +1,5 @@
 //! Plans and guards the protection of a host that joins. The join commits it together with the record of the member.
+//! The writes that complete or repeat such a protection have the same guards, so they need no trial either.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +8,9 @@ use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
 use appliance_planner::plan::Plan as Planned;
 use appliance_planner::protect;
-use appliance_resources::StatusCause;
 use appliance_resources::protection::configuration_key;
-use appliance_storage::Revision;
+use appliance_resources::{KeptProtection, StatusCause};
+use appliance_storage::{Author, Revision};
 
 use super::guard::Guard;
 use super::plan::{Plan, Purpose, Refused};
@@ -64,6 +65,33 @@ impl Registry {
             Outcome::Committed { revision, .. } => Some(revision),
             Outcome::Unstored { .. } => None,
         })
+    }
+
+    /// Writes what the cluster has lost of the protection that a host has kept. Returns whether anything was missing.
+    pub async fn protect_again(
+        &self,
+        author: Author,
+        member: &MemberRecord,
+        kept: &KeptProtection,
+    ) -> Result<bool, ApiError> {
+        // The host is closed already, so a test that fails must not be the reason why it opens.
+        let tests = TestCheck::new(true, Warnings::default());
+        let write = Write::by_client(self, author, &tests, ClientAddresses::default());
+        let host = JoiningHost { member: member.clone(), labels: &kept.labels, ssh_ports: BTreeSet::new() };
+        let plan = || {
+            let source = StoreSource::new(self)?;
+            let planned = protect::protect_again(&source, host.node(), kept).map_err(ApiError::from)?;
+            Ok((write.plan_join(member, &planned, &source)?, planned.is_change()))
+        };
+
+        let (_, is_missing) = plan().map_err(Refused::into_first)?;
+        if is_missing {
+            write
+                .run(None, false, || plan().map(|(plan, _)| (plan, ())))
+                .await
+                .map_err(Refused::into_first)?;
+        }
+        Ok(is_missing)
     }
 }
 

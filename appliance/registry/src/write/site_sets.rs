@@ -1,8 +1,10 @@
 //! Keeps the network sets of `site-of:` equal to the addresses at which the cluster sees their hosts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use appliance_cluster::records::{MEMBERS, NETWORKS, OPEN_TRIAL, author};
+use appliance_analysis::evaluator::Changes;
+use appliance_cluster::records::{ABSENT, MEMBERS, NETWORKS, OPEN_TRIAL, author};
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::sites;
 use appliance_planner::source::Source;
@@ -57,6 +59,33 @@ pub async fn update(registry: &Registry, node_name: &str) -> Result<(), ApiError
     Ok(())
 }
 
+/// Adds the sets whose addresses will follow a change of endpoints, so that the PolicyTests judge the final state.
+pub(super) fn add_following(registry: &Registry, changes: &mut Changes) -> Result<(), ApiError> {
+    let mut endpoints = changes.iter().filter(|(key, _)| key.kind == Kind::HostEndpoint).peekable();
+    if endpoints.peek().is_none() {
+        return Ok(());
+    }
+    let endpoints = endpoints.map(|(key, endpoint)| (key.clone(), endpoint.clone())).collect();
+    let source = StoreSource::new(registry)?.with_changes(endpoints);
+
+    let stored = registry.reader().keys(&sets());
+    let written = changes.keys().filter(|key| Key::from(key.path()).starts_with(&sets())).cloned();
+    let keys: BTreeSet<ResourceKey> =
+        stored.iter().filter_map(|key| ResourceKey::parse(key.as_str()?)).chain(written).collect();
+    for key in keys {
+        let set = match changes.get(&key) {
+            Some(changed) => changed.clone(),
+            None => source.get(&key)?,
+        };
+        if let Some(mut set) = set
+            && sites::refresh(&source, &mut set)?
+        {
+            changes.insert(key, Some(set));
+        }
+    }
+    Ok(())
+}
+
 /// A set on trial stays as it is until the trial has ended.
 fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
     let source = StoreSource::new(registry)?;
@@ -80,7 +109,7 @@ fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
 
 fn has_new_input(reader: &Reader, checked: Revision) -> bool {
     let endpoints = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
-    let inputs = [sets(), endpoints, MEMBERS.into(), NETWORKS.into(), OPEN_TRIAL.into()];
+    let inputs = [sets(), endpoints, MEMBERS.into(), ABSENT.into(), NETWORKS.into(), OPEN_TRIAL.into()];
     let is_input = |key: &Key| inputs.iter().any(|prefix| key.starts_with(prefix));
     reader.has_any(&sets()) && reader.recent_keys(checked).is_none_or(|(_, keys)| keys.iter().any(is_input))
 }

@@ -209,7 +209,7 @@ async fn token(api: &Api, call: &Call<'_>, record: CredentialRecord) -> Result<I
 
 async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str) -> Result<(), ApiError> {
     let existing = api.cluster().records.list::<CredentialRecord>(records::CREDENTIALS).await?;
-    let then = delete_expired(&existing, call.now);
+    let then = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));
     if existing.len() - then.len() >= CREDENTIALS_MAX {
         return Err(conflict(format!(
             "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance ctl credential revoke\""

@@ -2,11 +2,11 @@
 
 use appliance_cluster::access::token::{JoinToken, TokenRefusal};
 use appliance_cluster::join::client::REQUEST_TIMEOUT;
-use appliance_cluster::join::pinned_ca;
 use appliance_cluster::join::protocol::{JoinRequest, PATH};
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::pki::authority::IssueError;
+use appliance_cluster::pki::member_verifier;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::Status;
 use serde_json::Value;
@@ -22,6 +22,6 @@ pub(crate) async fn forward(cluster: &ClusterHandle, body: &[u8]) -> Result<Valu
         return Err(unavailable(IssueError::NoKey).into());
     };
     let token: JoinToken = token.parse().map_err(|_| JoinRefusal::Token(TokenRefusal::Wrong))?;
-    let tls = pinned_ca::client_config(&token.pin).map_err(Status::internal)?;
+    let tls = member_verifier::pinned_config(&token.pin).map_err(Status::internal)?;
     Ok(cluster.ask_group(&tls, PATH, body, REQUEST_TIMEOUT).await?)
 }

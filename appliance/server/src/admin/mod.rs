@@ -19,6 +19,7 @@ pub(crate) mod recovery;
 pub(crate) mod restriction;
 #[cfg(test)]
 mod restriction_tests;
+pub(crate) mod resume;
 pub(crate) mod snapshot_download;
 pub(crate) mod status;
 pub(crate) mod stolen;
@@ -102,6 +103,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::Ping => ping::ping(api, call, &body).await,
         ClusterTarget::Questions => questions::pass_on(api, &body).await,
         ClusterTarget::Recover => recovery::recover(api, call, &body).await,
+        ClusterTarget::Resume => resume::post(api, call, &body).await,
         ClusterTarget::Reseed => recovery::reseed(api, call),
         ClusterTarget::Switch => switch::post(api, call, &body).await,
         ClusterTarget::Open => open::post(api, call),

@@ -41,6 +41,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             let oldest_time = oldest_time.map(rfc3339);
             let history =
                 Some(History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision });
+            status.policy_revision = Some(host_reports::last_policy(&api.registry)?);
             let head = api.registry.reader().history_hash();
             let (revision, history_hash) = (Some(head.revision.0), Some(head.hash.to_string()));
             Ok(json(StatusCode::OK, &ClusterStatus { history, revision, history_hash, ..status }))
@@ -152,6 +153,7 @@ fn stored_hosts(cluster: &ClusterHandle) -> Result<Hosts, ApiError> {
                     age_ms: 0,
                     alarms: Vec::new(),
                     host_state: None,
+                    lost_changes: None,
                 },
             );
         }

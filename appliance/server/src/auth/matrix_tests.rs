@@ -73,7 +73,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
                  POST /cluster/members/x/unrestrict; POST /cluster/members/x/stolen; POST /cluster/leader;
                  POST /cluster/feature-level; GET /cluster/snapshot; GET /cluster/ca; POST /cluster/ca/rotate;
                  GET /cluster/credentials; POST /cluster/credentials; DELETE /cluster/credentials/x; POST /cluster/revocations;
-                 POST /cluster/recover"),
+                 POST /cluster/recover; POST /cluster/resume"),
         ),
         ("replace the data of the host that answers", all("POST /cluster/reseed")),
         ("move the host that answers to another cluster, or open it after its removal", all("POST /cluster/switch; POST /cluster/open")),

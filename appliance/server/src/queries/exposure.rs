@@ -10,7 +10,9 @@ use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
+use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::records::MemberRecord;
+use appliance_cluster::status::node_reports::lost_changes_alarm;
 use appliance_lists::ages;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
@@ -133,10 +135,28 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         })
     });
     let mut status = status.await??;
+    if let [host] = &mut status.hosts[..]
+        && host.name == api.cluster().node_name
+    {
+        host.problems.extend(others_with_lost_changes(api)?);
+        host.problems.extend(api.cluster().entry.as_ref().and_then(Entry::refusal));
+    }
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
     }
     queries::created("Exposure", &json!({}), &status)
+}
+
+/// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.
+fn others_with_lost_changes(api: &Api) -> Result<Option<String>, ApiError> {
+    let cluster = api.cluster();
+    if !cluster.records.raft().status().is_leader() {
+        return Ok(None);
+    }
+
+    let mut others = cluster.records.members_local()?;
+    others.retain(|member| member.id != cluster.member);
+    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()))
 }
 
 /// The named members, or all. Without either, this one.

@@ -51,6 +51,8 @@ pub(crate) enum ClusterTarget {
     RevokeCredentials,
     /// Make a new cluster of this member.
     Recover,
+    /// Let the hosts follow a cluster that has lost some of their changes.
+    Resume,
     /// Replace the data of this member by a copy from the other members.
     Reseed,
     /// Make this node a member of another cluster.
@@ -155,6 +157,7 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["credentials"] => list_or_create(ListCredentials, CreateCredential),
         ["credentials", id] => only("DELETE", RevokeCredential(segment(id)?)),
         ["recover"] => only("POST", Recover),
+        ["resume"] => only("POST", Resume),
         ["reseed"] => only("POST", Reseed),
         ["switch"] => only("POST", Switch),
         ["open"] => only("POST", Open),
@@ -194,6 +197,7 @@ mod tests {
             ("POST", "credentials", ClusterTarget::CreateCredential),
             ("DELETE", "credentials/a", ClusterTarget::RevokeCredential("a".to_owned())),
             ("POST", "recover", ClusterTarget::Recover),
+            ("POST", "resume", ClusterTarget::Resume),
             ("POST", "reseed", ClusterTarget::Reseed),
         ] {
             assert_eq!(check(method, rest), Ok(expected), "{method} {rest}");

@@ -66,7 +66,13 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
         .await
         .map_err(|CommandError(why)| format!("no other member responds: {why}\nnothing was changed"))?;
     if opens {
-        delete_node(local, own, None).await?;
+        delete_node(local, own, None).await.map_err(|CommandError(why)| match why.contains("require a trial") {
+            true => format!(
+                "nothing was changed, because the cluster requires a trial to open {name}. First run: appliance ctl unprotect {name} \
+                 --confirm 60s"
+            ),
+            false => why,
+        })?;
     }
     let removed =
         other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);

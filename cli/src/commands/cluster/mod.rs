@@ -15,6 +15,7 @@ pub(super) mod member;
 pub(super) mod ping;
 pub(super) mod recover;
 pub(super) mod reseed;
+pub(super) mod resume;
 pub(super) mod snapshot;
 pub(super) mod status;
 pub(super) mod token;

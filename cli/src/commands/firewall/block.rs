@@ -11,7 +11,7 @@ use crate::exit::{CommandError, ExitStatus};
 pub(super) fn spec(args: &Block, env: &mut Environment) -> Result<BlockSpec, CommandError> {
     Ok(BlockSpec {
         addresses: match &args.list.filename {
-            Some(path) => list::read(env, path, args.list.public_only)?,
+            Some(path) => list::read(env, path, &args.list)?,
             None => args.addresses.clone(),
         },
         list: args.list.list.clone(),

@@ -47,6 +47,7 @@ pub(super) fn download(flags: &ListFlags) -> Option<DownloadSpec> {
         urls: flags.url.clone(),
         every,
         public_only: flags.public_only,
+        skip_bad_lines: flags.skip_bad_lines,
         accept: flags.accept,
     })
 }
@@ -71,16 +72,17 @@ pub(super) fn read_bytes(
 pub(super) fn read(
     env: &mut Environment,
     path: &Path,
-    public_only: bool,
+    flags: &ListFlags,
 ) -> Result<Vec<String>, CommandError> {
     let (name, bytes) = read_bytes(env, path, FILE_BYTES_MAX)?;
-    let file = list_file::parse(&bytes, FILE_BYTES_MAX)
-        .map_err(|error| format!("{}; nothing was changed", error.describe(&name)))?;
-    if let Some(warning) = file.warning {
+    let file =
+        list_file::parse(&bytes, FILE_BYTES_MAX, list_file::BadLines::skipped_if(flags.skip_bad_lines))
+            .map_err(|error| format!("{}; nothing was changed", error.describe(&name)))?;
+    for warning in file.warning.iter().chain(&file.skipped) {
         env.console.warn(&format!("{name} {warning}"));
     }
     let private = NetSet::private();
-    let nets = if public_only { private.remove_from(file.nets) } else { file.nets };
+    let nets = if flags.public_only { private.remove_from(file.nets) } else { file.nets };
     if nets.is_empty() {
         return Err(format!("{name} has no address that is public; nothing was changed").into());
     }

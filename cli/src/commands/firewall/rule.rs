@@ -74,12 +74,7 @@ fn rule(args: &RuleFlags, services: &str, env: &mut Environment) -> Result<RuleS
         comment: args.comment.clone(),
         list: args.list.list.clone(),
         download: list::download(&args.list),
-        addresses: args
-            .list
-            .filename
-            .as_deref()
-            .map(|path| list::read(env, path, args.list.public_only))
-            .transpose()?,
+        addresses: args.list.filename.as_deref().map(|path| list::read(env, path, &args.list)).transpose()?,
         ..RuleSpec::default()
     })
 }

@@ -69,9 +69,11 @@ impl Command {
         }
         // The node responds to a local command only when it enforces the change.
         let is_stored = !flags.is_dry_run() && !self.spec.local;
-        if (status.changed == Some(true) || self.client.has_lost_response()) && is_stored {
+        if is_stored {
+            let has_written = status.changed == Some(true) || self.client.has_lost_response();
+            let revision = if has_written { status.revision } else { 0 };
             let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
-            wait::until_enforced(&self.client, &waiting, status.revision, &[]).await?;
+            wait::until_enforced(&self.client, &waiting, revision, &[]).await?;
         }
         check_unblocked(&status).map(|()| ExitStatus::Success)
     }

@@ -7,7 +7,7 @@ use appliance_resources::packet::{Message, Path};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
-use super::ends::{End, Ends, version};
+use super::ends::{End, Ends, Side, version};
 use super::outcome::{Failure, Outcome};
 use crate::tracer::{Assumptions, AtAddress, Comparison, Peer, Question, Tracer};
 
@@ -55,8 +55,8 @@ impl<'a> Case<'a> {
         Case {
             spec,
             tracer,
-            clients: ends.get(&spec.from),
-            servers: ends.get(&spec.to),
+            clients: ends.get(Side::Client, &spec.from),
+            servers: ends.get(Side::Server, &spec.to),
             messages,
             may_continue,
         }

@@ -20,7 +20,14 @@ pub(super) struct Ends<'a> {
     endpoints: Vec<Endpoint<'a>>,
     pub(super) boundaries: &'a Boundaries,
     /// Many cases have the same ends.
-    known: RefCell<BTreeMap<Wanted<'a>, Rc<End>>>,
+    known: RefCell<BTreeMap<(Side, Wanted<'a>), Rc<End>>>,
+}
+
+/// A host behind NAT can have another address as a client than as a server.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Side {
+    Client,
+    Server,
 }
 
 /// The one field of a [`PolicyTestEnd`] that is set.
@@ -89,23 +96,30 @@ impl<'a> Ends<'a> {
         }
     }
 
-    pub(super) fn get(&self, end: &'a PolicyTestEnd) -> Rc<End> {
+    pub(super) fn get(&self, side: Side, end: &'a PolicyTestEnd) -> Rc<End> {
         let wanted = match end {
             _ if !end.nets.is_empty() => Wanted::Nets(&end.nets),
             _ if !end.endpoint.is_empty() => Wanted::Endpoint(&end.endpoint),
             _ => Wanted::Selector(&end.selector),
         };
-        self.known.borrow_mut().entry(wanted).or_insert_with(|| Rc::new(self.find(wanted))).clone()
+        self.known
+            .borrow_mut()
+            .entry((side, wanted))
+            .or_insert_with(|| Rc::new(self.find(side, wanted)))
+            .clone()
     }
 
     /// The addresses of all these ends.
-    pub(super) fn addresses(&self, ends: impl Iterator<Item = &'a PolicyTestEnd>) -> BTreeSet<IpAddr> {
+    pub(super) fn addresses(
+        &self,
+        ends: impl Iterator<Item = (Side, &'a PolicyTestEnd)>,
+    ) -> BTreeSet<IpAddr> {
         let different: BTreeMap<_, _> =
-            ends.map(|end| self.get(end)).map(|end| (Rc::as_ptr(&end), end)).collect();
+            ends.map(|(side, end)| self.get(side, end)).map(|end| (Rc::as_ptr(&end), end)).collect();
         different.values().flat_map(|end| &end.addresses).copied().collect()
     }
 
-    fn find(&self, wanted: Wanted<'_>) -> End {
+    fn find(&self, side: Side, wanted: Wanted<'_>) -> End {
         match wanted {
             Wanted::Nets(nets) => {
                 let nets = nets.iter().filter_map(|net| parse_net(net));
@@ -116,17 +130,18 @@ impl<'a> Ends<'a> {
                     ..End::default()
                 }
             }
-            Wanted::Endpoint(name) => {
-                self.of_endpoints(|found| found.key.kind == Kind::HostEndpoint && found.key.name == name)
-            }
+            Wanted::Endpoint(name) => self
+                .of_endpoints(side, |found| found.key.kind == Kind::HostEndpoint && found.key.name == name),
             Wanted::Selector(text) => {
                 let Ok(selector) = Selector::from_str(text) else { return End::default() };
-                self.of_endpoints(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
+                self.of_endpoints(side, |found| {
+                    selector.matches_with(&|label| found.labels.get(label).copied())
+                })
             }
         }
     }
 
-    fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
+    fn of_endpoints(&self, side: Side, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
         let mut end = End::default();
         for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
             let mut addresses: Vec<IpAddr> =
@@ -138,13 +153,23 @@ impl<'a> Ends<'a> {
                 _ if !endpoint.nets.is_empty() => {}
                 None => end.unknown = Some(endpoint.key.clone()),
                 // Until the host has reported its addresses, a write must not open it without a test.
-                Some(host) => {
-                    addresses = self.tracer.addresses_of(host);
-                    if addresses.is_empty() {
-                        end.unreported = Some(endpoint.key.clone());
-                    }
+                Some(host) => addresses = self.tracer.addresses_of(host),
+            }
+
+            let mut is_unreported = endpoint.nets.is_empty() && addresses.is_empty();
+            if let (Side::Client, Some(host)) = (side, endpoint.protected_host) {
+                if self.tracer.awaits_site(host, &endpoint.labels) {
+                    addresses.clear();
+                    is_unreported = true;
+                } else {
+                    addresses = self.tracer.client_addresses(host, addresses);
+                    is_unreported &= addresses.is_empty();
                 }
             }
+            if is_unreported && endpoint.protected_host.is_some() {
+                end.unreported = Some(endpoint.key.clone());
+            }
+
             for missing in
                 [4, 6].into_iter().filter(|wanted| addresses.iter().all(|found| version(found) != *wanted))
             {

@@ -23,7 +23,7 @@ use appliance_resources::{AnyResource, Kind, OnFailure, PolicyTest, PolicyTestCa
 
 use self::boundaries::Boundaries;
 use self::case::Case;
-use self::ends::Ends;
+use self::ends::{Ends, Side};
 use self::outcome::Outcome;
 use crate::tracer::{Comparison, Tracer};
 
@@ -127,7 +127,9 @@ impl<'a> Check<'a> {
         let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state, boundaries));
         let own_cases = || cases(after).take(positions.end).skip(positions.start);
         // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
-        let ends = own_cases().take_while(|_| may_continue()).flat_map(|(.., spec)| [&spec.from, &spec.to]);
+        let ends = own_cases()
+            .take_while(|_| may_continue())
+            .flat_map(|(.., spec)| [(Side::Client, &spec.from), (Side::Server, &spec.to)]);
         let addresses = ends_after.addresses(ends);
         let first = addresses.len() * positions.start / count(after).max(1);
         for address in addresses.iter().skip(first).take_while(|_| may_continue()) {

@@ -10,11 +10,37 @@ use appliance_resources::{Kind, ObjectMeta, Rule, Selector};
 
 use super::Tracer;
 use super::route::{Hop, Route};
+use crate::evaluator::AllLabels;
 
 impl Tracer {
     /// How the members see a host.
     pub fn visibility(&self, node: &str) -> Visibility {
         self.topology.visibility(node).cloned().unwrap_or_default()
+    }
+
+    /// The addresses that stand for a host as a client. `own` are those of its endpoint.
+    ///
+    /// A trace from a private address passes the NAT router only if the address identifies the host. But many sites have the same
+    /// ones, and those of a restricted host are not verified. Then the address of the site stands for the host.
+    pub(crate) fn client_addresses(&self, host: &str, mut own: Vec<IpAddr>) -> Vec<IpAddr> {
+        let Some(Visibility::Translated(site)) = self.topology.visibility(host) else { return own };
+
+        let count = own.len();
+        own.retain(|address| self.hosts_with(*address).all(|owner| owner == host));
+        if own.is_empty() || own.len() < count {
+            own.extend(site);
+        }
+        own
+    }
+
+    /// Whether `site-of:` selects an endpoint of a host that is not a member yet, so that the address of its site is not known.
+    pub(crate) fn awaits_site(&self, host: &str, labels: &AllLabels<'_>) -> bool {
+        let sets = || self.objects().of_kind(Kind::GlobalNetworkSet);
+        let selectors =
+            || sets().filter_map(|(_, set)| set.meta().annotations.get(SITES_OF)?.parse::<Selector>().ok());
+
+        self.topology.visibility(host).is_none()
+            && selectors().any(|selector| selector.matches_with(&|key| labels.get(key).copied()))
     }
 
     /// The hosts that these rules of `node` name, but do not identify: by their own addresses, or by a site that is unknown.

@@ -29,6 +29,12 @@ const OTHER_ARCHIVES: [&[u8]; 4] = [b"PK\x03\x04", b"\xfd7zXZ", b"\x28\xb5\x2f\x
 /// A decoded JSON value needs much more memory than its text, so a document can have one for so many bytes of the limit.
 const BYTES_PER_JSON_VALUE: usize = 16;
 
+/// Upper limit for the skipped lines of a file. The file is read again after each.
+const SKIPPED_LINES_MAX: usize = 10;
+
+/// After the first one, a file needs so many networks for each skipped line.
+const NETS_PER_SKIPPED_LINE: usize = 10;
+
 /// The content of a file.
 #[derive(Debug)]
 pub struct ListFile {
@@ -36,24 +42,80 @@ pub struct ListFile {
     pub nets: Vec<IpNet>,
     /// What may be a mistake. The text follows the name of the file.
     pub warning: Option<String>,
+    /// Which lines were skipped. The text follows the name of the file.
+    pub skipped: Option<String>,
+}
+
+/// What happens to a line that is no entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BadLines {
+    /// The file is refused.
+    Refuse,
+    /// A few are left out. With many, the file is probably damaged or has another format, so it is refused.
+    Skip,
+}
+
+impl BadLines {
+    /// The meaning of `--skip-bad-lines`.
+    pub fn skipped_if(flag: bool) -> BadLines {
+        if flag { BadLines::Skip } else { BadLines::Refuse }
+    }
 }
 
 /// Reads a file that has at most `bytes_max` bytes, also when it is unpacked.
-pub fn parse(bytes: &[u8], bytes_max: usize) -> Result<ListFile, FileError> {
+pub fn parse(bytes: &[u8], bytes_max: usize, bad_lines: BadLines) -> Result<ListFile, FileError> {
     if bytes.len() > bytes_max {
         return Err(FileError::of_file(format!("has more than {bytes_max} bytes")));
     }
     let text = if bytes.starts_with(GZIP) { decode(&unpack(bytes, bytes_max)?)? } else { decode(bytes)? };
+
+    match read(&text, bytes_max) {
+        // The errors of a saved set are about its meaning, such as an exception that the list would lose.
+        Err(first) if bad_lines == BadLines::Skip && !ipset::is_saved_set(&text) => {
+            read_without_bad_lines(text, bytes_max, first)
+        }
+        result => result,
+    }
+}
+
+fn read(text: &str, bytes_max: usize) -> Result<ListFile, FileError> {
     let mut collector = Collector::default();
     if text.trim_start().starts_with(['{', '[']) {
-        json::read(&text, bytes_max / BYTES_PER_JSON_VALUE, &mut collector)?;
-    } else if ipset::is_saved_set(&text) {
-        ipset::read(&text, &mut collector)?;
+        json::read(text, bytes_max / BYTES_PER_JSON_VALUE, &mut collector)?;
+    } else if ipset::is_saved_set(text) {
+        ipset::read(text, &mut collector)?;
     } else {
-        table::read(&text, &mut collector)?;
+        table::read(text, &mut collector)?;
     }
     let warning = collector.warning();
-    Ok(ListFile { nets: collector.finish()?, warning })
+    Ok(ListFile { nets: collector.finish()?, warning, skipped: None })
+}
+
+/// Empties each line that has an error, until the rest is a list. `first` is the error of the whole text.
+fn read_without_bad_lines(
+    mut text: String,
+    bytes_max: usize,
+    first: FileError,
+) -> Result<ListFile, FileError> {
+    let Some(first_line) = first.line else { return Err(first) };
+    let mut bad_line = first_line;
+
+    for count in 1..=SKIPPED_LINES_MAX {
+        let lines = (1..).zip(text.split_inclusive('\n'));
+        text = lines.map(|(number, line)| if number == bad_line { "\n" } else { line }).collect();
+
+        match read(&text, bytes_max) {
+            Ok(file) if file.nets.len() >= (count - 1) * NETS_PER_SKIPPED_LINE => {
+                let lines = if count == 1 { "a bad line".to_owned() } else { format!("{count} bad lines") };
+                let skipped =
+                    format!("has {lines}, which the list leaves out; line {first_line}: {}", first.why);
+                return Ok(ListFile { skipped: Some(skipped), ..file });
+            }
+            Err(FileError { line: Some(line), .. }) => bad_line = line,
+            Ok(_) | Err(_) => break,
+        }
+    }
+    Err(FileError::at(first_line, format!("{}; too much of the file is bad for --skip-bad-lines", first.why)))
 }
 
 fn unpack(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, FileError> {

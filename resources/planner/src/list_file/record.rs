@@ -16,8 +16,8 @@ const UNCLEAR: &str = "has two addresses or more, and their meaning is not clear
 /// Why a file is refused.
 #[derive(Debug)]
 pub struct FileError {
-    line: Option<usize>,
-    why: String,
+    pub(super) line: Option<usize>,
+    pub(super) why: String,
 }
 
 impl FileError {

@@ -6,12 +6,12 @@ use appliance_resources::rule::cidr::net_text;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::parse;
+use super::{BadLines, parse};
 
 const BYTES_MAX: usize = 1_000;
 
 fn read(file: impl AsRef<[u8]>) -> String {
-    match parse(file.as_ref(), BYTES_MAX) {
+    match parse(file.as_ref(), BYTES_MAX, BadLines::Refuse) {
         Ok(file) => file.nets.iter().map(net_text).collect::<Vec<_>>().join(" "),
         Err(error) => error.describe("").trim_start_matches([':', ' ']).to_owned(),
     }
@@ -128,7 +128,10 @@ fn number_without_a_name_is_no_length() {
 
 #[test]
 fn host_bits_cause_a_warning() {
-    let warning = parse(b"192.0.2.9/24\n198.51.100.1 255.255.255.0", BYTES_MAX).unwrap().warning.unwrap();
+    let warning = parse(b"192.0.2.9/24\n198.51.100.1 255.255.255.0", BYTES_MAX, BadLines::Refuse)
+        .unwrap()
+        .warning
+        .unwrap();
     assert_eq!(
         warning,
         "has host bits in 2 of its entries; for example, 192.0.2.9/24 counts as 192.0.2.0/24"
@@ -145,7 +148,33 @@ fn gzip_must_be_complete_and_within_the_limit() {
     let packed = pack("192.0.2.1\n");
     assert_eq!(read([packed.clone(), pack("192.0.2.2\n")].concat()), "192.0.2.1 192.0.2.2");
     for length in 0..packed.len() {
-        assert!(parse(&packed[..length], BYTES_MAX).is_err(), "{length}");
+        assert!(parse(&packed[..length], BYTES_MAX, BadLines::Refuse).is_err(), "{length}");
     }
     assert_eq!(read(pack(&"192.0.2.1\n".repeat(101))), "has more than 1000 bytes when it is unpacked");
+}
+
+#[test]
+fn few_bad_lines_are_skipped_on_request_and_reported() {
+    let skipping = |file: &str| match parse(file.as_bytes(), BYTES_MAX, BadLines::Skip) {
+        Ok(file) => format!("{} {}", file.nets.len(), file.skipped.unwrap_or_default()),
+        Err(error) => error.describe("f"),
+    };
+    let ten: String = (1..=10).map(|number| format!("192.0.2.{number}\r\n")).collect();
+
+    for (file, expected) in [
+        (
+            "192.0.2.1\n192.0.2.300\n".to_owned(),
+            "1 has a bad line, which the list leaves out; line 2: \"192.0.2.300\" is no",
+        ),
+        (format!("1.2.3.4.5\n{ten}192.0.2"), "10 has 2 bad lines, which the list leaves out; line 1:"),
+        (
+            "{\"ip\": \"192.0.2.1\"}\n{\"ip\": 192.0.2.2}\n{\"ip\": \"192.0.2.3\"}\n".to_owned(),
+            "2 has a bad line",
+        ),
+        ("<html>\n192.0.2.1\n</html>\n".to_owned(), "too much of the file is bad"),
+        (format!("{ten}{}", "oops\n".repeat(11)), "f:11: \"oops\" is no address, network or range; too much"),
+        ("add s 192.0.2.0/24\nadd s 192.0.2.1 nomatch\n".to_owned(), "f:2: has an exception"),
+    ] {
+        assert!(skipping(&file).contains(expected), "{file:?}: {}", skipping(&file));
+    }
 }

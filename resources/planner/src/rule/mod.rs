@@ -231,6 +231,14 @@ impl Rules {
             let flag = if self.common.direction == PolicyType::Ingress { "--to" } else { "--from" };
             return Err(format!("{flag} has hosts and addresses; use one command for each").into());
         }
+        let names = ends.other.domains.len().max(ends.forwarded_to.domains.len());
+        if names > domain::PATTERNS_MAX {
+            return Err(format!(
+                "the rule has {names} DNS names, and the limit is {}; use a pattern such as *.example.org, or a second rule",
+                domain::PATTERNS_MAX
+            )
+            .into());
+        }
         if let Some(list) = &self.list {
             list.replace(source, plan, Purpose::Rules)?;
             if self.end.is_some() && plan.changes().any(|step| step.version != 0) {

@@ -7,14 +7,15 @@ use appliance_resources::protection::endpoint_key;
 use appliance_resources::{ListSourceSpec, ResourceKey};
 use ipnet::IpNet;
 
-use crate::block::Block;
+use crate::block::{self, Block};
 use crate::list::{List, Purpose};
+use crate::list_source::part_prefix;
 use crate::plan::{Operation, Plan};
 use crate::protect::{Protect, SshSearch, open_to_all};
 use crate::rule::Rules;
 
 /// Upper limit for the rules and blocks of a file. One revision has room for these and for the objects of the hosts.
-const ENTRIES_MAX: usize = 25_000;
+pub const ENTRIES_MAX: usize = 25_000;
 
 /// A request to make the cluster equal to a file.
 #[derive(Debug, Default)]
@@ -59,11 +60,17 @@ impl RulesFile {
     pub(crate) fn check_size(&self) -> Result<(), String> {
         let rules: usize = self.rules.iter().map(|rules| rules.value.ports.len()).sum();
         if rules + self.blocks.len() > ENTRIES_MAX {
-            return Err(format!(
-                "the file has more than {ENTRIES_MAX} rules and blocks; use lists, labels or ranges"
-            ));
+            return Err(too_many_entries());
         }
         Ok(())
+    }
+
+    /// The line that writes the network set with this name, as a block or as a part of a list.
+    pub fn line_of_set(&self, name: &str) -> Option<u64> {
+        let of_block = self.blocks.iter().find(|(net, _)| block::key(**net, None).name == name);
+        let of_list = || self.lists.iter().find(|(list, _)| name.starts_with(&part_prefix(list)));
+
+        of_block.map(|(_, line)| *line).or_else(|| of_list().map(|(_, list)| list.line))
     }
 
     /// Whether a line protects this member.
@@ -162,6 +169,11 @@ impl RulesFile {
     }
 }
 
+/// The error for a file beyond [`ENTRIES_MAX`].
+pub fn too_many_entries() -> String {
+    format!("the file has more than {ENTRIES_MAX} rules and blocks; use lists, labels or ranges")
+}
+
 /// An error with the number of its line.
 pub fn at_line(line: u64, why: &str) -> String {
     format!("line {line}: {why}")
@@ -170,5 +182,6 @@ pub fn at_line(line: u64, why: &str) -> String {
 /// A command never takes `--public-only` away from the same URLs, because a Deny rule may rely on it.
 fn has_same_source(stored: &ListSourceSpec, wanted: &ListSourceSpec) -> bool {
     (&stored.urls, stored.period(), stored.block) == (&wanted.urls, wanted.period(), wanted.block)
+        && stored.skip_bad_lines == wanted.skip_bad_lines
         && (stored.public_only || stored.block || !wanted.public_only)
 }

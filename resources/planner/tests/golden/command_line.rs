@@ -79,7 +79,7 @@ fn add_flag(fields: &mut Value, schema: &Value, flag: &str, mut value: impl FnMu
         "no-reject" => fields["reject"] = false.into(),
         "url" => push(&mut fields["download"]["urls"], value()),
         "every" => fields["download"]["every"] = value().into(),
-        "accept" | "public-only" if schema["download"].is_object() => {
+        "accept" | "public-only" | "skip-bad-lines" if schema["download"].is_object() => {
             fields["download"][camel_case(flag)] = true.into();
         }
         "addresses" => value().split(',').for_each(|address| push(&mut fields["addresses"], address)),

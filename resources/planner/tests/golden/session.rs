@@ -183,7 +183,11 @@ impl Case {
 
         for url in &list.origin.spec().unwrap().urls {
             let file = self.downloads.get(url).unwrap_or_else(|| panic!("no step serves {url}"));
-            list.nets.extend(list_file::parse(file.as_bytes(), DOWNLOAD_BYTES_MAX).unwrap().nets);
+            list.nets.extend(
+                list_file::parse(file.as_bytes(), DOWNLOAD_BYTES_MAX, list_file::BadLines::Refuse)
+                    .unwrap()
+                    .nets,
+            );
         }
         list.nets.sort_unstable();
         list.nets.dedup();

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use appliance_planner::rules_file::at_line;
+use appliance_planner::nets::NETS_MAX;
+use appliance_planner::rules_file::{ENTRIES_MAX, at_line, too_many_entries};
 use appliance_resources::command::{SyncLine, UnprotectSpec};
 use appliance_resources::{Action, text};
 use clap::error::ErrorKind;
@@ -20,6 +21,13 @@ use crate::usage::{self, Usage};
 
 /// Upper limit for a file.
 const FILE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Upper limit for the commands that are read, so that no file can exhaust the memory. The node has the exact limit, which counts neither
+/// hosts nor repeated lines.
+const COMMANDS_MAX: usize = 2 * ENTRIES_MAX;
+
+/// The same for the networks in the files of all lists.
+const ADDRESSES_MAX: usize = 2 * NETS_MAX;
 
 /// The bad lines that one run names.
 const ERRORS_MAX: usize = 20;
@@ -44,10 +52,27 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
     let mut parser =
         Parser { commands: FileCommand::command(), folder: path.parent().unwrap_or(Path::new("")) };
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
+    let mut addresses = 0;
     for Line { number, words, hint } in words::split(&text) {
+        let too_much = if lines.len() + errors.len() == COMMANDS_MAX {
+            Some(too_many_entries())
+        } else if words.as_ref().is_ok_and(|words| words.len() > COMMANDS_MAX) {
+            Some(format!("the command has more than {COMMANDS_MAX} words; put addresses into lists"))
+        } else {
+            (addresses > ADDRESSES_MAX)
+                .then(|| format!("the lists of the file have more than {ADDRESSES_MAX} networks"))
+        };
+        if let Some(why) = too_much {
+            errors.insert(0, format!("{name}, {}\n", at_line(number, &why)));
+            break;
+        }
+
         let place = format!("{name}, line {number}");
         match words.map_err(CommandError).and_then(|words| parser.line(&words, &place, env)) {
-            Ok(line) => lines.push(SyncLine { number, ..line }),
+            Ok(line) => {
+                addresses += count_addresses(&line);
+                lines.push(SyncLine { number, ..line });
+            }
             Err(CommandError(why)) => {
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
                 errors.push(format!("{name}, {}{hint}\n", at_line(number, &why)));
@@ -65,6 +90,12 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
         );
     }
     Ok((name, lines))
+}
+
+/// Each line with `-f` has the content of its file.
+fn count_addresses(line: &SyncLine) -> usize {
+    let of_rules = line.allow.iter().chain(&line.deny).map(|rule| rule.addresses.iter().flatten().count());
+    of_rules.chain(line.block.iter().map(|block| block.addresses.len())).sum()
 }
 
 impl Parser<'_> {

@@ -15,36 +15,56 @@ pub(super) struct Line {
     pub(super) hint: Option<String>,
 }
 
-/// The lines that have a command.
-pub(super) fn split(text: &str) -> Vec<Line> {
-    let (mut lines, mut pending) = (Vec::new(), None);
-    for (line, number) in text.lines().zip(1..) {
-        let (first, mut joined) = pending.take().unwrap_or((number, String::new()));
-        // An editor does not show a blank after the backslash.
-        let line = line.trim_end();
-        match line.strip_suffix('\\') {
-            Some(start) if !ends_in_comment(&format!("{joined}{start}")) => {
-                joined.push_str(start);
-                pending = Some((first, joined));
-            }
-            _ => {
-                joined.push_str(line);
-                lines.push(Line { number: first, words: words(&joined), hint: lookalike(&joined) });
+/// The lines that have a command. Each is read only when the caller takes it, so that the caller can stop at a limit.
+pub(super) fn split(text: &str) -> impl Iterator<Item = Line> {
+    let mut lines = text.lines().zip(1..).peekable();
+    let commands = std::iter::from_fn(move || {
+        let number = lines.peek()?.1;
+        let mut joined = String::new();
+        let mut scanner = Scanner::default();
+
+        for (line, _) in lines.by_ref() {
+            // An editor does not show a blank after the backslash.
+            let line = line.trim_end();
+            match line.strip_suffix('\\') {
+                Some(start) if !scanner.ends_in_comment(start) => joined.push_str(start),
+                _ => {
+                    joined.push_str(line);
+                    return Some(Line { number, words: words(&joined), hint: lookalike(&joined) });
+                }
             }
         }
-    }
-    if let Some((number, _)) = pending {
         let why = "the file ends after a backslash, so it may have been cut off".to_owned();
-        lines.push(Line { number, words: Err(why), hint: None });
-    }
-    lines.retain(|line| !line.words.as_ref().is_ok_and(Vec::is_empty));
-    lines
+        Some(Line { number, words: Err(why), hint: None })
+    });
+    commands.filter(|line| !line.words.as_ref().is_ok_and(Vec::is_empty))
 }
 
-/// A backslash at the end of a comment continues nothing.
-fn ends_in_comment(text: &str) -> bool {
-    let words = shlex::split(text);
-    words.is_some() && words == shlex::split(&format!("{text} word"))
+/// Follows the quotes of one command over its lines, to find out where a comment begins.
+#[derive(Default)]
+struct Scanner {
+    quote: Option<char>,
+    is_escaped: bool,
+    is_in_word: bool,
+}
+
+impl Scanner {
+    /// Reads the next part of the command. A backslash at the end of a comment continues nothing.
+    fn ends_in_comment(&mut self, text: &str) -> bool {
+        for letter in text.chars() {
+            let is_escaped = std::mem::take(&mut self.is_escaped);
+            match (self.quote, letter) {
+                _ if is_escaped => {}
+                (None | Some('"'), '\\') => self.is_escaped = true,
+                (Some(quote), _) if quote == letter => self.quote = None,
+                (None, '"' | '\'') => self.quote = Some(letter),
+                (None, '#') if !self.is_in_word => return true,
+                _ => {}
+            }
+            self.is_in_word = is_escaped || !matches!(letter, ' ' | '\t');
+        }
+        false
+    }
 }
 
 fn words(line: &str) -> Result<Vec<String>, String> {
@@ -69,10 +89,8 @@ mod tests {
     use super::*;
 
     fn check(text: &str, expected: &[(u64, Result<&str, &str>)]) {
-        let found: Vec<_> = split(text)
-            .into_iter()
-            .map(|line| (line.number, line.words.map(|words| words.join("|"))))
-            .collect();
+        let found: Vec<_> =
+            split(text).map(|line| (line.number, line.words.map(|words| words.join("|")))).collect();
         let found: Vec<_> =
             found.iter().map(|(number, words)| (*number, words.as_deref().map_err(String::as_str))).collect();
         assert_eq!(found, expected, "{text:?}");
@@ -87,6 +105,11 @@ mod tests {
         );
         check("# allow 80 \\\nallow 81 # c:\\\nallow 82", &[(2, Ok("allow|81")), (3, Ok("allow|82"))]);
         check("allow --comment \"$HOME \\\n* x\"", &[(1, Ok("allow|--comment|$HOME * x"))]);
+    }
+
+    #[test]
+    fn only_a_hash_at_the_beginning_of_a_word_ends_a_continuation() {
+        check("a b#c \\\n' #\\\n' \\ #\\\n d #\\\ne", &[(1, Ok("a|b#c| #| #|d")), (5, Ok("e"))]);
     }
 
     #[test]
