@@ -7,7 +7,8 @@ use super::screen::{Mark, Screen, Tone};
 use super::words::left;
 
 /// How each result of the node begins, and how it reads after a change and after a dry run.
-const RESULTS: [(&str, &str, &str); 13] = [
+const RESULTS: [(&str, &str, &str); 14] = [
+    ("Imported:", "Imported", "Would import"),
     ("Protected:", "Protected", "Would protect"),
     ("Observed:", "Observing", "Would observe"),
     ("Not protected any more:", "Opened all ports of", "Would open all ports of"),
@@ -23,8 +24,9 @@ const RESULTS: [(&str, &str, &str); 13] = [
     ("The cluster follows the file:", "The cluster follows the file:", "The cluster would follow the file:"),
 ];
 
-/// The result for each policy of an import, whose rules the command has listed before.
-const ORDERED_RULES: &str = "Ordered rules:";
+/// The beginnings of the results for the rules of an import.
+const IMPORTED_RULES: [&str; 6] =
+    ["Allowed:", "Denied:", "Blocked:", "Already allowed:", "Already denied:", "Ordered rules:"];
 
 /// Whether a change is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +39,7 @@ pub(crate) enum Made {
 /// The messages of the node about a command.
 pub(crate) fn results(screen: Screen, messages: &[String], made: Made, now: Time) -> Page {
     let mut page = Page::new(screen);
-    for message in messages.iter().filter(|message| !message.starts_with(ORDERED_RULES)) {
+    for message in messages {
         let message = with_end_last(message, now);
         let known =
             RESULTS.iter().find_map(|(start, done, would)| Some((done, would, message.strip_prefix(start)?)));
@@ -52,6 +54,17 @@ pub(crate) fn results(screen: Screen, messages: &[String], made: Made, now: Time
         }
     }
     page
+}
+
+/// An import has listed its rules before it asks, so its result only says that they are there.
+pub(crate) fn without_imported_rules(messages: &[String]) -> Vec<String> {
+    let is_rule = |message: &&String| IMPORTED_RULES.iter().any(|start| message.starts_with(start));
+
+    let mut shown = Vec::from_iter(messages.iter().filter(|message| !is_rule(message)).cloned());
+    if messages.iter().filter(is_rule).any(|message| !message.starts_with("Already")) {
+        shown.push("Imported: the rules above".to_owned());
+    }
+    shown
 }
 
 /// One sentence about something that has succeeded.

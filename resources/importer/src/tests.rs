@@ -132,6 +132,7 @@ fn rules_of_programs_stay_with_them_and_open_nothing() {
         -A FORWARD -j KUBE-FORWARD
         -A FORWARD -j DOCKER-BLOCK
         -A FORWARD -j DOCKER
+        -A ts-forward -i tailscale0 -j MARK --set-xmark 0x40000/0xff0000
         -A ts-forward -m mark --mark 0x40000/0xff0000 -j ACCEPT
         -A KUBE-FORWARD -m mark --mark 0x4000/0x4000 -j ACCEPT
         -A DOCKER-BLOCK -i eth0 -j DROP
@@ -175,11 +176,105 @@ fn limit_keeps_its_rate() {
 }
 
 #[test]
+fn list_of_recent_clients_is_a_limit_only_with_both_of_its_rules() {
+    let record = "-A INPUT -p tcp --dport 80 -m recent --name a --set";
+    let count = "-A INPUT -p tcp --dport 80 -m recent --name a --update --seconds 60 --hitcount 5 -j DROP";
+    let accept = "-A INPUT -p tcp --dport 80 -j ACCEPT";
+    let import = |rules: &[&str]| of_rules(&rules.join("\n"), "");
+
+    for limit in
+        [&[record, count, accept][..], &[count, record, accept], &[count, &format!("{record} -j ACCEPT")]]
+    {
+        assert!(import(limit).unwrap().contains("--limit 5/1m"), "{limit:?}");
+    }
+
+    let trap = "-A INPUT -p tcp --dport 23 -m recent --name a --set -j DROP";
+    for other in [
+        &[count, accept][..],
+        &[count, trap, accept],
+        &[record, count, trap, accept],
+        &[count, accept, record],
+        &[&record.replace(" a ", " b "), count, accept],
+        &[record, &count.replace("hitcount 5", "hitcount 1"), accept],
+        &[record, &count.replace("-j", "--mask 255.255.255.0 -j"), accept],
+    ] {
+        assert!(import(other).unwrap_err().contains("--hitcount"), "{other:?}");
+    }
+}
+
+#[test]
+fn set_that_a_rule_fills_is_unknown() {
+    let rules = "*filter\n-A INPUT -m set --match-set a src -j DROP\n-A INPUT -j SET --add-set a src\nCOMMIT";
+    let error = import(&[("rules.v4", rules), ("ipsets", "create a hash:ip")], "").unwrap_err();
+
+    assert!(error.contains("--match-set a"), "{error}");
+}
+
+#[test]
+fn ports_have_the_names_of_the_system_for_their_protocol() {
+    let rules = "*filter\n:INPUT DROP\n-A INPUT -p udp -m multiport --dports chat,talk -j ACCEPT\nCOMMIT";
+    let services = "chat 1/tcp\nchat 2/udp\nother 3/udp talk # chat";
+    let result = import(&[("rules.v4", rules), ("/etc/services", services)], "").unwrap();
+
+    assert!(result.contains("allow 2-3/udp"), "{result}");
+}
+
+#[test]
+fn placeholder_is_a_syntax_error_that_cannot_be_skipped() {
+    for option in [
+        "-s YOUR_IP",
+        "-s x.x.x.x/24",
+        "-d <server>",
+        "-s 10.0.0.300",
+        "-i $WAN",
+        "-s {{ip}}",
+        "-p tcp --dport SSH_PORT",
+    ] {
+        let error = of_rules(&format!("-A INPUT {option} -j ACCEPT"), "").unwrap_err();
+
+        assert!(
+            error.starts_with("rules.v4:5") && error.contains("syntax error") && !error.contains("--skip"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn zone_keeps_ssh_everywhere_and_needs_no_order() {
+    let zone = |name: &str, ports: &str| {
+        format!(":{name} -\n-A {name} -p tcp -m multiport --dports {ports} -j ACCEPT\n-A {name} -j DROP\n")
+    };
+    let dispatch = "-A INPUT -i eth0 -g public\n-A INPUT -i eth1 -g inner\n-A INPUT -i wg0 -j ACCEPT\n-A INPUT -g public";
+    let of_zones = |inner: &str| {
+        let result =
+            of_rules(&format!("{}{}{dispatch}", zone("public", "22,80"), zone("inner", inner)), "").unwrap();
+        Vec::from_iter(result.lines().filter(|line| !line.contains("::/0")).map(str::to_owned)).join("\n")
+    };
+
+    let with_ssh = of_zones("22,53");
+    assert!(
+        !with_ssh.contains("22/tcp") && !with_ssh.contains('{') && !with_ssh.contains("ssh from"),
+        "{with_ssh}"
+    );
+    assert!(
+        with_ssh.contains("deny 80/tcp --on eth1") && with_ssh.contains("allow 53/tcp --on eth1"),
+        "{with_ssh}"
+    );
+
+    let without_ssh = of_zones("53");
+    assert!(
+        without_ssh.contains("deny 22/tcp --on eth1") && !without_ssh.contains("--on eth0"),
+        "{without_ssh}"
+    );
+}
+
+#[test]
 fn bad_files_are_refused_with_their_cause() {
     for (text, cause) in [
         ("#!/bin/sh\n$IPT -F\n", "shell script"),
         ("iptables -A INPUT -j DROP\n", "shell script"),
         ("", "has no rules"),
+        ("# Table `nat' is incompatible, use 'nft' tool.\n*filter\nCOMMIT", "left out rules"),
         ("*filter\n:INPUT DROP\n", "may be cut off"),
         ("*filter\n-A INPUT -j a\n-A a -j DROP\nCOMMIT", "f:3"),
         ("*filter\n:a -\n-A INPUT -j a\n-A a -j a\nCOMMIT", "a loop"),

@@ -1,4 +1,4 @@
-//! Random scripts for ufw and iptables. They name few addresses and ports, so that their rules overlap.
+//! Random scripts for ufw, iptables and nft. They name few addresses and ports, so that their rules overlap.
 
 use appliance_tests::rng::Rng;
 
@@ -17,6 +17,14 @@ const PORTS: [&str; 6] = ["22", "7001", "7002", "7003", "7001:7002", "22,7003"];
 /// Each chain jumps only to later ones.
 const CHAINS: [&str; 7] = ["INPUT", "INPUT", "OUTPUT", "FORWARD", "one", "two", "three"];
 const BUILT_IN: usize = 4;
+
+/// `iptables -D` cannot find these rules by their text. No probe uses their port.
+const RATE_LIMIT: &str =
+    "-I INPUT -p tcp --dport 7009 -m recent --name slow --update --seconds 9 --hitcount 4 -j DROP
+-I INPUT -p tcp --dport 7009 -m recent --name slow --set\n";
+
+/// Statements that `iptables-save` leaves out, or for which it refuses the table.
+const NATIVE: [&str; 5] = ["", "counter", "ct state new", "meta mark set 1", "ip saddr != @filled-later"];
 
 pub(super) fn ufw(rng: &mut Rng) -> String {
     let mut script = String::new();
@@ -64,6 +72,9 @@ pub(super) fn iptables(rng: &mut Rng) -> String {
             for _ in 0..rules {
                 script += &rule(rng, table, addresses);
             }
+            if table == "filter" && rng.percent(40) {
+                script += RATE_LIMIT;
+            }
             script += "COMMIT\n";
         }
         script += "END\n";
@@ -75,6 +86,33 @@ pub(super) fn iptables(rng: &mut Rng) -> String {
             &format!("iptables -t nat -A PREROUTING -i eth0 -d 172.17.0.1 -p tcp --dport 7002 -j {target}\n");
     }
     script
+}
+
+/// Rules of iptables, and rules of nft in the same chains.
+pub(super) fn iptables_and_nft(rng: &mut Rng) -> String {
+    let mut script = iptables(rng) + "nft -f - <<END\nadd set ip filter filled-later { type ipv4_addr; }\n";
+    for _ in 0..1 + rng.below(5) {
+        let position = rng.choose(&["add", "insert"]);
+        let chain = rng.choose(&CHAINS);
+        let sources = rng.choose(&["172.17.5.7, 172.17.0.2", "172.17.5.0/24, 198.51.100.2"]);
+        let ports = rng.choose(&["tcp dport 7001", "udp dport { 7001, 7003 }", "tcp dport { 22, 7002 }"]);
+        let native = rng.choose(&NATIVE);
+        let verdict = rng.choose(&["accept", "accept", "drop"]);
+
+        script += &format!(
+            "{position} rule ip filter {chain} ip saddr {{ {sources} }} {ports} {native} {verdict}\n"
+        );
+    }
+
+    if rng.percent(50) {
+        script += "add chain ip filter own { type filter hook input priority 5; }\nadd rule ip filter own udp dport 7002 drop\n";
+    }
+    if rng.percent(50) {
+        script += "table inet off { flags dormant; chain input { type filter hook input priority 0; policy drop; }; }\n";
+    }
+
+    // In a chain that iptables cannot print, nft does not translate `-m recent` either.
+    script.replace(RATE_LIMIT, "") + "END\n"
 }
 
 fn rule(rng: &mut Rng, table: &str, addresses: &[&str]) -> String {

@@ -16,6 +16,7 @@ fn import_that_narrows_ssh_elsewhere_is_a_trial_and_a_rollback_undoes_it() {
     };
     cluster.eventually("the Node", || ctl(0, "label node h2 role=web", "").code, |code| *code == 0);
     assert!(ctl(device, "import -f - --yes", RULES).failure().contains("restricted"));
+    assert!(ctl(device, "import -f - --commands", RULES).success().contains("allow 8055/tcp"));
 
     let many: String = (1..400).map(|port| format!("-A INPUT -p udp --dport {port} -j ACCEPT\n")).collect();
     let refusal =

@@ -7,6 +7,8 @@ use super::router::Router;
 
 const CONFIGURATIONS: u64 = 3;
 
+const BACKENDS: [&str; 3] = ["nft", "nft", "legacy"];
+
 /// The chains of Docker for a container at eth1, one of fail2ban, and NAT of the user.
 const NEIGHBOURS: &str = "iptables-restore --noflush <<END
 *filter
@@ -26,7 +28,7 @@ COMMIT
 END
 ";
 
-fn switch_random(generate: fn(&mut Rng) -> String, sources: &[&str]) {
+fn switch_random(generate: fn(&mut Rng) -> String, backends: &[&str], sources: &[&str]) {
     let (first, count) = (
         seed(),
         std::env::var("APPLIANCE_CONFIGURATIONS")
@@ -36,9 +38,11 @@ fn switch_random(generate: fn(&mut Rng) -> String, sources: &[&str]) {
         let mut rng = Rng::new(seed);
         let script = generate(&mut rng);
         println!("APPLIANCE_SEED={seed} APPLIANCE_CONFIGURATIONS=1\n{script}");
-        let router = Router::new(if rng.percent(30) { "legacy" } else { "nft" });
+        let router = Router::new(rng.choose::<&str>(backends));
         let _ = router
-            .shell(&format!("{script}\niptables-save -c >/run/rules.v4; ip6tables-save >/run/rules.v6"))
+            .shell(&format!(
+                "{script}\niptables-save -c >/run/rules.v4 || true; ip6tables-save >/run/rules.v6"
+            ))
             .success();
         router.switch(rng.choose::<&str>(sources));
     }
@@ -46,12 +50,102 @@ fn switch_random(generate: fn(&mut Rng) -> String, sources: &[&str]) {
 
 #[test]
 fn random_rules_of_ufw_keep_their_verdicts() {
-    switch_random(generate::ufw, &["", "-f /etc/ufw/user.rules"]);
+    switch_random(generate::ufw, &BACKENDS, &["", "-f /etc/ufw/user.rules"]);
 }
 
 #[test]
 fn random_rules_of_iptables_keep_their_verdicts() {
-    switch_random(generate::iptables, &["", "-f /run/rules.v4"]);
+    switch_random(generate::iptables, &BACKENDS, &["", "-f /run/rules.v4"]);
+}
+
+#[test]
+fn random_tables_of_both_iptables_and_nft_keep_their_verdicts() {
+    switch_random(generate::iptables_and_nft, &["nft"], &[""]);
+}
+
+#[test]
+fn native_rules_beside_ufw_and_containers_keep_their_sets() {
+    let router = Router::new("nft");
+    let native = "nft 'add chain ip filter mine; insert rule ip filter INPUT jump mine
+        add rule ip filter mine ct state new ip saddr { 172.17.5.7, 172.17.5.8 } tcp dport 7002 meta mark set 1 accept
+        add rule ip nat POSTROUTING ip saddr { 10.8.0.1, 10.8.0.5 } masquerade'";
+    let _ = router
+        .shell(&format!("ufw limit 7009/tcp; ufw allow ssh; ufw --force enable\n{NEIGHBOURS}{native}"))
+        .success();
+
+    let output = router.switch("");
+    assert!(output.contains("allow 7002/tcp --from 172.17.5.7,172.17.5.8"), "{output}");
+
+    let saved = router
+        .shell("unshare --net sh -ec 'nft -f /etc/appliance-import/nat.nft; nft list ruleset'")
+        .success();
+    assert!(saved.contains("10.8.0.5") && !saved.contains("dnat"), "{saved}");
+}
+
+#[test]
+fn steps_remove_rules_that_iptables_cannot_find_by_their_text() {
+    for backend in ["nft", "legacy"] {
+        let router = Router::new(backend);
+        let script = "iptables -A INPUT -p tcp --dport 7009 -m recent --set
+            iptables -A INPUT -p tcp --dport 7009 -m recent --update --seconds 9 --hitcount 4 -j DROP
+            iptables -A INPUT -p tcp --dport 7003 -m connlimit --connlimit-above 3 -m comment --comment 'a/b [c] $*' -j DROP
+            iptables -A INPUT -p tcp --dport 7003 -j DROP";
+        let _ = router.shell(script).success();
+
+        let output = router.switch("");
+        assert!(output.trim_end().ends_with("no other firewall is in force."), "{output}");
+    }
+}
+
+#[test]
+fn zones_of_firewalld_become_commands_that_can_be_removed() {
+    let router = Router::new("nft");
+    let stock = "<zone><service name='ssh'/><service name='dhcpv6-client'/><service name='cockpit'/><forward/></zone>";
+    let _daemon = router.firewalls.start_firewalld(stock);
+    let commands = || router.shell("appliance import --commands --ssh-port 22 | grep -v '^#'").success();
+
+    let _ = router.shell("firewall-cmd --add-interface=eth0").success();
+    assert_eq!(
+        commands(),
+        "protect h1 --outgoing open --forward closed\nallow 9090/tcp --to h1 --comment cockpit\nallow any --forward --out-on eth0 --at h1\n"
+    );
+
+    let zones =
+        "ip link add docker0 type bridge; ip address add 10.88.0.1/16 dev docker0; ip link set docker0 up
+        firewall-cmd --zone=trusted --add-interface=docker0; firewall-cmd --add-port=7001/tcp
+        firewall-cmd --zone=internal --add-interface=eth1; firewall-cmd --zone=internal --add-port=7002/udp
+        firewall-cmd --zone=work --add-source=172.17.5.0/25";
+    let _ = router.shell(zones).success();
+    assert!(router.shell("appliance import --dry-run").success().contains("deny 7001/tcp"));
+    let _ = router.shell("firewall-cmd --zone=work --remove-source=172.17.5.0/25").success();
+
+    let rules = commands();
+    assert!(!rules.contains("--ssh-on") && !rules.contains("22/tcp"), "{rules}");
+    router.switch("");
+    for rule in rules.lines().skip(1) {
+        assert!(
+            router.shell(&format!("appliance {rule} --remove")).success().starts_with("Removed"),
+            "{rule}"
+        );
+    }
+    assert!(
+        !router.shell("appliance export | grep -v -e '^#' -e '^protect' || true").success().contains("--")
+    );
+}
+
+#[test]
+fn address_that_ufw_denies_is_explained_and_causes_no_warnings() {
+    let router = Router::new("nft");
+    let _ =
+        router.shell("ufw deny from 172.17.5.7; ufw allow ssh; ufw allow 7001; ufw --force enable").success();
+
+    let output = router.switch("");
+    assert!(
+        output.contains("open to everybody except 172.17.5.7") && output.contains("block 172.17.5.7"),
+        "{output}"
+    );
+    assert_eq!(router.shell("appliance allow 7002").err, "");
+    assert!(router.shell("appliance allow 7003 --from 172.17.5.0/24").err.contains("wins over this rule"));
 }
 
 #[test]

@@ -54,7 +54,9 @@ struct ExposureSpec {
 
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: ExposureSpec = queries::read_spec(call, "Exposure", body)?;
-    if spec.ssh {
+    let is_own = |host: &String| *host == api.options.node_name;
+    let is_for_own_root = call.caller.is_at_socket() && !spec.all && spec.hosts.iter().all(is_own);
+    if spec.ssh && !is_for_own_root {
         // The hosts connect to their own ports for this.
         call.authorise(Verb::Create, &Scope { kind: Kind::HostEndpoint, namespace: None, name: None })?;
     }

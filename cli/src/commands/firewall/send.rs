@@ -180,7 +180,15 @@ impl Command {
         let status = post(&self.client, &self.spec, is_dry_run).await?;
         self.client.outcome().of_command(&status);
         warn(env, &status);
-        Ok(status)
+        Ok(self.without_listed_rules(env, status))
+    }
+
+    /// A terminal shows each rule of an import once. Scripts read the result of each rule from a pipe.
+    fn without_listed_rules(&self, env: &Environment, mut status: CommandStatus) -> CommandStatus {
+        if is_import(&self.spec) && env.console.screen().is_some() {
+            status.messages = views::change::without_imported_rules(&status.messages);
+        }
+        status
     }
 
     /// Starts a trial, and waits for the decision. Calls `report` when the trial is in force, or if there is nothing to try.
@@ -205,13 +213,15 @@ impl Command {
             Ok(CommandStatus { trial: trial @ Some(_), revision, written, deleted, .. })
                 if written.is_empty() && deleted.is_empty() =>
             {
-                CommandStatus { trial, revision, ..self.preview.unwrap_or_default() }
+                CommandStatus { trial, revision, ..self.preview.take().unwrap_or_default() }
             }
             Ok(status) => status,
             Err(error) => return start::failed(env, error),
         };
         self.client.outcome().of_command(&status);
         warn(env, &status);
+
+        let status = self.without_listed_rules(env, status);
         let Some(name) = status.trial.clone() else {
             report(env, &status);
             return check_unblocked(&status).map(|()| ExitStatus::Success);
@@ -225,6 +235,10 @@ impl Command {
         let exit = start::follow(env, &self.client, flags, &started, |env| report(env, &status)).await?;
         check_unblocked(&status).map(|()| exit)
     }
+}
+
+fn is_import(spec: &CommandSpec) -> bool {
+    spec.protect.as_ref().is_some_and(|protect| protect.with.is_some())
 }
 
 fn has_long_list(rule: &RuleSpec) -> bool {
@@ -251,9 +265,7 @@ fn activity(spec: &CommandSpec, is_dry_run: bool) -> String {
     match &spec.sync {
         _ if downloads => "the cluster downloads the list".to_owned(),
         Some(file) => format!("{verb} the {} lines of the file", file.lines.len()),
-        None if spec.protect.as_ref().is_some_and(|protect| protect.with.is_some()) => {
-            format!("{verb} the imported rules")
-        }
+        None if is_import(spec) => format!("{verb} the imported rules"),
         None => format!("{verb} the change"),
     }
 }

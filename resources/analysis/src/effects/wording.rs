@@ -74,6 +74,7 @@ impl Wording<'_> {
                 self.quoted(earlier),
                 self.removal(new, ". To remove the new rule")
             ),
+            Finding::Overridden(policy) if self.is_expected_to_win(policy) => return None,
             Finding::Overridden(policy) => about(policy, format!("wins over this rule for {these}")),
             Finding::ClosedTier(tier) => {
                 format!("the tier {tier} comes first, and denies {these} at its end; add a Pass rule to it")
@@ -101,6 +102,15 @@ impl Wording<'_> {
             }
         };
         Some(message)
+    }
+
+    /// A rule for everybody is not meant for the addresses that a `deny` of all ports shuts out.
+    fn is_expected_to_win(&self, policy: &ResourceKey) -> bool {
+        let is_for_any_address =
+            |stated: &ResourceKey| self.rule(stated).is_none_or(|rule| rule.is_for_any_address());
+
+        self.rule(policy).is_some_and(|rule| rule.shuts_out_addresses())
+            && self.statement.rules.keys().filter(|stated| *stated != policy).all(is_for_any_address)
     }
 
     fn cause(&self, cause: &Cause, verdict: Verdict) -> String {

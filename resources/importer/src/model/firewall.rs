@@ -15,12 +15,16 @@ use super::packets::{Field, ICMP_V6, PING};
 /// The characters of a rule in a message.
 const QUOTED_MAX: usize = 300;
 
+pub(crate) const SIX_TO_FOUR_NOTE: &str = "The rule of firewalld against invalid 6to4 addresses is left out.";
+
 /// The rules of all other firewalls of a host.
 #[derive(Debug, Default)]
 pub struct Firewall {
     pub(crate) tables: Vec<Table>,
     /// What the readers have assumed or left out.
     pub(crate) notes: BTreeSet<String>,
+    /// The services of firewalld in use, by a port such as `9090/tcp`.
+    pub(crate) service_names: BTreeMap<String, String>,
 }
 
 /// An `inet` table of nftables appears once for each family.
@@ -39,6 +43,9 @@ pub(crate) enum Backend {
     Iptables(String),
     /// With the table as nft prints it.
     Nft(String),
+    /// The same for a table in the kernel that has rules of nft beside those of iptables or of another program. Neither can be
+    /// deleted or written back as a whole.
+    Shared(String),
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +80,16 @@ pub(crate) struct Rule {
     pub(crate) comment: Option<Rc<str>>,
     /// The program that maintains the rule, also after the switch.
     pub(crate) owner: Option<&'static str>,
+    /// The number by which nft finds the rule. `None` in a table that only iptables has listed.
+    pub(crate) handle: Option<u64>,
+    pub(crate) recent: Option<Recent>,
+}
+
+/// What a rule does with a list of `-m recent`.
+#[derive(Clone, Debug)]
+pub(crate) enum Recent {
+    Records { list: String },
+    Counts { list: String, hits: u32 },
 }
 
 /// A line of the input.
@@ -152,6 +169,10 @@ impl Firewall {
         self.tables.iter().any(Table::denies)
     }
 
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.tables.iter().flat_map(Table::rules)
+    }
+
     pub(crate) fn has_chain(&self, name: &str) -> bool {
         self.tables.iter().any(|table| table.chains.contains_key(name))
     }
@@ -166,6 +187,14 @@ impl Table {
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Rule> {
         self.chains.values().flat_map(|chain| &chain.rules)
+    }
+}
+
+impl Recent {
+    pub(crate) fn list(&self) -> &str {
+        match self {
+            Recent::Records { list } | Recent::Counts { list, .. } => list,
+        }
     }
 }
 
@@ -265,6 +294,20 @@ impl Condition {
             field,
             all.into_iter().filter(|one| named.contains(one) != is_negated).collect(),
         ))
+    }
+}
+
+/// The note about a named set. Another program can change such a set, and often fills it only after the firewall has started.
+pub(crate) fn note_about_set(name: &str, is_empty: bool) -> String {
+    if is_empty {
+        format!(
+            "The set {name} is empty, and its rules are imported as for an empty set. If a program fills it later, those addresses \
+             are missing: give them to `allow --list` or `block`."
+        )
+    } else {
+        format!(
+            "The set {name} is imported with its present addresses, and later changes to it have no effect."
+        )
     }
 }
 

@@ -8,7 +8,7 @@ use appliance_resources::address::{Family, Ranges};
 use super::system::{Input, System};
 use crate::model::addresses;
 
-/// The sets of permanent addresses. Others are missing, so that their rules are unknown.
+/// The sets of permanent addresses. Those with timeouts and those that a rule fills are missing, so that their rules are unknown.
 #[derive(Default)]
 pub(super) struct Sets(BTreeMap<(Family, String), Ranges>);
 
@@ -22,7 +22,13 @@ impl Sets {
             Some(file) => Some(file),
             None => Input::of_program(system, "ipset", &["save"])?,
         };
-        input.map_or(Ok(Sets::default()), |input| Sets::parse(&input))
+        let mut sets = input.map_or(Ok(Sets::default()), |input| Sets::parse(&input))?;
+
+        let words = Vec::from_iter(rules.text.split_whitespace());
+        for pair in words.windows(2).filter(|pair| ["--add-set", "--del-set"].contains(&pair[0])) {
+            sets.0.retain(|(_, name), _| name != pair[1]);
+        }
+        Ok(sets)
     }
 
     pub(super) fn get(&self, family: Family, name: &str) -> Option<Ranges> {

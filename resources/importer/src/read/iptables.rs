@@ -7,20 +7,61 @@ use appliance_resources::host::other_firewalls::owner_of_chain;
 use appliance_resources::protection::Bridge;
 
 use super::ipset::Sets;
-use super::iptables_rule;
+use super::iptables_rule::{self, Names};
 use super::system::{Input, System};
 use crate::model::firewall::{Backend, Base, Chain, Firewall, Hook, Origin, Table};
 
 /// The parts by which the files for IPv4 and IPv6 differ in their names.
 const NAMES: [[&str; 2]; 3] = [["v4", "v6"], ["iptables", "ip6tables"], ["rules4", "rules6"]];
 
-pub(super) const SET_FILES: [&str; 3] = ["ipsets", "ipset", "ipset.conf"];
+const SET_FILES: [&str; 3] = ["ipsets", "ipset", "ipset.conf"];
 
 const PRIORITIES: [(&str, i32); 5] =
     [("raw", -300), ("mangle", -150), ("nat", -100), ("filter", 0), ("security", 50)];
 
 pub(super) fn program(family: Family) -> &'static str {
     family.select("iptables", "ip6tables")
+}
+
+pub(super) fn is_table(name: &str) -> bool {
+    PRIORITIES.iter().any(|(known, _)| *known == name)
+}
+
+/// Reads what a program has printed about the rules in the kernel.
+pub(super) fn read_output(
+    system: &dyn System,
+    output: &Input,
+    family: Family,
+    program: String,
+    firewall: &mut Firewall,
+) -> Result<(), String> {
+    let names = Names { sets: Sets::for_rules(system, output, &[])?, services: None };
+
+    Reader { firewall, family, program, names, table: None, comment: None }.read(output)
+}
+
+/// Adds a file to the earlier rules, as `--noflush` does. The sets of addresses can be in a file beside `named`.
+pub(super) fn add_file(
+    system: &dyn System,
+    input: &Input,
+    named: &Input,
+    family: Family,
+    firewall: &mut Firewall,
+) -> Result<(), String> {
+    if let Some(remark) =
+        input.lines().find(|line| line.text.starts_with("# Table ") && line.text.contains("incompatible"))
+    {
+        return Err(remark.error(
+            "iptables-save has left out rules that nft has written; import the live rules without -f",
+        ));
+    }
+
+    let sets = Sets::for_rules(system, input, &SET_FILES.map(|name| named.beside(name)))?;
+    let services = Input::find(system, &["/etc/services"])?.map(|file| file.text).unwrap_or_default();
+    let names = Names { sets, services: Some(services) };
+
+    Reader { firewall, family, program: program(family).to_owned(), names, table: None, comment: None }
+        .read(input)
 }
 
 /// Reads a file, and that of the other IP version beside it.
@@ -40,18 +81,18 @@ pub(super) fn read_file(system: &dyn System, input: &Input, firewall: &mut Firew
     let others: Vec<_> = NAMES.into_iter().map(other_name).filter(|path| *path != input.path).collect();
     let other = Input::find(system, &others)?;
     for (input, family) in [(Some(input), named), (other.as_ref(), named.select(Family::V6, Family::V4))] {
-        let Some(input) = input else { continue };
-        let sets = Sets::for_rules(system, input, &SET_FILES.map(|name| input.beside(name)))?;
-        Reader::new(firewall, family, program(family).to_owned(), sets).read(input)?;
+        if let Some(input) = input {
+            add_file(system, input, input, family, firewall)?;
+        }
     }
     Ok(())
 }
 
-pub(super) struct Reader<'a> {
+struct Reader<'a> {
     firewall: &'a mut Firewall,
     family: Family,
     program: String,
-    sets: Sets,
+    names: Names,
     /// The position of the table before the next `COMMIT`.
     table: Option<usize>,
     /// ufw writes a comment before its rules.
@@ -59,12 +100,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    pub(super) fn new(firewall: &mut Firewall, family: Family, program: String, sets: Sets) -> Reader<'_> {
-        Reader { firewall, family, program, sets, table: None, comment: None }
-    }
-
-    /// Adds to the earlier rules, as `--noflush` does.
-    pub(super) fn read(&mut self, input: &Input) -> Result<(), String> {
+    fn read(&mut self, input: &Input) -> Result<(), String> {
         // The output of `iptables -S` names no table.
         let is_listing = !input.has_line(&["*"]) && input.has_line(&["-P "]);
         if is_listing {
@@ -135,7 +171,7 @@ impl Reader<'_> {
         if self.table.is_some() {
             return Err("the table before this line lacks its COMMIT".to_owned());
         }
-        if !PRIORITIES.iter().any(|(known, _)| *known == name) {
+        if !is_table(name) {
             return Err("iptables has no such table".to_owned());
         }
         let (tables, backend) = (&mut self.firewall.tables, Backend::Iptables(self.program.clone()));
@@ -173,14 +209,7 @@ impl Reader<'_> {
         words: &[&str],
         line: &Rc<Origin>,
     ) -> Result<(), String> {
-        // Tailscale gives this mark to the packets that arrive at its interface.
-        let words = match (chain, words) {
-            ("ts-forward", ["-m", "mark", "--mark", _, "-j", "ACCEPT"]) => {
-                &["-i", "tailscale0", "-j", "ACCEPT"]
-            }
-            _ => words,
-        };
-        let mut rule = iptables_rule::parse(words, self.family, &self.sets, &mut self.firewall.notes)?;
+        let mut rule = iptables_rule::parse(words, self.family, &self.names, &mut self.firewall.notes)?;
         rule.origin = line.clone();
         rule.comment = self.comment.clone().or(rule.comment);
         rule.owner =

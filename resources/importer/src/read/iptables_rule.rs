@@ -9,8 +9,9 @@ use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::services::protocol_number;
 
 use super::ipset::Sets;
+use super::placeholders;
 use crate::model::addresses;
-use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
+use crate::model::firewall::{Condition, Recent, Rule, Target, Translation, limit, note_about_set};
 use crate::model::interfaces;
 use crate::model::packets::{Field, ICMP_V6, PING, SCTP, WITH_PORTS};
 
@@ -19,12 +20,25 @@ const MODULES: &str = "tcp udp sctp icmp icmp6 icmpv6 ipv6-icmp multiport iprang
     addrtype pkttype";
 
 /// The options that are no match, or that are read together with another one.
-const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --to-port --to-ports --limit --limit-burst --set --name \
-    --mask --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
+const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --to-port --to-ports --limit --limit-burst --name \
+    --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
     --hashlimit-htable-size --hashlimit-htable-max --invert --loose --validmark --random --persistent --rt-type";
 
 const MODIFYING: &str =
     "MASQUERADE SNAT MARK CONNMARK TCPMSS TOS DSCP TTL HL CLASSIFY CHECKSUM CT SECMARK CONNSECMARK TEE";
+
+const PORT_FLAGS: &str =
+    "--dport --dports --destination-port --destination-ports --sport --sports --source-port --source-ports";
+
+/// Names that iptables knows even if this host lacks `/etc/services`.
+const USUAL_SERVICES: &str = "domain 53/tcp\nwww 80/tcp\nbootps 67/udp\nbootpc 68/udp";
+
+/// What the names in rules stand for.
+pub(super) struct Names {
+    pub(super) sets: Sets,
+    /// The content of `/etc/services`. `None` for the rules in the kernel, which have only numbers and cannot have a syntax error.
+    pub(super) services: Option<String>,
+}
 
 /// An option with its values.
 struct Flag<'a> {
@@ -36,18 +50,22 @@ struct Flag<'a> {
 struct Parser<'a> {
     flags: Vec<Flag<'a>>,
     family: Family,
-    sets: &'a Sets,
+    names: &'a Names,
 }
 
 pub(super) fn parse(
     words: &[&str],
     family: Family,
-    sets: &Sets,
+    names: &Names,
     notes: &mut BTreeSet<String>,
 ) -> Result<Rule, String> {
-    let parser = Parser { flags: flags(words)?, family, sets };
-    let mut rule =
-        Rule { comment: parser.value(&["--comment"]).map(|text| comment(text).into()), ..Rule::default() };
+    let parser = Parser { flags: flags(words)?, family, names };
+    if names.services.is_some() {
+        parser.refuse_placeholders()?;
+    }
+
+    let comment = parser.value(&["--comment"]).map(|text| comment(text).into());
+    let mut rule = Rule { comment, recent: parser.recent(), ..Rule::default() };
     for flag in parser.flags.iter().filter(|flag| !is_among(flag.name, DETAILS)) {
         match (flag.name, &flag.values[..]) {
             ("-j" | "--jump", [name]) => rule.target = parser.target(name).unwrap_or(Target::Unknown),
@@ -65,10 +83,8 @@ pub(super) fn parse(
     }
     if let Some(name) = parser.value(&["--match-set"]) {
         rule.owner = owner_of(name);
-        if rule.owner.is_none() {
-            notes.insert(format!(
-                "The set {name} is imported with its present addresses, and does not follow ipset."
-            ));
+        if let (None, Some(addresses)) = (rule.owner, names.sets.get(family, name)) {
+            notes.insert(note_about_set(name, addresses.is_empty()));
         }
     }
     rule.conditions.sort();
@@ -76,6 +92,34 @@ pub(super) fn parse(
 }
 
 impl<'a> Parser<'a> {
+    fn refuse_placeholders(&self) -> Result<(), String> {
+        for flag in &self.flags {
+            for value in &flag.values {
+                // iptables reads a leading zero as octal. That is valid, although the import does not know it.
+                let is_port = |item: &str| item.starts_with('0') || self.port_range(item).is_some();
+                if is_among(flag.name, PORT_FLAGS) && !value.split(',').all(is_port) {
+                    return Err(placeholders::error(
+                        flag.name,
+                        value,
+                        "a port, or a name from /etc/services",
+                    ));
+                }
+                placeholders::check(flag.name, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn recent(&self) -> Option<Recent> {
+        let list = self.value(&["--name"]).unwrap_or("DEFAULT").to_owned();
+        if self.flag(&["--set"]).is_some() {
+            return Some(Recent::Records { list });
+        }
+
+        self.flag(&["--update", "--rcheck"])?;
+        Some(Recent::Counts { list, hits: self.value(&["--hitcount"])?.parse().ok()? })
+    }
+
     fn condition(&self, flag: &Flag<'_>) -> Option<Condition> {
         let (family, is_negated) = (self.family, flag.is_negated);
         let of = |field, values: Ranges| Some(Condition::field(family, field, values.negated_if(is_negated)));
@@ -96,8 +140,8 @@ impl<'a> Parser<'a> {
             ("--sport" | "--sports" | "--source-port" | "--source-ports", [text]) => {
                 of(Field::SourcePort, self.ports(text)?)
             }
-            ("--match-set", [name, "src"]) => of(Field::Source, self.sets.get(family, name)?),
-            ("--match-set", [name, "dst"]) => of(Field::Destination, self.sets.get(family, name)?),
+            ("--match-set", [name, "src"]) => of(Field::Source, self.names.sets.get(family, name)?),
+            ("--match-set", [name, "dst"]) => of(Field::Destination, self.names.sets.get(family, name)?),
             ("--ctorigdstport", [text]) => {
                 Some(Condition::Original(Field::Port, self.ports(text)?.negated_if(is_negated)))
             }
@@ -124,6 +168,11 @@ impl<'a> Parser<'a> {
             // Connection tracking joins fragments, and the kernel drops routing headers.
             ("-f" | "--fragment", []) | ("-m", ["rt"]) => Some(Condition::fixed(is_negated)),
             ("-m", ["rpfilter"]) => Some(Condition::ReversePath(self.flag(&["--invert"]).is_none())),
+            ("--set", []) => Some(Condition::fixed(!is_negated)),
+            // With a shorter mask, `-m recent` counts a whole network as one source.
+            ("--mask", [mask]) => {
+                (family.number(mask.parse().ok()?)? == family.highest()).then(|| Condition::fixed(true))
+            }
             _ => self.rate(flag),
         }
     }
@@ -133,16 +182,23 @@ impl<'a> Parser<'a> {
             let (rate, unit) = text.split_once('/').unwrap_or((text, "second"));
             limit(rate.parse().ok()?, unit, self.value(&[burst]).unwrap_or("5").parse().ok()?)
         };
+        let mode = self.value(&["--hashlimit-mode"]).unwrap_or_default();
+
         match (flag.name, &flag.values[..]) {
             ("-m" | "--match", ["limit"]) => {
                 let limit = with_burst(self.value(&["--limit"]).unwrap_or("3/hour"), "--limit-burst")?;
                 Some(Condition::Rate { limit, is_over: false, is_shared: true })
             }
-            ("--hashlimit" | "--hashlimit-upto" | "--hashlimit-above", [text]) => Some(Condition::Rate {
-                limit: with_burst(text, "--hashlimit-burst")?,
-                is_over: (flag.name == "--hashlimit-above") != flag.is_negated,
-                is_shared: !self.value(&["--hashlimit-mode"]).is_some_and(|mode| mode.contains("srcip")),
-            }),
+            // A rate for each source port counts each connection for itself, so it does not limit new ones.
+            ("--hashlimit" | "--hashlimit-upto" | "--hashlimit-above", [text])
+                if !mode.contains("srcport") =>
+            {
+                Some(Condition::Rate {
+                    limit: with_burst(text, "--hashlimit-burst")?,
+                    is_over: (flag.name == "--hashlimit-above") != flag.is_negated,
+                    is_shared: !mode.contains("srcip"),
+                })
+            }
             ("--update" | "--rcheck", []) => {
                 let limit = format!("{}/{}s", self.value(&["--hitcount"])?, self.value(&["--seconds"])?)
                     .parse()
@@ -180,13 +236,52 @@ impl<'a> Parser<'a> {
         let address = address.trim_matches(['[', ']']);
         Some(Target::Translate(Translation {
             address: if address.is_empty() { None } else { Some(self.family.number(address.parse().ok()?)?) },
-            ports: if ports.is_empty() { None } else { Some(port_range(&ports.replace('-', ":"))?) },
+            ports: if ports.is_empty() { None } else { Some(self.port_range(&ports.replace('-', ":"))?) },
         }))
     }
 
     fn ports(&self, text: &str) -> Option<Ranges> {
         let named = self.flag(&["-p", "--protocol", "--proto"]).filter(|flag| !flag.is_negated)?;
-        if WITH_PORTS.contains(&protocol(named.values.first()?)?) { list(text, port_range) } else { None }
+        if WITH_PORTS.contains(&protocol(named.values.first()?)?) {
+            list(text, |item| self.port_range(item))
+        } else {
+            None
+        }
+    }
+
+    /// Reads `22`, `ssh`, `80:90`, `:1023` or `1024:`.
+    fn port_range(&self, text: &str) -> Option<(u128, u128)> {
+        let port = |text: &str, omitted: u16| match text.parse::<u16>() {
+            // iptables reads a leading zero as octal.
+            Ok(_) if text.len() > 1 && text.starts_with('0') => None,
+            Ok(port) => Some(port),
+            Err(_) if text.is_empty() => Some(omitted),
+            Err(_) => self.service(text),
+        };
+
+        let (first, last) = text.split_once(':').unwrap_or((text, text));
+        let first = port(first, 0)?;
+        let last = port(last, u16::MAX)?;
+        (first <= last && !text.is_empty()).then_some((first.into(), last.into()))
+    }
+
+    /// The port of a service for the protocol of the rule. Our own names come last, for a file from a host with other services.
+    fn service(&self, name: &str) -> Option<u16> {
+        let protocol = self.value(&["-p", "--protocol", "--proto"]).unwrap_or_default();
+        for line in self.names.services.as_deref().unwrap_or_default().lines() {
+            let words = Vec::from_iter(line.split('#').next().unwrap_or_default().split_whitespace());
+            if let Some((port, listed)) = words.get(1).and_then(|entry| entry.split_once('/'))
+                && words.contains(&name)
+                && self::protocol(listed) == self::protocol(protocol)
+            {
+                return port.parse().ok();
+            }
+        }
+
+        match Ports::parse(&[name.to_owned()], USUAL_SERVICES).ok()?[..] {
+            [Ports::Range { first, last, .. }] if first == last => Some(first),
+            _ => None,
+        }
     }
 
     fn flag(&self, names: &[&str]) -> Option<&Flag<'a>> {
@@ -248,27 +343,6 @@ fn protocol(name: &str) -> Option<u8> {
         "l2tp" => Some(115),
         other => other.parse().ok().or_else(|| protocol_number(other)),
     }
-}
-
-/// Reads `22`, `ssh`, `80:90`, `:1023` or `1024:`.
-fn port_range(text: &str) -> Option<(u128, u128)> {
-    let port = |text: &str, omitted: u16| match text.parse::<u16>() {
-        // iptables reads a leading zero as octal.
-        Ok(_) if text.len() > 1 && text.starts_with('0') => None,
-        Ok(port) => Some(port),
-        Err(_) if text.is_empty() => Some(omitted),
-        Err(_) => {
-            match Ports::parse(&[text.to_owned()], "domain 53/tcp\nwww 80/tcp\nbootps 67/udp\nbootpc 68/udp")
-                .ok()?[..]
-            {
-                [Ports::Range { first, last, .. }] if first == last => Some(first),
-                _ => None,
-            }
-        }
-    };
-    let (first, last) = text.split_once(':').unwrap_or((text, text));
-    let (first, last) = (port(first, 0)?, port(last, u16::MAX)?);
-    (first <= last && !text.is_empty()).then_some((first.into(), last.into()))
 }
 
 fn list(text: &str, parse: impl Fn(&str) -> Option<(u128, u128)>) -> Option<Ranges> {

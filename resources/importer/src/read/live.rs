@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::address::Family;
-use serde_json::Value;
 
-use super::ipset::Sets;
+use super::nft::{self, Listing};
 use super::system::{Input, System};
-use super::{iptables, nft, ufw};
+use super::{idioms, iptables, iptables_nft, ufw, zone};
 use crate::model::firewall::Firewall;
 
 const OWN_TABLE: &str = "inet appliance";
@@ -15,50 +14,46 @@ const OWN_TABLE: &str = "inet appliance";
 /// Reads all firewalls that are in force on this host.
 pub fn read_live(system: &dyn System) -> Result<Firewall, String> {
     let mut firewall = Firewall::default();
+
+    for table in tables(system)? {
+        match iptables_nft::split_name(&table) {
+            Some((family, name)) => iptables_nft::read(system, family, name, &mut firewall)?,
+            None => nft::read(&Listing::of_table(system, &table)?, &[], &mut firewall)?,
+        }
+    }
     for family in Family::ALL {
-        read_iptables(system, family, "nft", &mut firewall)?;
-        let legacy =
-            Input::find(system, &[format!("/proc/net/{}_tables_names", family.select("ip", "ip6"))])?;
-        if legacy.is_some_and(|names| !names.text.is_empty())
-            && !read_iptables(system, family, "legacy", &mut firewall)?
-        {
-            return Err(
-                "the kernel has rules of iptables-legacy, but iptables-legacy-save is missing; install it"
-                    .to_owned(),
-            );
-        }
+        read_legacy(system, family, &mut firewall)?;
     }
+
     ufw::add_comments(system, &mut firewall)?;
-    let nft = |arguments: &[&str]| match Input::of_program(system, "nft", arguments)? {
-        Some(output) => Ok(output.text),
-        None => Err("nft is missing; install the package nftables".to_owned()),
-    };
-    // Our own table can be large, and nft can fail at those of iptables.
-    let chains = nft::objects(&nft(&["--json", "list", "chains"])?)?;
-    let is_unread = |chain: &&Value| chain["hook"].is_string() && !nft::is_of_iptables(&firewall, chain);
-    let tables: BTreeSet<String> =
-        chains.iter().map(|object| &object["chain"]).filter(is_unread).map(nft::table_of).collect();
-    for table in tables.iter().filter(|table| *table != OWN_TABLE) {
-        if table.contains([';', '\n']) {
-            return Err(format!("nft cannot list the table {table:?}"));
-        }
-        let command = format!("list table {table}");
-        let (json, text) = (nft(&[nft::JSON_FLAGS, &command])?, nft(&[nft::TEXT_FLAGS, &command])?);
-        nft::read(&json, &text, &[], &mut firewall)?;
-    }
+    zone::name_live_ports(system, &mut firewall);
+    idioms::recognise(&mut firewall.tables);
     Ok(firewall)
 }
 
-/// Returns whether the program is installed.
-fn read_iptables(
-    system: &dyn System,
-    family: Family,
-    backend: &str,
-    firewall: &mut Firewall,
-) -> Result<bool, String> {
-    let program = format!("{}-{backend}", iptables::program(family));
-    let Some(input) = Input::of_program(system, &format!("{program}-save"), &[])? else { return Ok(false) };
-    let sets = Sets::for_rules(system, &input, &[])?;
-    iptables::Reader::new(firewall, family, program, sets).read(&input)?;
-    Ok(true)
+/// The tables that packets can enter, and those of iptables. They are listed one by one, because our own table can be large, and
+/// because nft can fail at a table of iptables.
+fn tables(system: &dyn System) -> Result<BTreeSet<String>, String> {
+    let objects = nft::objects(&nft::run(system, &["--json", "list", "chains"])?)?;
+
+    let mut tables = BTreeSet::new();
+    for chain in objects.iter().filter_map(|object| object.get("chain")) {
+        let table = nft::table_of(chain);
+        if table != OWN_TABLE && (chain["hook"].is_string() || iptables_nft::split_name(&table).is_some()) {
+            tables.insert(table);
+        }
+    }
+    Ok(tables)
+}
+
+fn read_legacy(system: &dyn System, family: Family, firewall: &mut Firewall) -> Result<(), String> {
+    let names = Input::find(system, &[format!("/proc/net/{}_tables_names", family.select("ip", "ip6"))])?;
+    if names.is_none_or(|names| names.text.is_empty()) {
+        return Ok(());
+    }
+
+    let program = format!("{}-legacy", iptables::program(family));
+    let saved = Input::of_program(system, &format!("{program}-save"), &[])?
+        .ok_or("the kernel has rules of iptables-legacy, but iptables-legacy-save is missing; install it")?;
+    iptables::read_output(system, &saved, family, program, firewall)
 }

@@ -1,15 +1,19 @@
 //! The readers. There are two for rules: [`iptables`] for the text of `iptables-save`, and [`nft`] for nft's JSON.
 //!
 //! The files of [`ufw`] have the first form. A [`zone`] of firewalld becomes an [`nft_script`], which nft turns into the second.
+//! A table of [`iptables_nft`] in the kernel needs both readers. At the end, [`idioms`] reads the patterns of several rules.
 
+mod idioms;
 mod ipset;
 mod iptables;
+mod iptables_nft;
 mod iptables_rule;
 mod live;
 mod nft;
 mod nft_match;
 mod nft_rule;
 pub(crate) mod nft_script;
+mod placeholders;
 pub(crate) mod system;
 mod ufw;
 mod zone;
@@ -41,7 +45,7 @@ pub fn read_file(system: &dyn System, path: &Path) -> Result<Firewall, String> {
     let first = input.text.trim_start().lines().next().unwrap_or_default();
     let mut firewall = Firewall::default();
     if first.starts_with('<') {
-        let script = zone::script(system, &input, &mut firewall.notes)?;
+        let script = zone::script(system, &input, &mut firewall)?;
         nft_script::read(system, &script, &mut firewall)?;
     } else if (first.starts_with("#!") && !first.contains("nft") && !first.contains("-restore"))
         || input.has_line(&COMMANDS)
@@ -60,5 +64,7 @@ pub fn read_file(system: &dyn System, path: &Path) -> Result<Firewall, String> {
             "{name} has no rules. -f takes the output of iptables-save, ufw's user.rules, an nftables.conf or a zone of firewalld"
         ));
     }
+
+    idioms::recognise(&mut firewall.tables);
     Ok(firewall)
 }

@@ -9,7 +9,11 @@ use serde_json::Value;
 
 use super::nft_match::Matcher;
 use super::nft_rule;
-use crate::model::firewall::{Backend, Base, Chain, Condition, Firewall, Hook, Origin, Rule, Table, Target};
+use super::system::{Input, System};
+use crate::model::firewall::{
+    Backend, Base, Chain, Condition, Firewall, Hook, Origin, Rule, SIX_TO_FOUR_NOTE, Table, Target,
+    note_about_set,
+};
 
 /// JSON, with protocols as numbers.
 pub(super) const JSON_FLAGS: &str = "-jp";
@@ -22,15 +26,41 @@ const RULES_MAX: usize = 200_000;
 /// So many unknown rules of a table are looked up in the script. The others are named by their chain.
 const SEARCHES_MAX: usize = 100;
 
-/// A network in the rule of firewalld against invalid 6to4 addresses.
-const SIX_TO_FOUR: &str = "2002:e000::/19";
+/// Networks in the rule of firewalld against invalid 6to4 addresses.
+const SIX_TO_FOUR: [&str; 2] = ["::ffff:0.0.0.0/96", "2002:e000::/19"];
 
-/// Reads two listings of the same tables. `script` has made them, if they come from a file.
-pub(super) fn read(json: &str, text: &str, script: &[Origin], firewall: &mut Firewall) -> Result<(), String> {
+/// The same tables as JSON and as text.
+pub(super) struct Listing {
+    pub(super) objects: Vec<Value>,
+    pub(super) text: String,
+}
+
+impl Listing {
+    /// Lists a table such as `inet filter` in the kernel.
+    pub(super) fn of_table(system: &dyn System, table: &str) -> Result<Listing, String> {
+        if table.contains([';', '\n']) {
+            return Err(format!("nft cannot list the table {table:?}"));
+        }
+
+        let command = format!("list table {table}");
+        let objects = objects(&run(system, &[JSON_FLAGS, &command])?)?;
+        Ok(Listing { objects, text: run(system, &[TEXT_FLAGS, &command])? })
+    }
+}
+
+/// The output of nft.
+pub(super) fn run(system: &dyn System, arguments: &[&str]) -> Result<String, String> {
+    let output = Input::of_program(system, "nft", arguments)?;
+
+    Ok(output.ok_or("nft is missing; install the package nftables")?.text)
+}
+
+/// `script` has made the tables, if they come from a file.
+pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) -> Result<(), String> {
     let mut tables: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-    for object in objects(json)? {
+    for object in &all.objects {
         if let Some(content) = ["chain", "set", "map", "rule"].iter().find_map(|kind| object.get(kind)) {
-            tables.entry(table_of(content)).or_default().push(object);
+            tables.entry(table_of(content)).or_default().push(object.clone());
         }
     }
     for (name, objects) in tables {
@@ -41,8 +71,16 @@ pub(super) fn read(json: &str, text: &str, script: &[Origin], firewall: &mut Fir
             _ => &[],
         };
         let start = format!("table {name} {{");
-        let lines = text.lines().skip_while(|line| !line.starts_with(&start)).take_while(|line| *line != "}");
+        let lines =
+            all.text.lines().skip_while(|line| !line.starts_with(&start)).take_while(|line| *line != "}");
         let listing: String = lines.map(|line| format!("{line}\n")).collect();
+        if is_dormant(&listing) {
+            firewall
+                .notes
+                .insert(format!("The table {name} is left out, because its flag `dormant` switches it off."));
+            continue;
+        }
+
         let add = |family, chains, firewall: &mut Firewall| {
             firewall.tables.push(Table {
                 backend: Backend::Nft(listing.clone()),
@@ -58,7 +96,7 @@ pub(super) fn read(json: &str, text: &str, script: &[Origin], firewall: &mut Fir
             add(Family::V4, BTreeMap::new(), firewall);
         }
         for family in families {
-            let mut chains = chains(&objects, firewall);
+            let mut chains = chains(&objects);
             add_rules(&objects, &listing, script, *family, &mut chains, &mut firewall.notes)?;
             add(*family, chains, firewall);
         }
@@ -77,22 +115,23 @@ pub(super) fn table_of(object: &Value) -> String {
     format!("{} {}", word(object, "family"), word(object, "table"))
 }
 
-/// Whether iptables-nft has listed this chain already.
-pub(super) fn is_of_iptables(firewall: &Firewall, chain: &Value) -> bool {
-    let backend = Backend::Iptables(format!("{}tables-nft", word(chain, "family")));
-    let mut tables =
-        firewall.tables.iter().filter(|table| table.backend == backend && table.name == word(chain, "table"));
-    tables.any(|table| table.chains.get(word(chain, "name")).is_some_and(|chain| chain.base.is_some()))
+/// Whether no packet enters the table of this text. Some versions of nft have wrong flags in their JSON.
+pub(super) fn is_dormant(listing: &str) -> bool {
+    listing.lines().any(|line| line.starts_with("\tflags ") && line.contains("dormant"))
 }
 
-fn chains(objects: &[Value], firewall: &Firewall) -> BTreeMap<String, Chain> {
+/// The rules in the text of one table.
+pub(super) fn texts_by_handle(listing: &str) -> BTreeMap<u64, &str> {
+    let lines = listing.lines().filter(|line| line.starts_with("\t\t"));
+    let rules = lines.filter_map(|line| line.trim().rsplit_once(" # handle "));
+
+    rules.filter_map(|(text, handle)| Some((handle.parse().ok()?, text))).collect()
+}
+
+fn chains(objects: &[Value]) -> BTreeMap<String, Chain> {
     let mut chains = BTreeMap::new();
     for chain in objects.iter().filter_map(|object| object.get("chain")) {
-        let hook = if is_of_iptables(firewall, chain) {
-            None
-        } else {
-            Hook::parse(&word(chain, "hook").to_uppercase().replace("INGRESS", "PREROUTING"))
-        };
+        let hook = Hook::parse(&word(chain, "hook").to_uppercase().replace("INGRESS", "PREROUTING"));
         let base = hook.map(|hook| Base {
             hook,
             priority: chain["prio"].as_i64().and_then(|priority| priority.try_into().ok()).unwrap_or(0),
@@ -126,16 +165,16 @@ fn add_rules(
     chains: &mut BTreeMap<String, Chain>,
     notes: &mut BTreeSet<String>,
 ) -> Result<(), String> {
-    let lines = listing.lines().skip(1).filter_map(|line| line.trim().rsplit_once(" # handle "));
-    let texts: BTreeMap<&str, &str> = lines.map(|(text, handle)| (handle, text)).collect();
+    let texts = texts_by_handle(listing);
     let (matcher, mut count, mut searches) = (Matcher::new(family, objects), 0, 0);
     for object in objects.iter().filter_map(|object| object.get("rule")) {
         let (chain, table) = (word(object, "chain"), table_of(object));
-        let text = texts
-            .get(&*object["handle"].to_string())
+        let handle = object["handle"].as_u64();
+        let text = handle
+            .and_then(|handle| texts.get(&handle))
             .map_or_else(|| object["expr"].to_string(), |text| (*text).to_owned());
-        if table == "inet firewalld" && text.contains(SIX_TO_FOUR) {
-            notes.insert("The rule of firewalld against invalid 6to4 addresses is left out.".to_owned());
+        if table == "inet firewalld" && SIX_TO_FOUR.iter().all(|net| text.contains(net)) {
+            notes.insert(SIX_TO_FOUR_NOTE.to_owned());
             continue;
         }
         let mut origin = Origin { place: format!("table {table}, chain {chain}"), text };
@@ -152,7 +191,15 @@ fn add_rules(
         }
         let (origin, comment) = (Rc::new(origin), object["comment"].as_str().map(Rc::from));
         let owner = owner_of_chain(word(object, "table"), chain);
-        let complete = |rule| Rule { origin: origin.clone(), comment: comment.clone(), owner, ..rule };
+        for (name, is_empty) in matcher.sets_in(&origin.text) {
+            // A file has the whole content of its sets, unless they are empty.
+            if owner.is_none() && (is_empty || script.is_empty()) {
+                notes.insert(note_about_set(name, is_empty));
+            }
+        }
+
+        let complete =
+            |rule| Rule { origin: origin.clone(), comment: comment.clone(), owner, handle, ..rule };
         chains.entry(chain.to_owned()).or_default().rules.extend(rules.into_iter().map(complete));
     }
     Ok(())

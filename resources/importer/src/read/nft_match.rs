@@ -21,6 +21,7 @@ pub(super) struct Matcher {
     pub(super) family: Family,
     /// The elements of the sets and maps that do not change by themselves, by `@NAME`.
     sets: BTreeMap<String, Vec<Expression<'static>>>,
+    with_state: BTreeSet<String>,
     /// Many rules can use one large set.
     known: RefCell<BTreeMap<String, Ranges>>,
 }
@@ -41,17 +42,38 @@ impl Test<'_> {
 impl Matcher {
     pub(super) fn new(family: Family, table: &[Value]) -> Matcher {
         let statements = table.iter().filter_map(|object| object["rule"]["expr"].as_array()).flatten();
-        let filled: BTreeSet<&str> =
-            statements.filter_map(|statement| statement["set"]["set"].as_str()).collect();
+        let filled: BTreeSet<&str> = statements
+            .filter_map(|statement| statement["set"]["set"].as_str().or(statement["map"]["map"].as_str()))
+            .collect();
+
         let mut sets = BTreeMap::new();
+        let mut with_state = BTreeSet::new();
         for set in table.iter().filter_map(|object| object.get("set").or(object.get("map"))) {
             let name = format!("@{}", set["name"].as_str().unwrap_or_default());
-            let changes = set["flags"].to_string().contains("timeout") || filled.contains(&*name);
-            if !changes && let Ok(elements) = Option::<Vec<Expression<'static>>>::deserialize(&set["elem"]) {
+            if has_state(&set["stmt"]) {
+                with_state.insert(name);
+                continue;
+            }
+
+            let expires = set["flags"].to_string().contains("timeout") || set.get("timeout").is_some();
+            if !expires
+                && !filled.contains(&*name)
+                && let Ok(elements) = Option::<Vec<Expression<'static>>>::deserialize(&set["elem"])
+            {
                 sets.insert(name, elements.unwrap_or_default());
             }
         }
-        Matcher { family, sets, known: RefCell::default() }
+        Matcher { family, sets, with_state, known: RefCell::default() }
+    }
+
+    /// Whether each element of this set has a limit or a quota, which decides whether a rule goes on.
+    pub(super) fn has_state(&self, name: &str) -> bool {
+        self.with_state.contains(name)
+    }
+
+    /// The names of the known sets in the text of a rule, each with whether it is empty.
+    pub(super) fn sets_in<'a>(&'a self, rule: &'a str) -> impl Iterator<Item = (&'a str, bool)> {
+        rule.split(' ').filter_map(|word| Some((word.strip_prefix('@')?, self.sets.get(word)?.is_empty())))
     }
 
     /// The match holds if all conditions of one alternative do.
@@ -288,6 +310,11 @@ impl Matcher {
         let names = self.elements(test.value)?.into_iter().map(flag_names).collect::<Option<Vec<_>>>()?;
         (!test.operator.starts_with(['<', '>'])).then(|| names.concat())
     }
+}
+
+/// Whether the statements of a set do more than count.
+fn has_state(statements: &Value) -> bool {
+    statements.as_array().into_iter().flatten().any(|statement| statement.get("counter").is_none())
 }
 
 /// The names in `a`, `a,b` or `a | b`.

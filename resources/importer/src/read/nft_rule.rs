@@ -40,6 +40,7 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
     let (content, family) = (&statement[kind], matcher.family);
     let expression = |key: &str| decode(&content[key]);
     let rule = match kind {
+        "match" if has_limited_element(&content["right"]) => return None,
         "match" => {
             let found =
                 matcher.alternatives(&expression("left")?, content["op"].as_str()?, &expression("right")?)?;
@@ -50,6 +51,7 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
         "snat" | "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
         "limit" => when(vec![rate(content, true)?]),
         "meter" => meter(&content["key"], &content["stmt"], family)?,
+        "set" if matcher.has_state(content["set"].as_str()?) => return None,
         "set" if content["stmt"].as_array().is_none_or(|all| all.len() == 1) => {
             meter(&content["elem"], &content["stmt"][0], family)?
         }
@@ -66,6 +68,14 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
         _ => then(target(&Verdict::deserialize(statement).ok()?)),
     };
     Some(vec![rule])
+}
+
+/// Whether an element of an anonymous set has a limit or a quota of its own.
+fn has_limited_element(value: &Value) -> bool {
+    let mut elements = value["set"].as_array().into_iter().flatten();
+
+    elements
+        .any(|element| ["limit", "quota", "ct count"].iter().any(|kind| element["elem"].get(kind).is_some()))
 }
 
 /// Newer versions of nft call a test for a route `check`, which the crate does not know.
@@ -91,9 +101,14 @@ fn verdict_map(key: &Expression<'_>, data: &Expression<'_>, matcher: &Matcher) -
 /// A statement that adds to a set, and can have a limit for each of its elements.
 fn meter(key: &Value, statement: &Value, family: Family) -> Option<Rule> {
     let key = key.to_string();
+    // A rate for each source port counts each connection for itself, so it does not limit new ones.
+    if key.contains("sport") {
+        return None;
+    }
+
     let mut conditions = vec![Condition::fixed(!key.contains(family.select("\"ip6\"", "\"ip\"")))];
     if !statement.is_null() && statement.get("counter").is_none() {
-        conditions.push(rate(statement.get("limit")?, !key.contains("saddr"))?);
+        conditions.push(rate(statement.get("limit")?, !key.contains("saddr") || key.contains("\"&\""))?);
     }
     Some(when(conditions))
 }

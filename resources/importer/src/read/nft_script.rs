@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::nft;
+use super::nft::{self, Listing};
 use super::system::{FILE_BYTES_MAX, Input, System};
 use crate::model::firewall::{Firewall, Origin};
 
@@ -22,6 +22,10 @@ struct Script {
 }
 
 pub(super) fn read(system: &dyn System, script: &[Origin], firewall: &mut Firewall) -> Result<(), String> {
+    nft::read(&load(system, script)?, script, firewall)
+}
+
+pub(super) fn load(system: &dyn System, script: &[Origin]) -> Result<Listing, String> {
     let text: String = script.iter().map(|line| format!("{}\n", by_names(&line.text))).collect();
     let commands = format!(
         "nft -f - >/dev/null && nft {} list ruleset && nft {} list ruleset",
@@ -31,7 +35,7 @@ pub(super) fn read(system: &dyn System, script: &[Origin], firewall: &mut Firewa
     let output = system.run("unshare", &["--net", "sh", "-c", &commands], &text);
     let output = output.map_err(|error| describe(&error.to_string(), script))?;
     let (json, listing) = output.split_once('\n').unwrap_or((&output, ""));
-    nft::read(json, listing, script, firewall)
+    Ok(Listing { objects: nft::objects(json)?, text: listing.to_owned() })
 }
 
 /// The lines of a file and of all that it includes, without comments.

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_resources::address::Family;
 
-use super::ipset::Sets;
-use super::iptables::{self, Reader, SET_FILES};
+use super::iptables;
 use super::system::{Input, System};
 use crate::model::firewall::Firewall;
 
@@ -23,6 +22,15 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
     let defaults =
         find(system, &places, "the default policies, which deny incoming and routed connections", firewall)?;
     let defaults = defaults.unwrap_or_else(|| Input::new("", "IPV6=yes"));
+    if Input::find(system, &[named.beside("ufw.conf")])?
+        .is_some_and(|file| file.setting("ENABLED") == Some("no"))
+    {
+        firewall.notes.insert(
+            "ufw is disabled in ufw.conf, so its rules are not in force. The imported rules will be."
+                .to_owned(),
+        );
+    }
+
     for family in Family::ALL {
         let (six, mut inputs) = (family.select("", "6"), Vec::new());
         if family == Family::V6
@@ -46,8 +54,7 @@ pub(super) fn read(system: &dyn System, named: Input, firewall: &mut Firewall) -
             inputs.push(for_each_hook(|hook| format!("-A ufw{six}-before-{hook} -j ufw{six}-user-{hook}\n")));
         }
         for input in &inputs {
-            let sets = Sets::for_rules(system, input, &SET_FILES.map(|name| named.beside(name)))?;
-            Reader::new(firewall, family, iptables::program(family).to_owned(), sets).read(input)?;
+            iptables::add_file(system, input, &named, family, firewall)?;
         }
     }
     Ok(())

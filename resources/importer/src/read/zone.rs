@@ -2,13 +2,13 @@
 //!
 //! The order within a zone is: negative priorities, denials, permissions, positive priorities, ICMP, and the target.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use roxmltree::{Document, Node};
 
 use super::system::{Input, System};
-use crate::model::firewall::Origin;
+use crate::model::firewall::{Firewall, Origin};
 
 /// Upper limit for the services that one service includes, directly or not.
 const SERVICES_MAX: usize = 64;
@@ -39,10 +39,11 @@ struct Zone<'a> {
 pub(super) fn script(
     system: &dyn System,
     input: &Input,
-    notes: &mut BTreeSet<String>,
+    firewall: &mut Firewall,
 ) -> Result<Vec<Origin>, String> {
     let mut script: Vec<Origin> = Input::new("firewalld", FRAME).lines().collect();
     let mut note = "Only this zone is read, and counts for all interfaces".to_owned();
+    let mut services = service_names(input);
     if Zone::new(system, input, "named", &mut script).add(false)? {
         let settings = Input::find(
             system,
@@ -51,13 +52,57 @@ pub(super) fn script(
         let name = settings.as_ref().and_then(|settings| settings.setting("DefaultZone")).unwrap_or("public");
         let default = find(system, input, "zones", name)?;
         Zone::new(system, &default, "other", &mut script).add(true)?;
+        services.extend(service_names(&default));
         note = format!(
             "Only this zone is read, and for other clients the default zone {}",
             default.path.display()
         );
     }
-    notes.insert(format!("{note}. Without -f, the import also has the other zones, policies, helpers and runtime rules of firewalld."));
+
+    firewall.service_names = names_by_port(system, input, &services);
+    firewall.notes.insert(format!("{note}. Without -f, the import also has the other zones, policies, helpers and runtime rules of firewalld."));
     Ok(script)
+}
+
+/// The kernel has only the ports of the services. Without a response of firewalld, the rules get no names.
+pub(super) fn name_live_ports(system: &dyn System, live: &mut Firewall) {
+    if !live.has_chain("filter_INPUT") {
+        return;
+    }
+    let Ok(zones) = system.run("firewall-cmd", &["--list-all-zones"], "") else { return };
+
+    let mut services = Vec::new();
+    let mut is_in_use = false;
+    for line in zones.lines() {
+        if !line.starts_with(char::is_whitespace) {
+            is_in_use = live.has_chain(&format!("filter_IN_{}", line.split(' ').next().unwrap_or_default()));
+        } else if is_in_use && let Some(names) = line.trim().strip_prefix("services:") {
+            services.extend(names.split_whitespace().map(str::to_owned));
+        } else if is_in_use && let Some((_, rest)) = line.split_once("service name=\"") {
+            services.extend(rest.split('"').next().map(str::to_owned));
+        }
+    }
+    live.service_names = names_by_port(system, &Input::new("/etc/firewalld/zones/any", ""), &services);
+}
+
+fn service_names(zone: &Input) -> Vec<String> {
+    let Ok(document) = parse(zone, "zone") else { return Vec::new() };
+    let services = document.descendants().filter(|node| node.has_tag_name("service"));
+
+    services.filter_map(|node| node.attribute("name")).map(str::to_owned).collect()
+}
+
+/// The first of these services that has each port, by a text such as `9090/tcp`.
+fn names_by_port(system: &dyn System, zone: &Input, services: &[String]) -> BTreeMap<String, String> {
+    let mut names = BTreeMap::new();
+    for service in services {
+        for alternative in matches_of_service(system, zone, service).unwrap_or_default() {
+            if let [.., protocol, "dport", port] = Vec::from_iter(alternative.split(' '))[..] {
+                names.entry(format!("{port}/{protocol}")).or_insert_with(|| service.clone());
+            }
+        }
+    }
+    names
 }
 
 impl<'a> Zone<'a> {
@@ -183,7 +228,7 @@ impl<'a> Zone<'a> {
             || node.attribute("to-addr").is_some_and(|address| address.contains(':'));
         let family = if is_ipv6 { "meta nfproto ipv6" } else { "meta nfproto ipv4" };
         let alternatives = match node.tag_name().name() {
-            "service" => self.service(attribute(node, "name")?)?,
+            "service" => matches_of_service(self.system, self.input, attribute(node, "name")?)?,
             kind @ ("icmp-block" | "icmp-type") => {
                 if kind == "icmp-block" && !has_sibling(node, "icmp-block-inversion") {
                     action = "reject";
@@ -221,39 +266,6 @@ impl<'a> Zone<'a> {
             }
         }
         Ok(())
-    }
-
-    /// A match for each port and destination.
-    fn service(&self, name: &str) -> Result<Vec<String>, String> {
-        let (mut pending, mut alternatives) = (vec![name.to_owned()], Vec::new());
-        for _ in 0..SERVICES_MAX {
-            let Some(name) = pending.pop() else { return Ok(alternatives) };
-            let input = find(self.system, self.input, "services", &name)?;
-            let document = parse(&input, "service")?;
-            let (mut ports, mut destinations) = (Vec::new(), Vec::new());
-            for node in document.root_element().children().filter(Node::is_element) {
-                match node.tag_name().name() {
-                    "short" | "description" | "helper" | "module" => {}
-                    "include" => pending.push(attribute(node, "service")?.to_owned()),
-                    "destination" => {
-                        for (key, header) in [("ipv4", "ip"), ("ipv6", "ip6")]
-                            .into_iter()
-                            .filter(|(key, _)| node.has_attribute(*key))
-                        {
-                            destinations.push(format!("{header} daddr {} ", attribute(node, key)?));
-                        }
-                    }
-                    _ => ports.push(port(node)?),
-                }
-            }
-            if destinations.is_empty() {
-                destinations.push(String::new());
-            }
-            alternatives.extend(
-                destinations.iter().flat_map(|to| ports.iter().map(move |port| format!("{to}{port}"))),
-            );
-        }
-        Err(format!("it includes itself, or more than {SERVICES_MAX} services"))
     }
 
     fn address(&mut self, node: Node<'_, '_>, field: &str) -> Result<String, String> {
@@ -311,6 +323,38 @@ impl<'a> Zone<'a> {
         let position = node.range().start + self.input.text.len() - self.input.text.trim_start().len();
         self.input.place(self.line_starts.partition_point(|start| *start <= position) as u32)
     }
+}
+
+/// A match for each port and destination.
+fn matches_of_service(system: &dyn System, zone: &Input, name: &str) -> Result<Vec<String>, String> {
+    let (mut pending, mut alternatives) = (vec![name.to_owned()], Vec::new());
+    for _ in 0..SERVICES_MAX {
+        let Some(name) = pending.pop() else { return Ok(alternatives) };
+        let input = find(system, zone, "services", &name)?;
+        let document = parse(&input, "service")?;
+        let (mut ports, mut destinations) = (Vec::new(), Vec::new());
+        for node in document.root_element().children().filter(Node::is_element) {
+            match node.tag_name().name() {
+                "short" | "description" | "helper" | "module" => {}
+                "include" => pending.push(attribute(node, "service")?.to_owned()),
+                "destination" => {
+                    for (key, header) in [("ipv4", "ip"), ("ipv6", "ip6")]
+                        .into_iter()
+                        .filter(|(key, _)| node.has_attribute(*key))
+                    {
+                        destinations.push(format!("{header} daddr {} ", attribute(node, key)?));
+                    }
+                }
+                _ => ports.push(port(node)?),
+            }
+        }
+        if destinations.is_empty() {
+            destinations.push(String::new());
+        }
+        alternatives
+            .extend(destinations.iter().flat_map(|to| ports.iter().map(move |port| format!("{to}{port}"))));
+    }
+    Err(format!("it includes itself, or more than {SERVICES_MAX} services"))
 }
 
 fn find(system: &dyn System, zone: &Input, kind: &str, name: &str) -> Result<Input, String> {

@@ -49,23 +49,24 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str) -> String {
         return String::new();
     }
     let rules = || parts.iter().flat_map(|table| table.rules());
-    let denials: BTreeSet<&str> = rules()
-        .filter(|rule| matches!(rule.target, Target::Deny { .. }))
-        .map(|rule| &*rule.origin.text)
-        .collect();
+    let ends = |rule: &&Rule| {
+        rule.owner.is_some()
+            || (matches!(rule.target, Target::Deny { .. }) && !rule.origin.text.contains("vmap"))
+    };
+    let omitted: BTreeSet<u64> = rules().filter(ends).filter_map(|rule| rule.handle).collect();
+
     let (mut body, mut chain) = (String::new(), None);
-    for line in
-        listing.lines().skip(1).map(|line| line.rsplit_once(" # handle ").map_or(line, |(text, _)| text))
-    {
+    for line in listing.lines().skip(1) {
+        let (line, handle) = line.rsplit_once(" # handle ").unwrap_or((line, ""));
         if let Some(start) = line.strip_prefix("\tchain ") {
             chain = start.split(' ').next();
         } else if line == "\t}" {
             chain = None;
         } else if !is_below_ip {
             // The other chains stay empty, because verdict maps and jumps name them.
-            let is_denial = denials.contains(line.trim()) && !line.contains("vmap");
+            let is_omitted = handle.parse().is_ok_and(|handle| omitted.contains(&handle));
             if chain.is_some_and(|chain| !modifying.contains(chain))
-                || is_denial
+                || is_omitted
                 || line.starts_with("\tflags ")
             {
                 continue;
@@ -88,7 +89,8 @@ fn modifying_chains<'a>(parts: &[&'a Table]) -> BTreeSet<&'a str> {
         let count = found.len();
         for table in parts {
             for (name, chain) in &table.chains {
-                let is_nat = table.name == "nat" || chain.base.is_some_and(|base| base.is_nat);
+                let is_nat = table.name.rsplit(' ').next() == Some("nat")
+                    || chain.base.is_some_and(|base| base.is_nat);
                 let modifies = |rule: &Rule| match &rule.target {
                     Target::Modify | Target::Translate(_) => true,
                     Target::Jump(to) | Target::Goto(to) if table.chains.contains_key(to) => {
@@ -110,7 +112,7 @@ fn modifying_chains<'a>(parts: &[&'a Table]) -> BTreeSet<&'a str> {
 }
 
 /// A rule without `-A CHAIN` or `-I CHAIN 2`.
-pub(super) fn without_position<'a>(text: &'a str, chain: &str) -> &'a str {
+fn without_position<'a>(text: &'a str, chain: &str) -> &'a str {
     let rest = text
         .split_once(char::is_whitespace)
         .and_then(|(_, rest)| rest.split_once(chain))

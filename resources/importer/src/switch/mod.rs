@@ -3,6 +3,7 @@
 //! The usual ways do harm. A flush keeps the policy DROP and empties Docker's chains, ufw empties its chains before it changes its
 //! policies, and firewalld flushes the iptables rules of all programs when it stops. So one transaction removes only the rules that deny.
 
+mod denials;
 mod kept;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use appliance_planner::text::quoted;
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::network::HostNetwork;
 
-use crate::model::firewall::{Backend, Firewall, Table, Target};
+use crate::model::firewall::{Backend, Firewall, Rule, Table};
 use crate::read::system::{Input, System};
 
 const UNIT: &str = "appliance-nat.service";
@@ -50,6 +51,7 @@ impl Switch {
                 Backend::Nft(listing) if is_replaced(firewall, &parts[0]) || is_kept(firewall, &parts[0]) => {
                     ("nft", kept::of_nft(&Vec::from_iter(parts), listing))
                 }
+                Backend::Shared(listing) => ("nft", kept::of_nft(&Vec::from_iter(parts), listing)),
                 Backend::Nft(_) => continue,
             };
             if !text.is_empty() {
@@ -103,6 +105,9 @@ impl Switch {
         {
             self.step("# If the banaction of fail2ban is ufw or firewallcmd, change it to appliance, and restart fail2ban.");
         }
+        self.step(
+            "appliance ctl import --steps  # The check: it must say that no other firewall is in force.",
+        );
         Ok(())
     }
 
@@ -134,43 +139,41 @@ impl Switch {
 
     /// Returns whether some of the rules do not come from ufw.
     fn open_iptables(&mut self, firewall: &Firewall) -> bool {
+        let has_ufw = firewall.has_chain("ufw-user-input");
+
         let mut has_own = false;
         for table in &firewall.tables {
-            let (Backend::Iptables(program), mut lines) = (&table.backend, String::new()) else { continue };
-            for (name, chain) in &table.chains {
-                if chain.base.is_some_and(|base| base.drops) {
-                    lines += &format!("-P {name} ACCEPT\n");
-                    has_own |= !firewall.has_chain("ufw-user-input");
-                }
-                for rule in chain
-                    .rules
-                    .iter()
-                    .filter(|rule| rule.owner.is_none() && matches!(rule.target, Target::Deny { .. }))
-                {
-                    lines += &format!("-D {name} {}\n", kept::without_position(&rule.origin.text, name));
-                    has_own |= !name.starts_with("ufw");
-                }
+            let script = match &table.backend {
+                Backend::Iptables(_) => denials::sed_script(table),
+                Backend::Shared(_) => denials::nft_script(table),
+                Backend::Nft(_) => continue,
+            };
+            if script.is_empty() {
+                continue;
             }
-            if !lines.is_empty() {
-                let load = self.add_script("off", program, &format!("*{}\n{lines}COMMIT\n", table.name));
+
+            if let Backend::Iptables(program) = &table.backend {
+                let path = self.add_file(&format!("off.{program}.{}.sed", table.name), &script);
+                self.step(format!("{program}-save -t {} | sed -f {path} | {program}-restore", table.name));
+            } else {
+                let load = self.add_script("off", "nft", &script);
                 self.step(load);
             }
+            has_own |= !has_ufw || denials::of(table).any(|(chain, _)| !chain.starts_with("ufw"));
         }
         has_own
     }
 
     fn delete_tables(&mut self, firewall: &Firewall) {
-        let mut has_own = false;
+        let is_of_nft = |(_, rule): (&str, &Rule)| !rule.origin.text.starts_with("-A ");
+        let mut shared = firewall.tables.iter().filter(|table| matches!(table.backend, Backend::Shared(_)));
+        let mut has_own = shared.any(|table| denials::of(table).any(is_of_nft));
+
         for table in firewall.tables.iter().filter(|table| is_replaced(firewall, table)) {
             let name = &table.name;
-            let is_shared = firewall.tables.iter().any(|other| {
-                matches!(&other.backend, Backend::Iptables(program) if
-                format!("{} {}", program.replace("tables-nft", ""), other.name) == *name)
-            });
-            let has_bans = table.rules().any(|rule| rule.owner.is_some());
             // A table that firewalld owns can end with its process.
             let mut commands = vec![format!("add table {name}; delete table {name}")];
-            if is_shared || has_bans {
+            if table.rules().any(|rule| rule.owner.is_some()) {
                 let bases = table
                     .chains
                     .iter()

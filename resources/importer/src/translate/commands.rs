@@ -11,8 +11,11 @@ use appliance_resources::protection::comment_text;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 
 use super::decision::{Decision, Decisions, Direction, Verdict};
+use super::host::Findings;
 use super::lists::{Addresses, Lists, is_negation};
 use super::services;
+use super::walk::Route;
+use crate::model::addresses::multicast;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 
@@ -34,7 +37,7 @@ struct Key {
     service: String,
     arriving: Option<Vec<String>>,
     leaving: Option<Vec<String>>,
-    /// The destinations of forwarded connections.
+    /// The destinations of forwarded connections, or the multicast groups of incoming ones.
     servers: Option<(Family, Ranges)>,
     comment: Option<Rc<str>>,
 }
@@ -44,10 +47,11 @@ impl Commands {
     pub(super) fn take(
         &mut self,
         decisions: Vec<Decision>,
-        family: Family,
-        direction: Direction,
+        route: &Route<'_>,
+        findings: &mut Findings,
     ) -> Vec<Decision> {
-        let (mut earlier, all) = (Decisions::from_iter(decisions.clone()), Packets::all(family));
+        let Route { family, direction, .. } = *route;
+        let mut earlier = Decisions::from_iter(decisions.clone());
         // The later decisions that a packet would meet before an `allow`, or in any order with it.
         let (mut overriding, mut ordered, mut taken) = (Decisions::default(), Vec::new(), Vec::new());
         while let Some(decision) = earlier.pop() {
@@ -56,7 +60,7 @@ impl Commands {
             } else {
                 overriding.overlapping(&decision.packets).any(|later| later.verdict != decision.verdict)
             };
-            let is_command = !needs_order && has_flags(&decision.packets, &all, family, direction);
+            let is_command = !needs_order && has_flags(&decision.packets, route);
             if !is_command || decision.verdict != Verdict::ALLOW {
                 overriding.push(decision.clone());
             }
@@ -68,6 +72,10 @@ impl Commands {
             return decisions;
         }
         *self = extended;
+        if taken.iter().any(|decision| is_for_groups(&decision.packets, route)) {
+            findings.note("A rule for a multicast address also applies to the hosts that you protect later.");
+        }
+
         ordered.reverse();
         ordered
     }
@@ -80,7 +88,7 @@ impl Commands {
     ) {
         let names = |field| (packets[field] != Ranges::all()).then(|| interfaces::patterns(&packets[field]));
         let has_servers =
-            direction == Direction::Forwarded && packets[Field::Destination] != family.addresses();
+            direction != Direction::Outgoing && packets[Field::Destination] != family.addresses();
         let other_end = if direction == Direction::Outgoing { Field::Destination } else { Field::Source };
         for service in services::names(packets).into_iter().flatten() {
             let key = Key {
@@ -100,7 +108,13 @@ impl Commands {
         }
     }
 
-    pub(super) fn write(self, lists: &mut Lists, batch: &mut BatchSpec) {
+    /// `service_names` has the comments for the ports of rules that have none.
+    pub(super) fn write(
+        self,
+        service_names: &BTreeMap<String, String>,
+        lists: &mut Lists,
+        batch: &mut BatchSpec,
+    ) {
         for (key, others) in self.all {
             let is_complete = |family: Family| {
                 others[family as usize].contains(&family.addresses())
@@ -111,25 +125,29 @@ impl Commands {
                 other =
                     Some(Family::ALL.map(|family| words(family, &others[family as usize], lists)).concat());
             }
-            let (own, comment) = (Some(vec![batch.to.clone()]), key.comment.as_deref().map(comment_text));
+            let own = Some(vec![batch.to.clone()]);
+            let servers = key.servers.map(|(family, servers)| words(family, &[servers], lists));
+
+            let service =
+                service_names.get(&key.service).or(service_names.get(&format!("{}/tcp", key.service)));
+            let comment = key.comment.as_deref().or(service.map(String::as_str)).map(comment_text);
             let common = RuleSpec { ports: vec![key.service], comment, ..RuleSpec::default() };
             let rule = match key.direction {
-                Direction::Incoming => RuleSpec { from: other, to: own, on: key.arriving, ..common },
+                Direction::Incoming => {
+                    RuleSpec { from: other, to: servers.or(own), on: key.arriving, ..common }
+                }
                 Direction::Outgoing => {
                     RuleSpec { out: true, from: own, to: other, on: key.leaving, ..common }
                 }
-                Direction::Forwarded => {
-                    let to = key.servers.map(|(family, servers)| words(family, &[servers], lists));
-                    RuleSpec {
-                        forward: true,
-                        at: own,
-                        from: other,
-                        to,
-                        on: key.arriving,
-                        out_on: key.leaving,
-                        ..common
-                    }
-                }
+                Direction::Forwarded => RuleSpec {
+                    forward: true,
+                    at: own,
+                    from: other,
+                    to: servers,
+                    on: key.arriving,
+                    out_on: key.leaving,
+                    ..common
+                },
             };
             match key.verdict {
                 Verdict::Allow(limit) => {
@@ -144,8 +162,10 @@ impl Commands {
 }
 
 /// Whether a command can name these packets. With an address at its own end, it would be for all protected hosts.
-fn has_flags(packets: &Packets, all: &Packets, family: Family, direction: Direction) -> bool {
+pub(super) fn has_flags(packets: &Packets, route: &Route<'_>) -> bool {
+    let Route { family, direction, packets: ref all, .. } = *route;
     let unnamed: &[Field] = match direction {
+        Direction::Incoming if is_for_groups(packets, route) => &[Field::SourcePort],
         Direction::Incoming => &[Field::SourcePort, Field::Destination],
         Direction::Outgoing => &[Field::SourcePort, Field::Source],
         Direction::Forwarded => &[Field::SourcePort],
@@ -156,6 +176,13 @@ fn has_flags(packets: &Packets, all: &Packets, family: Family, direction: Direct
             .into_iter()
             .all(|field| interfaces::patterns(&packets[field]).len() <= PATTERNS_MAX)
         && services::names(packets).is_some()
+}
+
+/// Whether the packets are for multicast groups, as those of mDNS are, and all hosts of the cluster get their rule anyway.
+fn is_for_groups(packets: &Packets, route: &Route<'_>) -> bool {
+    route.direction == Direction::Incoming
+        && route.host.is_whole_cluster
+        && multicast(route.family).covers(&packets[Field::Destination])
 }
 
 fn words(family: Family, sets: &[Ranges], lists: &mut Lists) -> Vec<String> {

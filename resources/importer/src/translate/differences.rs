@@ -7,19 +7,12 @@ use appliance_resources::protection::{Bridge, DNS_PORT};
 
 use super::decision::{Decision, Direction, Verdict, reached};
 use super::hooks;
-use super::host::Findings;
+use super::host::{Findings, Host};
 use super::walk::Route;
 use crate::model::addresses::multicast;
-use crate::model::firewall::{Firewall, Phase};
+use crate::model::firewall::{Firewall, Phase, SIX_TO_FOUR_NOTE};
 use crate::model::interfaces;
 use crate::model::packets::Field;
-
-/// These hold for each import.
-pub(super) const ALWAYS: [&str; 3] = [
-    "The cluster's ports (by default 2380/tcp and 6443/tcp), lo, the DHCP client, IGMP and neighbour discovery are always open.",
-    "Of the rules for ICMP, only those for ping are imported. Errors about a connection pass, and invalid packets are dropped.",
-    "Log rules are left out. `appliance ctl drops` shows what is denied.",
-];
 
 /// ufw admits these on each host.
 const MULTICAST_SERVICES: [(&str, u16); 2] = [("mDNS", 5353), ("SSDP", 1900)];
@@ -74,8 +67,33 @@ pub(super) fn apply(
     Ok(())
 }
 
+/// The notes of the readers and the general differences, as far as they apply to this firewall and host.
+pub(super) fn general(firewall: &Firewall, host: &Host) -> Vec<String> {
+    let has_word = |wanted: &[&str]| {
+        firewall.rules().any(|rule| rule.origin.text.split(' ').any(|word| wanted.contains(&word)))
+    };
+
+    let applies = |note: &&String| *note != SIX_TO_FOUR_NOTE || host.may_use_ipv6();
+    let mut notes = Vec::from_iter(firewall.notes.iter().filter(applies).map(String::as_str));
+    notes.push(
+        "The cluster's ports (by default 2380/tcp and 6443/tcp), lo, the DHCP client, IGMP and neighbour discovery are always open.",
+    );
+    if has_word(&["icmp", "icmp,", "icmpv6", "ipv6-icmp", "icmp6"]) {
+        notes.push(
+            "Of the rules for ICMP, only those for ping are imported. Errors about a connection always pass.",
+        );
+    }
+    if !has_word(&["invalid", "INVALID"]) {
+        notes.push("Packets that connection tracking finds invalid are dropped.");
+    }
+    if has_word(&["log", "LOG", "NFLOG", "ULOG"]) {
+        notes.push("Log rules are left out. `appliance ctl drops` shows what is denied.");
+    }
+    notes.into_iter().map(str::to_owned).collect()
+}
+
 pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {
-    for owner in firewall.tables.iter().flat_map(|table| table.rules()).filter_map(|rule| rule.owner) {
+    for owner in firewall.rules().filter_map(|rule| rule.owner) {
         findings.note(format!("The rules of {owner} stay with it, so what they deny is not imported."));
     }
     if firewall.has_chain("DOCKER") {

@@ -30,9 +30,12 @@ pub(super) fn decide(
     };
     let mut combined = vec![Decision::new(route.packets.clone(), Verdict::ALLOW)];
     for hook in hooks {
-        for (table, chain, base) in
-            base_chains(firewall, route, *hook).into_iter().filter(|(_, _, base)| !base.is_nat)
-        {
+        for (table, chain, base) in base_chains(firewall, route, *hook) {
+            if base.is_nat {
+                report_denials_beside_nat(route, table, chain, base, findings)?;
+                continue;
+            }
+
             let is_before_nat = route.phase == Phase::Translated
                 && *hook == Hook::Prerouting
                 && base.priority < DNAT_PRIORITY;
@@ -40,10 +43,7 @@ pub(super) fn decide(
                 Walk::new(if is_before_nat { &original } else { route }, table, base, findings)
                     .chain(chain, 0)?;
             decisions.push(Decision {
-                origin: Rc::new(Origin {
-                    place: format!("table {}", table.name),
-                    text: format!("the policy of {hook:?}").to_lowercase(),
-                }),
+                origin: policy_of(table, base),
                 ..Decision::new(
                     route.packets.clone(),
                     if base.drops { Verdict::DROP } else { Verdict::ALLOW },
@@ -54,6 +54,33 @@ pub(super) fn decide(
         }
     }
     Ok(merge::neighbours(reachable(combined)))
+}
+
+/// A chain for NAT can drop packets too, but which ones depends on the translations in the other chains.
+fn report_denials_beside_nat(
+    route: &Route<'_>,
+    table: &Table,
+    chain: &Chain,
+    base: Base,
+    findings: &mut Findings,
+) -> Result<(), String> {
+    let policy = policy_of(table, base);
+    if base.drops && route.host.skipped.contains(&policy.id()) {
+        findings.note(format!("Skipped: {policy}"));
+    } else if base.drops {
+        findings.unknown.insert(policy);
+    }
+
+    let as_filter = Base { is_nat: false, ..base };
+    let decisions = Walk::new(route, table, as_filter, &mut Findings::default()).chain(chain, 0)?;
+    findings.unknown.extend(decisions.into_iter().filter(Decision::denies).map(|denial| denial.origin));
+    Ok(())
+}
+
+fn policy_of(table: &Table, base: Base) -> Rc<Origin> {
+    let text = format!("the policy of {:?}", base.hook).to_lowercase();
+
+    Rc::new(Origin { place: format!("table {}", table.name), text })
 }
 
 /// In the order of their priorities.

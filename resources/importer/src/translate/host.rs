@@ -1,8 +1,10 @@
 //! What the translation needs to know beside the rules, and what it has to tell.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::rc::Rc;
 
+use appliance_resources::is_visible_to_others;
 use appliance_resources::network::HostNetwork;
 
 use crate::model::firewall::Origin;
@@ -23,8 +25,19 @@ pub struct Host {
     pub udp_ports: Option<BTreeSet<u16>>,
     /// Whether all hosts of the cluster get the rules. Only then a block means the same as a rule.
     pub is_whole_cluster: bool,
+    /// Whether other hosts than this one get the rules.
+    pub includes_other_hosts: bool,
     /// The ids of the unknown rules to leave out.
     pub skipped: BTreeSet<String>,
+}
+
+impl Host {
+    /// Whether IPv6 can reach further than the links of the hosts that get the rules. Only this host's network is known.
+    pub(super) fn may_use_ipv6(&self) -> bool {
+        let is_routed = |address: IpAddr| address.is_ipv6() && is_visible_to_others(&address);
+
+        self.includes_other_hosts || self.network.links().any(|(_, net)| is_routed(net.addr()))
+    }
 }
 
 #[derive(Default)]

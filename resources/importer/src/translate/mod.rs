@@ -2,7 +2,8 @@
 //!
 //! 1. [`walk`] follows the jumps of a base chain, and [`hooks`] combines the chains into one list of [`decision`]s.
 //! 2. [`published`] adds those for DNAT, and [`differences`] makes the intended changes.
-//! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing.
+//! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing. It lets
+//!    [`narrow`] reduce the end of a zone to the packets that a later rule would allow.
 //! 4. [`commands`] takes what needs no order, and the rest is [`ordered`].
 
 mod blocks;
@@ -13,6 +14,7 @@ mod hooks;
 pub(crate) mod host;
 mod lists;
 mod merge;
+mod narrow;
 mod ordered;
 mod published;
 mod services;
@@ -29,8 +31,7 @@ use self::host::{Findings, Host};
 use self::lists::Lists;
 use self::published::Published;
 use self::walk::Route;
-use crate::model::firewall::{Firewall, Phase};
-use crate::model::packets::Packets;
+use crate::model::firewall::Firewall;
 
 /// Unknown rules that an error names.
 const UNKNOWN_RULES_MAX: usize = 20;
@@ -55,15 +56,7 @@ pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
     let (mut findings, mut filters_incoming) = (Findings::default(), false);
     let mut all: [[Vec<Decision>; 2]; 3] = Default::default();
     for family in Family::ALL {
-        let route = |direction| Route {
-            host,
-            family,
-            direction,
-            phase: Phase::New,
-            publisher: None,
-            packets: Packets::all(family),
-            translated: Default::default(),
-        };
+        let route = |direction| Route::of_all(host, family, direction);
         let published = Published::find(firewall, &route(Direction::Incoming), &mut findings)?;
         for (direction, first) in
             DIRECTIONS.into_iter().zip([published.incoming, Vec::new(), published.forwarded])
@@ -82,18 +75,18 @@ pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
     }
     refuse_unknown(&findings)?;
     differences::note_owners(firewall, &mut findings);
-    let (protect, batch) = express(all, host, &mut findings)?;
-    let notes = findings.notes.into_iter().chain(firewall.notes.iter().cloned());
+    let (protect, batch) = express(all, firewall, host, &mut findings)?;
     Ok(Import {
         protect,
         batch,
-        differences: notes.chain(differences::ALWAYS.map(str::to_owned)).collect(),
+        differences: findings.notes.into_iter().chain(differences::general(firewall, host)).collect(),
         filters_incoming,
     })
 }
 
 fn express(
     mut all: [[Vec<Decision>; 2]; 3],
+    firewall: &Firewall,
     host: &Host,
     findings: &mut Findings,
 ) -> Result<(ProtectSpec, BatchSpec), String> {
@@ -104,7 +97,7 @@ fn express(
         ..BatchSpec::default()
     };
     let mut protect = ProtectSpec::default();
-    ssh::extract(incoming, host, &mut protect, findings);
+    let failsafe = ssh::choose_clients(incoming, host, &mut protect, findings);
 
     let (mut commands, mut lists) = (Commands::default(), Lists::new(host.to.clone()));
     for (direction, mut both) in DIRECTIONS.into_iter().zip(all) {
@@ -112,14 +105,12 @@ fn express(
             || both.iter().any(|decisions| decisions.last().is_some_and(Decision::denies));
         let (usual, state) = if is_closed { (Verdict::DROP, "closed") } else { (Verdict::ALLOW, "open") };
         for (family, decisions) in Family::ALL.into_iter().zip(&mut both) {
-            let needed = simplify::simplify(
-                std::mem::take(decisions),
-                &Packets::all(family),
-                direction,
-                usual,
-                findings,
-            )?;
-            *decisions = commands.take(needed, family, direction);
+            let route = Route::of_all(host, family, direction);
+            let mut needed = simplify::simplify(std::mem::take(decisions), &route, usual, findings)?;
+            if let (Direction::Incoming, Some(clients)) = (direction, &failsafe) {
+                clients.remove_rules(&mut needed, family);
+            }
+            *decisions = commands.take(needed, &route, findings);
         }
         let rules = ordered::rules(&both, direction, &mut lists);
         match direction {
@@ -128,7 +119,7 @@ fn express(
             Direction::Forwarded => (batch.forwarded, protect.forward) = (rules, Some(state.to_owned())),
         }
     }
-    commands.write(&mut lists, &mut batch);
+    commands.write(&firewall.service_names, &mut lists, &mut batch);
     batch.lists = lists.into_specs();
     Ok((protect, batch))
 }

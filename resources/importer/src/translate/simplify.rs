@@ -6,46 +6,47 @@ use appliance_resources::packet::{TCP, UDP};
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
 use super::host::Findings;
 use super::services::PROTOCOLS_MAX;
-use super::{hooks, merge, published};
+use super::walk::Route;
+use super::{hooks, merge, narrow, published};
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets};
 
 /// Upper limit for exceptions within exceptions.
 const EXCEPTIONS_MAX: usize = 32;
 
-/// `all` are the packets of the IP version. `usual` is what the host does without a rule.
+/// `usual` is what the host does without a rule.
 pub(super) fn simplify(
     decisions: Vec<Decision>,
-    all: &Packets,
-    direction: Direction,
+    route: &Route<'_>,
     usual: Verdict,
     findings: &mut Findings,
 ) -> Result<Vec<Decision>, String> {
+    let all = &route.packets;
     let mut defaults = vec![Decision::new(all.clone(), usual)];
-    if direction == Direction::Incoming {
+    if route.direction == Direction::Incoming {
         defaults.push(Decision::new(all.with(Field::Protocol, Ranges::of([PING])), Verdict::ALLOW));
     }
     let mut later = Decisions::from_iter(defaults.clone());
-    for decision in needed(decisions, &defaults, direction, findings).into_iter().rev() {
+    for decision in needed(decisions, &defaults, route, findings).into_iter().rev() {
         add_without_negation(&mut later, decision, all, 0, findings)?;
     }
-    Ok(merge::neighbours(needed(later.into_reversed(), &defaults, direction, findings)))
+    Ok(merge::neighbours(needed(later.into_reversed(), &defaults, route, findings)))
 }
 
 /// The decisions that change the result. `defaults` follow them, and are in reverse order.
 fn needed(
     decisions: Vec<Decision>,
     defaults: &[Decision],
-    direction: Direction,
+    route: &Route<'_>,
     findings: &mut Findings,
 ) -> Vec<Decision> {
     let mut earlier = Decisions::from_iter(hooks::reachable(decisions));
     let mut later = Decisions::from_iter(defaults.iter().cloned());
     let (ping, transport) = (Ranges::of([PING]), Ranges::of([TCP, UDP]));
     while let Some(mut decision) = earlier.pop() {
-        // Most firewalls decide about ping first, so that it never gets here.
+        // Most firewalls decide about ping first, so that it never gets here. The same holds for the ports of a zone at its end.
         let is_decided = |next: &Decision| {
-            next.packets[Field::Protocol] == ping
+            (decision.kind == Kind::Remainder || next.packets[Field::Protocol] == ping)
                 && next.packets.and(&decision.packets).is_some_and(|common| earlier.covers(&common))
         };
         let mut different = later.following(&decision.packets);
@@ -53,8 +54,12 @@ fn needed(
         if decision.kind == Kind::Published {
             different.retain(|next| next.packets != defaults[0].packets);
         }
+        if decision.denies() {
+            different.retain(|next| !narrow::is_forged_by_container(&decision, next, route, findings));
+        }
+
         let protocols = Ranges::union(different.iter().map(|next| &next.packets[Field::Protocol]));
-        if !is_worth_keeping(&decision, direction, &earlier, &later) {
+        if !is_worth_keeping(&decision, route.direction, &earlier, &later) {
             let narrower = [&ping, &transport]
                 .into_iter()
                 .find(|narrower| decision.denies() && narrower.covers(&protocols));
@@ -64,6 +69,10 @@ fn needed(
                 findings.note("Connections that no rule names are dropped, and not rejected.");
             }
             if protocols.is_empty() {
+                continue;
+            }
+            if let Some(denials) = narrow::denials_without_order(&decision, &different, &earlier, route) {
+                denials.into_iter().rev().for_each(|denial| later.push(denial));
                 continue;
             }
             // With fewer protocols, a denial does not depend on its place after the rule for ping.
@@ -95,7 +104,8 @@ fn is_worth_keeping(
     if decision.denies() {
         !earlier.overlapping(packets).any(Decision::allows)
     } else {
-        decision.comment.is_some() && !later.following(packets).iter().any(|next| next.denies())
+        let makes_it_useless = |next: &&Decision| next.denies() || next.comment == decision.comment;
+        decision.comment.is_some() && !later.following(packets).iter().any(makes_it_useless)
     }
 }
 

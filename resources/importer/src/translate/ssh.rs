@@ -1,12 +1,18 @@
 //! No rule closes SSH for the clients of `--ssh-from` and `--ssh-on`. So these may name only clients that the other firewall admits.
 
+use std::collections::BTreeSet;
+
+use appliance_planner::text::command_line;
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::ProtectSpec;
-use appliance_resources::packet::TCP;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::{LOOPBACK, TCP};
+use appliance_resources::protection::Bridge;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 
 use super::decision::{Decision, Verdict};
+use super::hooks;
 use super::host::{Findings, Host};
 use crate::model::addresses::multicast;
 use crate::model::interfaces;
@@ -20,69 +26,96 @@ const WIDEST: usize = 2;
 const CANDIDATES_MAX: usize = 16;
 
 /// The clients that can always log in.
-struct Clients {
+pub(super) struct Clients {
     ports: Vec<u16>,
     on: Ranges,
     /// For each IP version.
     from: [Ranges; 2],
 }
 
-/// Sets the options of `protect`, and takes the rules that they replace out of the incoming decisions of both IP versions.
-pub(super) fn extract(
+/// Sets the options of `protect`. Returns the clients whose rules these options replace.
+pub(super) fn choose_clients(
     incoming: &mut [Vec<Decision>; 2],
     host: &Host,
     protect: &mut ProtectSpec,
     findings: &mut Findings,
-) {
-    let named =
-        incoming.iter().flatten().filter(|decision| decision.allows() && has_ssh(&decision.packets, host));
-    let mut candidates = vec![Ranges::all()];
-    for on in named.map(|decision| &decision.packets[Field::Arriving]) {
-        if candidates.len() < CANDIDATES_MAX
-            && !candidates.contains(on)
-            && interfaces::widened(on) == *on
-            && interfaces::patterns(on).len() <= PATTERNS_MAX
-        {
-            candidates.push(on.clone());
-        }
-    }
+) -> Option<Clients> {
     incoming.iter_mut().for_each(|decisions| spare_from_limits(decisions, host));
-    let Some(mut clients) = candidates.into_iter().find_map(|on| Clients::find(incoming, host, on)) else {
+    let found = Clients::find(incoming, host, Ranges::all()).or_else(|| at_some_interfaces(incoming, host));
+    let Some(mut clients) = found else {
         findings.note("No network reaches SSH without further conditions, so SSH is no failsafe port, and only rules open it.");
-        (protect.ssh_from, protect.ssh_on) =
-            (Some(vec!["127.0.0.1".to_owned()]), Some(vec!["any".to_owned()]));
-        return;
+        protect.ssh_from = Some(vec!["127.0.0.1".to_owned()]);
+        protect.ssh_on = Some(vec!["any".to_owned()]);
+        return None;
     };
+
     if clients.ports.len() < host.ssh_ports.len() {
         protect.ssh_ports.clone_from(&clients.ports);
     }
-    let (is_for_all, is_everywhere) =
-        (clients.from == Family::ALL.map(Family::addresses), clients.on == Ranges::all());
-    if !is_for_all || !is_everywhere {
-        protect.ssh_from = Some(if is_for_all { vec!["any".to_owned()] } else { clients.reduce(findings) });
-        protect.ssh_on =
-            Some(if is_everywhere { vec!["any".to_owned()] } else { interfaces::patterns(&clients.on) });
+    let is_for_all = clients.from == Family::ALL.map(Family::addresses);
+    let is_everywhere = clients.on == Ranges::all();
+    if is_for_all && is_everywhere {
+        return Some(clients);
     }
-    for (decisions, from) in incoming.iter_mut().zip(&clients.from) {
+
+    let any = vec!["any".to_owned()];
+    let admitted = clients.from.clone();
+    protect.ssh_on = Some(if is_everywhere { any.clone() } else { interfaces::patterns(&clients.on) });
+    protect.ssh_from = Some(if is_for_all { any } else { clients.reduce(findings) });
+
+    // If the networks are only a part of the clients, the rule for all of them is easier to read than one for the rest.
+    (clients.from == admitted).then_some(clients)
+}
+
+/// Finds the clients at the interface that people most likely use, and adds the other interfaces that admit the same clients.
+fn at_some_interfaces(incoming: &[Vec<Decision>; 2], host: &Host) -> Option<Clients> {
+    let allowing = incoming.iter().flatten().filter(|one| one.allows() && has_ssh(&one.packets, host));
+    let named = allowing.map(|decision| &decision.packets[Field::Arriving]);
+    let named = named.filter(|on| interfaces::widened(on) == **on).flat_map(interfaces::patterns);
+    let present = host.network.links().map(|(name, _)| name.to_owned()).filter(|name| name != LOOPBACK);
+
+    let uplinks = Family::ALL.map(|family| host.network.routing.uplinks(family)).concat();
+    let mut candidates = Vec::from_iter(BTreeSet::from_iter(named.chain(present)));
+    candidates.sort_by_key(|name| (Bridge::of(name).is_some(), !uplinks.contains(&name.as_str())));
+    candidates.truncate(CANDIDATES_MAX);
+
+    let mut found =
+        candidates.iter().filter_map(|name| Clients::find(incoming, host, interfaces::matching(name)));
+    let mut clients = found.next()?;
+    for other in found {
+        let both = Ranges::union([&clients.on, &other.on]);
+        let admits_the_same = other.from.iter().zip(&clients.from).all(|(other, own)| other.covers(own));
+
+        if admits_the_same
+            && other.ports == clients.ports
+            && interfaces::patterns(&both).len() <= PATTERNS_MAX
+        {
+            clients.on = both;
+        }
+    }
+    Some(clients)
+}
+
+impl Clients {
+    /// Takes SSH out of the rules that admit only these clients. A rule with a comment stays, because a person has named it.
+    pub(super) fn remove_rules(&self, decisions: &mut Vec<Decision>, family: Family) {
+        let is_ssh =
+            |range: &(u128, u128)| self.ports.iter().any(|port| *range == ((*port).into(), (*port).into()));
+
         for Decision { packets, .. } in
             decisions.iter_mut().filter(|one| one.verdict == Verdict::ALLOW && one.comment.is_none())
         {
             if packets[Field::Protocol] == Ranges::of([TCP])
-                && from.covers(&packets[Field::Source])
-                && clients.on.covers(&packets[Field::Arriving])
+                && self.from[family as usize].covers(&packets[Field::Source])
+                && self.on.covers(&packets[Field::Arriving])
             {
-                let is_ssh = |range: &(u128, u128)| {
-                    clients.ports.iter().any(|port| *range == ((*port).into(), (*port).into()))
-                };
                 packets[Field::Port] =
                     Ranges::new(packets[Field::Port].iter().filter(|range| !is_ssh(range)));
             }
         }
         decisions.retain(|decision| !decision.packets[Field::Port].is_empty());
     }
-}
 
-impl Clients {
     fn find(incoming: &[Vec<Decision>; 2], host: &Host, on: Ranges) -> Option<Clients> {
         let mut clients = Clients { ports: Vec::new(), on, from: Family::ALL.map(Family::addresses) };
         for port in &host.ssh_ports {
@@ -109,15 +142,32 @@ impl Clients {
     /// Returns the networks for `--ssh-from`.
     fn reduce(&mut self, findings: &mut Findings) -> Vec<String> {
         let mut texts = Vec::new();
+        let mut denied = Vec::new();
         for (family, from) in Family::ALL.into_iter().zip(&mut self.from) {
             let mut nets = family.nets(from);
+            let others = family.nets(&family.addresses().without(from));
+            if others.len() < nets.len() {
+                denied.extend(others.iter().map(net_text));
+            } else if nets.len() > NETS_MAX {
+                findings.note("Many networks reach SSH, so --ssh-from has only the widest ones, and rules admit the others.");
+            }
+
             if nets.len() > NETS_MAX {
-                findings.note("SSH is closed for some addresses, so --ssh-from has only the widest networks, and rules admit the others.");
                 nets.sort_by_key(ipnet::IpNet::prefix_len);
                 nets.truncate(WIDEST);
                 *from = Ranges::new(nets.iter().filter_map(|net| family.range(net)));
             }
             texts.extend(nets.iter().map(net_text));
+        }
+
+        if let Some(first) = denied.first() {
+            findings.note(format!(
+                "SSH is open to everybody except {}. A `deny` cannot close SSH for the networks of --ssh-from, so that option lists \
+                 large parts of the internet without the denied addresses. It is simpler to block an address on all hosts: run `{}`, \
+                 and then `protect --ssh-from any`.",
+                first_names(&denied, NAMED_MAX),
+                command_line(["block", first]),
+            ));
         }
         texts
     }
@@ -125,9 +175,11 @@ impl Clients {
 
 /// The sources for which all of these packets certainly pass.
 fn admitted(decisions: &[Decision], packets: &Packets) -> Ranges {
-    let deciding = decisions.iter().filter(|one| {
-        one.packets.overlaps(packets) && (one.denies() || one.packets.covers_except(Field::Source, packets))
-    });
+    // The end of a zone denies all packets of its interface, but no login reaches it if the zone admits SSH.
+    let reached = hooks::reachable(decisions.iter().filter_map(|one| one.within(packets)).collect());
+    let deciding =
+        reached.iter().filter(|one| one.denies() || one.packets.covers_except(Field::Source, packets));
+
     let mut sources = Ranges::default();
     for run in Vec::from_iter(deciding).chunk_by(|one, next| one.allows() == next.allows()).rev() {
         let named = Ranges::union(run.iter().map(|decision| &decision.packets[Field::Source]));

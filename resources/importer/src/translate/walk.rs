@@ -32,6 +32,23 @@ pub(super) struct Route<'a> {
     pub(super) publisher: Option<&'static str>,
 }
 
+impl Route<'_> {
+    /// All new connections of one IP version in one direction.
+    pub(super) fn of_all(host: &Host, family: Family, direction: Direction) -> Route<'_> {
+        let packets = Packets::all(family);
+
+        Route {
+            host,
+            family,
+            direction,
+            phase: Phase::New,
+            packets,
+            translated: BTreeMap::new(),
+            publisher: None,
+        }
+    }
+}
+
 pub(super) struct Walk<'a> {
     route: &'a Route<'a>,
     table: &'a Table,
@@ -52,14 +69,22 @@ impl<'a> Walk<'a> {
 
     /// The decisions of a chain. The packets that return have none.
     pub(super) fn chain(&mut self, chain: &'a Chain, depth: usize) -> Result<Vec<Decision>, String> {
-        let mut with_returns = Vec::new();
+        let mut with_returns = Decisions::default();
         for rule in &chain.rules {
             let found = self.rule(rule, depth)?;
             self.findings.count(found.len(), &rule.origin)?;
-            with_returns.extend(found);
+
+            for decision in found {
+                // No packet returns from a `goto` to a zone that decides about all. Such a return would split all later rules.
+                if !matches!(decision.verdict, Verdict::Return(_)) || !with_returns.covers(&decision.packets)
+                {
+                    with_returns.push(decision);
+                }
+            }
         }
+
         let (mut decisions, mut returns) = (Vec::new(), Decisions::default());
-        for decision in merge::neighbours(with_returns) {
+        for decision in merge::neighbours(with_returns.into_vec()) {
             if matches!(decision.verdict, Verdict::Return(_)) {
                 returns.push(decision);
                 continue;
@@ -192,7 +217,11 @@ impl<'a> Walk<'a> {
                 }
                 Condition::During(phases) => phases.contains(&self.route.phase),
                 Condition::ReversePath(holds) => {
-                    self.findings.note("The check of the reverse path is left out. For IPv4, the sysctl rp_filter does the same.");
+                    if self.route.family == Family::V4 {
+                        self.findings.note("The check of the reverse path is left out. The sysctl rp_filter does the same for IPv4.");
+                    } else if self.route.host.may_use_ipv6() {
+                        self.findings.note("The check of the reverse path is left out for IPv6, so packets with a forged source can pass.");
+                    }
                     *holds
                 }
                 Condition::Rate { .. } | Condition::Unknown => true,

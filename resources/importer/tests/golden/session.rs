@@ -115,6 +115,7 @@ impl ImporterSession<'_> {
             ssh_ports,
             udp_ports,
             is_whole_cluster,
+            includes_other_hosts: false,
             skipped: skipped.map(str::to_owned).collect(),
         }
     }

@@ -239,6 +239,21 @@ impl RuleId {
             || self.forward.as_ref().is_some_and(|forward| !forward.to.sites.is_empty())
     }
 
+    /// Whether this is a `deny` of all ports for some addresses, which is meant to win over the rules for everybody, as a block does.
+    pub fn shuts_out_addresses(&self) -> bool {
+        let has_all_ports =
+            matches!(self.ports, Ports::Any | Ports::Range { first: 1, last: u16::MAX, protocol: None });
+        let has_only_addresses = self.other == Peers { nets: self.other.nets.clone(), ..Peers::default() };
+        let is_for_some = !self.other.is_anywhere() && self.other.nets.iter().all(|net| net.prefix_len() > 0);
+
+        self.action == Action::Deny && !self.is_local && has_all_ports && has_only_addresses && is_for_some
+    }
+
+    /// Whether the rule names nobody at the other end.
+    pub fn is_for_any_address(&self) -> bool {
+        self.other.is_anywhere()
+    }
+
     /// Whether neither an address nor an interface restricts the other end.
     pub(crate) fn is_for_everybody(&self) -> bool {
         self.other.is_anywhere() && self.on.is_empty()

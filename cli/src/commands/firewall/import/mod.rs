@@ -12,7 +12,7 @@ use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
-use appliance_resources::protection::{IMPORTED, Ssh, endpoint_key};
+use appliance_resources::protection::{IMPORTED, SSH_PORT, Ssh, endpoint_key};
 use appliance_resources::{AnyResource, Kind, Unknown};
 use serde_json::json;
 
@@ -38,10 +38,11 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
 
     let firewall = firewall.map_err(without_control_codes)?;
     if args.filename.is_none() && !firewall.denies() {
+        let advice = if args.steps { "" } else { " To close its ports: appliance ctl protect" };
         say(
             args,
             env,
-            "No other firewall is in force on this host, so nothing was changed. To close its ports: appliance ctl protect\n",
+            &format!("No other firewall is in force on this host, so nothing was changed.{advice}\n"),
         );
         return Ok(ExitStatus::Success);
     }
@@ -81,12 +82,19 @@ async fn import(
         ssh_ports: args.ssh_port.clone(),
         ..ProtectSpec::default()
     };
+    let ssh_ports = match planned_ssh_ports(env, &plain).await {
+        // Root on a restricted host may not plan a change, but may print commands.
+        Err(_) if args.commands => found_ssh_ports(client, &plain).await?,
+        ports => ports?,
+    };
+    let has_other_host = hosts.iter().any(|name| !client.is_local() || client.node() != Some(name));
     let host = Host {
         to,
         network: network.clone(),
-        ssh_ports: ssh_ports(env, &plain).await?,
+        ssh_ports,
         udp_ports: before.iter().all(|host| host.answered).then_some(udp_ports),
         is_whole_cluster: hosts.len() == nodes.len(),
+        includes_other_hosts: has_other_host,
         skipped: args.skip.iter().cloned().collect(),
     };
     let activity = client.progress().begin("translating its rules");
@@ -107,7 +115,6 @@ async fn import(
     if spec.ssh_ports.is_empty() {
         spec.ssh_ports = plain.ssh_ports;
     }
-    let has_other_host = hosts.iter().any(|name| !client.is_local() || client.node() != Some(name));
     let narrows_ssh = spec.ssh_from.is_some() || spec.ssh_ports != args.ssh_port;
     let mut command = Command::new(env, CommandSpec { protect: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await?.clone();
@@ -155,7 +162,10 @@ fn select(to: &str, nodes: &[AnyResource]) -> Result<Vec<String>, String> {
 }
 
 /// The ports that a plain `protect` would keep open.
-async fn ssh_ports(env: &mut Environment, plain: &ProtectSpec) -> Result<BTreeSet<u16>, CommandError> {
+async fn planned_ssh_ports(
+    env: &mut Environment,
+    plain: &ProtectSpec,
+) -> Result<BTreeSet<u16>, CommandError> {
     let mut command =
         Command::new(env, CommandSpec { protect: Some(plain.clone()), ..CommandSpec::default() })?;
     let mut ports = BTreeSet::new();
@@ -167,6 +177,17 @@ async fn ssh_ports(env: &mut Environment, plain: &ProtectSpec) -> Result<BTreeSe
         }
     }
     Ok(ports)
+}
+
+/// The ports of `--ssh-port`, or else those that the hosts find.
+async fn found_ssh_ports(client: &Client, plain: &ProtectSpec) -> Result<BTreeSet<u16>, CommandError> {
+    let mut ports = BTreeSet::from_iter(plain.ssh_ports.iter().copied());
+    if ports.is_empty() {
+        let status = status::ask(client, json!({"hosts": plain.hosts, "ssh": true})).await?;
+        ports.extend(status.hosts.into_iter().flat_map(|host| host.ssh_ports));
+    }
+
+    Ok(if ports.is_empty() { [SSH_PORT].into() } else { ports })
 }
 
 /// Saves the NAT rules. Steps are only for a host that is protected, because they would open any other.

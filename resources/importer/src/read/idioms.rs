@@ -1,0 +1,89 @@
+//! Patterns of several rules. A rule gets the meaning of a pattern only if the other parts are there too.
+
+use std::collections::BTreeSet;
+
+use crate::model::firewall::{Chain, Condition, Phase, Recent, Rule, Table, Target};
+use crate::model::packets::Field;
+
+/// Reads the patterns in the tables of all programs.
+pub(super) fn recognise(tables: &mut [Table]) {
+    let mut other_lists = BTreeSet::new();
+    for table in tables.iter() {
+        for chain in table.chains.values() {
+            other_lists.extend(lists_that_are_no_limit(chain).map(|list| (table.family, list.to_owned())));
+        }
+    }
+
+    for table in tables {
+        for (name, chain) in &mut table.chains {
+            if name == "ts-forward" {
+                follow_mark_of_tailscale(chain);
+            }
+            for rule in &mut chain.rules {
+                if let Some(Recent::Counts { list, .. }) = &rule.recent
+                    && other_lists.contains(&(table.family, list.clone()))
+                {
+                    rule.conditions.retain(|condition| !matches!(condition, Condition::Rate { .. }));
+                    rule.conditions.push(Condition::Unknown);
+                }
+            }
+        }
+    }
+}
+
+/// A list of `-m recent` is a rate limit only if each rule that counts its hits has a partner that records the same packets, and the
+/// other way round. Otherwise it is a ban list or port knocking, which other packets fill.
+fn lists_that_are_no_limit(chain: &Chain) -> impl Iterator<Item = &str> {
+    let rules = &chain.rules;
+    let using_lists = Vec::from_iter((0..rules.len()).filter(|position| rules[*position].recent.is_some()));
+
+    using_lists.clone().into_iter().filter_map(move |own| {
+        let is_partner = |other: &usize| is_limit(rules, own, *other) || is_limit(rules, *other, own);
+        if using_lists.iter().any(is_partner) { None } else { rules[own].recent.as_ref().map(Recent::list) }
+    })
+}
+
+/// Whether the rules at these positions are the two halves of a rate limit.
+fn is_limit(rules: &[Rule], recording: usize, counting: usize) -> bool {
+    let (Some(Recent::Records { list }), Some(Recent::Counts { list: counted, hits })) =
+        (&rules[recording].recent, &rules[counting].recent)
+    else {
+        return false;
+    };
+    if list != counted || new_packets(&rules[recording]) != new_packets(&rules[counting]) {
+        return false;
+    }
+
+    if recording < counting {
+        // The packet itself is the first hit, so a count of one would deny everybody.
+        rules[recording].target == Target::Continue && *hits > 1
+    } else {
+        let passes_packets_on = |rule: &Rule| rule.target == Target::Continue || rule.recent.is_some();
+        rules[counting + 1..recording].iter().all(passes_packets_on)
+    }
+}
+
+/// The conditions by which a rule selects the first packets of connections, without its rate.
+fn new_packets(rule: &Rule) -> Vec<&Condition> {
+    let selects = |condition: &&Condition| match condition {
+        Condition::Rate { .. } => false,
+        Condition::During(phases) => !phases.contains(&Phase::New),
+        _ => true,
+    };
+    rule.conditions.iter().filter(selects).collect()
+}
+
+/// Tailscale marks the packets that arrive at its interface, and accepts the marked packets in the next rule.
+fn follow_mark_of_tailscale(chain: &mut Chain) {
+    let is_about_mark = |rule: &Rule| rule.origin.text.contains("mark");
+    let marks_interface = |rule: &&Rule| {
+        is_about_mark(rule) && matches!(rule.conditions[..], [Condition::In(Field::Arriving, _)])
+    };
+    let Some(interface) = chain.rules.iter().find(marks_interface).map(|rule| rule.conditions.clone()) else {
+        return;
+    };
+
+    for rule in chain.rules.iter_mut().filter(|rule| rule.target == Target::Accept && is_about_mark(rule)) {
+        rule.conditions.clone_from(&interface);
+    }
+}
