@@ -39,6 +39,10 @@ object! {
         "allow" => allow: Option<RuleSpec>,
         /// Closes ports of protected hosts. It wins over allow.
         "deny" => deny: Option<RuleSpec>,
+        /// Sends the connections to a port of hosts to another machine or port, and allows them.
+        "portForward" => port_forward: Option<NatSpec>,
+        /// Forwards connections with the address of the host as their source, and allows them.
+        "masquerade" => masquerade: Option<NatSpec>,
         /// Drops all packets from addresses, on all hosts.
         "block" => block: Option<BlockSpec>,
         /// Ends blocks.
@@ -105,6 +109,10 @@ object! {
         "deny" => deny: Vec<RuleSpec>,
         /// As for block, without download.
         "block" => block: Vec<BlockSpec>,
+        /// As for portForward, without remove.
+        "portForward" => port_forward: Vec<NatSpec>,
+        /// As for masquerade, without remove.
+        "masquerade" => masquerade: Vec<NatSpec>,
         /// Ordered rules for incoming connections. They come after deny and before allow.
         "ingress" => ingress: Vec<Rule>,
         /// The same for outgoing connections.
@@ -143,6 +151,10 @@ object! {
         "allow" => allow: Option<RuleSpec>,
         /// An option that is omitted is removed.
         "deny" => deny: Option<RuleSpec>,
+        /// An option that is omitted is removed.
+        "portForward" => port_forward: Option<NatSpec>,
+        /// An option that is omitted is removed.
+        "masquerade" => masquerade: Option<NatSpec>,
         /// A block without an owner.
         "block" => block: Option<BlockSpec>,
     }
@@ -193,6 +205,34 @@ object! {
         "addresses" => addresses: Option<Vec<String>>,
         /// Keeps that list equal to the files at some URLs, instead of addresses.
         "download" => download: Option<DownloadSpec>,
+    }
+
+    /// Port forwards, or masquerading.
+    pub struct NatSpec {
+        /// For portForward: the ports of the host, such as 8080/tcp, 53 or 2456-2457/udp.
+        "ports" => ports: Vec<String>,
+        /// For portForward: at most one target for each IP version, such as 10.0.0.5:80 or 10.0.0.5. With :8080, the target is
+        /// another port of the host. A removal without it is for each target.
+        #[if_empty(Refuse)]
+        "to" => to: Option<Vec<String>>,
+        /// For portForward: whether the target sees the address of the host instead of that of the client.
+        "masquerade" => masquerade: bool,
+        /// The addresses and networks of the clients. If omitted, everybody.
+        #[if_empty(Refuse)]
+        "from" => from: Option<Vec<String>>,
+        /// The interfaces at which the connections arrive: names, or prefixes such as wg*.
+        "on" => on: Option<Vec<String>>,
+        /// For masquerade: the interfaces at which they leave, or any.
+        "outOn" => out_on: Option<Vec<String>>,
+        /// The hosts that translate, as names, labels or all. If omitted, the host of the socket.
+        #[if_empty(Refuse)]
+        "at" => at: Option<Vec<String>>,
+        /// A text that stays with the rule. An empty one removes it.
+        "comment" => comment: Option<String>,
+        /// Ends the rule after this time.
+        "forSeconds" => for_seconds: Option<u64>,
+        /// Takes the rule back.
+        "remove" => remove: bool,
     }
 
     /// The addresses to block.

@@ -45,6 +45,7 @@ pub mod managed_fields;
 pub mod manifest;
 pub mod meta;
 pub mod name_list;
+pub mod nat;
 pub mod network;
 pub mod no_effect;
 pub mod node_configuration;
@@ -82,6 +83,7 @@ pub use crate::kinds::global_network_policy::GlobalNetworkPolicy;
 pub use crate::kinds::global_network_set::{GlobalNetworkSet, GlobalNetworkSetSpec};
 pub use crate::kinds::host_endpoint::{EndpointPort, HostEndpoint, HostEndpointSpec};
 pub use crate::kinds::list_source::{ListSource, ListSourceSpec};
+pub use crate::kinds::nat_policy::NatPolicy;
 pub use crate::kinds::network_set::NetworkSet;
 pub use crate::kinds::node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef};
 pub use crate::kinds::node_report::{

@@ -69,14 +69,14 @@ pub(crate) fn prefix(kind: Kind) -> Key {
 }
 
 /// The prefixes of all objects that the hosts enforce.
-pub fn enforced_prefixes() -> [Key; 2] {
-    [Key::from(POLICY_PREFIX), Key::from(ResourceKey::prefix(Kind::ClusterAccess, None))]
+pub fn enforced_prefixes() -> [Key; 3] {
+    [Key::from(POLICY_PREFIX), prefix(Kind::ClusterAccess), prefix(Kind::NatPolicy)]
 }
 
 /// Whether a key has one of the [`enforced_prefixes`].
 pub fn is_enforced(key: &Key) -> bool {
     key.as_bytes().starts_with(POLICY_PREFIX.as_bytes())
-        || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| key.kind == Kind::ClusterAccess)
+        || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| matches!(key.kind, Kind::ClusterAccess | Kind::NatPolicy))
 }
 
 /// The block in a record. Other sets can be large, so they are not decoded.

@@ -7,6 +7,7 @@
 //!
 //! All functions read the network namespace of the calling thread.
 
+pub mod forwarding;
 pub mod interfaces;
 pub mod listeners;
 pub mod nat;

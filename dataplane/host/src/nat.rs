@@ -1,13 +1,13 @@
 //! The DNAT rules of other programs on this host, such as the published ports of Docker. They are only read, for traces.
 //! The same reader names the other firewalls.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
 use crate::nf_tables::{NfTables, OWN_TABLE};
+use crate::nf_tables::other_tables::OtherFilters;
 use crate::routes::Routes;
 
 /// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.
@@ -23,7 +23,7 @@ pub struct NatReader {
     /// The last rules, and the generation of the ruleset then.
     known: Option<(u32, Vec<NatRule>)>,
     /// The same for the other firewalls.
-    firewalls: Option<(u32, BTreeSet<String>)>,
+    firewalls: Option<(u32, OtherFilters)>,
 }
 
 impl NatReader {
@@ -60,14 +60,14 @@ impl NatReader {
     }
 
     /// The other firewalls that can drop packets.
-    pub(crate) fn other_firewalls(&mut self) -> io::Result<BTreeSet<String>> {
+    pub(crate) fn other_firewalls(&mut self) -> io::Result<OtherFilters> {
         let generation = self.netlink.generation()?;
         let mut names = match &self.firewalls {
             Some((known, names)) if *known == generation => names.clone(),
             _ => self.firewalls.insert((generation, self.netlink.other_firewalls(OWN_TABLE)?)).1.clone(),
         };
         if LEGACY_TABLES.iter().any(|(path, _)| has_table(path, "filter")) {
-            names.insert("iptables-legacy (if it has rules)".to_owned());
+            names.firewalls.insert("iptables-legacy (if it has rules)".to_owned());
         }
         Ok(names)
     }

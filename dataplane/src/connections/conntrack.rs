@@ -1,4 +1,4 @@
-//! Reads the conntrack table by netlink, and marks entries. The numbers are those of `nfnetlink_conntrack.h`.
+//! Reads the conntrack table by netlink, and marks or deletes entries. The numbers are those of `nfnetlink_conntrack.h`.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +16,7 @@ use crate::nft::ruleset::{SEVERED, SEVERED_MASK};
 
 const NEW_ENTRY: u16 = 1 << 8;
 const GET_ENTRY: u16 = 1 << 8 | 1;
+const DELETE_ENTRY: u16 = 1 << 8 | 2;
 
 const ORIGINAL_TUPLE: u16 = 1;
 const REPLY_TUPLE: u16 = 2;
@@ -73,13 +74,7 @@ impl Conntrack {
 
     /// Marks a connection. Packets do not prolong the timeout of a marked entry, so the kernel removes the mark by itself.
     pub(super) fn mark_severed(&mut self, connection: &Connection, entry: &Entry) -> io::Result<()> {
-        let identify = |request: &mut Writer| {
-            request.nfgen(encode_address(connection.client.ip()).0, 0);
-            let tuple = request.nest(ORIGINAL_TUPLE);
-            request.raw(&entry.tuple);
-            request.end(tuple);
-            entry.zone.iter().for_each(|zone| request.attribute(ZONE, zone));
-        };
+        let identify = |request: &mut Writer| identify(request, connection, entry);
         // The kernel refuses a status without the bits that it has set since the list.
         let mut status = 0;
         let read = self.0.ask(GET_ENTRY, 0, identify, |found| {
@@ -96,6 +91,25 @@ impl Conntrack {
             _ => Ok(()),
         }
     }
+
+    /// Deletes the entry of a connection, whose next packet then counts as its first one.
+    pub(super) fn delete(&mut self, connection: &Connection) -> io::Result<()> {
+        // A request without a tuple would delete all entries.
+        let Some(entry) = &connection.entry else { return Ok(()) };
+
+        match self.0.ask(DELETE_ENTRY, NLM_F_ACK, |request| identify(request, connection, entry), |_| {}) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn identify(request: &mut Writer, connection: &Connection, entry: &Entry) {
+    request.nfgen(encode_address(connection.client.ip()).0, 0);
+    let tuple = request.nest(ORIGINAL_TUPLE);
+    request.raw(&entry.tuple);
+    request.end(tuple);
+    entry.zone.iter().for_each(|zone| request.attribute(ZONE, zone));
 }
 
 fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {

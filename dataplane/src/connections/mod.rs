@@ -7,6 +7,7 @@
 mod connection;
 mod conntrack;
 mod sockets;
+pub(crate) mod stale_nat;
 
 use std::collections::BTreeSet;
 use std::io;

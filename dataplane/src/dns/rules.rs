@@ -73,7 +73,7 @@ impl Learning {
             let protocol = Expr::L4Proto { op: Op::Eq, protocol };
             rule(vec![protocol, Expr::port(Side::Source, DNS_PORT), Expr::Reply, Expr::goto(RESOLVERS)])
         };
-        let hook = Hook { point: HookPoint::Input, priority: RESPONSES_PRIORITY };
+        let hook = Hook::filter(HookPoint::Input, RESPONSES_PRIORITY);
         part.chains
             .insert("dns/responses".to_owned(), Chain::base(hook, vec![from_port(UDP), from_port(TCP)]));
 
@@ -107,7 +107,7 @@ impl Learning {
         };
         let own =
             vec![Expr::Priority(PRIORITY), Expr::interfaces(Side::Destination, LOOPBACK), Expr::goto(UPDATE)];
-        let hook = Hook { point: HookPoint::Output, priority: UPDATES_PRIORITY };
+        let hook = Hook::filter(HookPoint::Output, UPDATES_PRIORITY);
         part.chains.insert("dns/updates".to_owned(), Chain::base(hook, vec![rule(own)]));
 
         let mut groups: BTreeMap<u8, Vec<Rule>> = BTreeMap::new();

@@ -39,7 +39,7 @@ const RATE: RateLimit = RateLimit { rate: 20, per: Per::Second, burst: 5 };
 /// Adds the chains that trace these packets while the set has members.
 pub fn add_rules(ruleset: &mut Ruleset, flows: &[Flow]) {
     let rule = |exprs| Rule::new("live trace", exprs);
-    let base = |point, priority, rules| Chain::base(Hook { point, priority }, rules);
+    let base = |point, priority, rules| Chain::base(Hook::filter(point, priority), rules);
     let switch = rule(vec![Expr::NfProtoSet { set: SWITCH.to_owned() }, Expr::goto(FLOWS)]);
     // The trace of such a packet has begun at the output hook.
     let looped =

@@ -7,6 +7,8 @@
 //! active, so use a named set of kind `SetKind::Nets` instead. The family of the table is `inet`, so a rule that
 //! matches addresses starts with [`Expr::NfProto`].
 
+use std::net::IpAddr;
+
 use appliance_resources::address::Family;
 use appliance_resources::expiry::Time;
 use appliance_resources::rule::interface;
@@ -272,6 +274,10 @@ pub enum Expr {
     SetLabel(u8),
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,
+    /// `fib saddr type local`: the source address belongs to this host.
+    OwnSource,
+    /// `ct original proto-dst 8080`: the destination port before NAT. Needs a match on the protocol before it.
+    OriginalPort(PortRange),
     /// `fib daddr type local`: the destination address belongs to this host.
     OwnDestination,
     /// `ct direction reply`: the packet goes to the end that has opened the connection.
@@ -340,6 +346,17 @@ pub enum Expr {
     Log(LogPrefix),
     /// `log prefix "…" group N snaplen 96`: sends the headers of the packet to the node (`crate::traffic`).
     Sample(LogPrefix),
+    /// `dnat ip to 10.0.0.5:80`, or `redirect to :8080`. Only in a chain for NAT, and after a match on the protocol.
+    TranslateDestination {
+        /// `None` for this host.
+        address: Option<IpAddr>,
+        /// `None` if the port stays.
+        port: Option<u16>,
+    },
+    /// `masquerade`. Only in a chain for NAT after routing.
+    Masquerade,
+    /// `tcp flags & syn != 0 tcp option maxseg size set rt mtu`: lowers the MSS of a TCP handshake to what the routes can carry.
+    ClampMss,
     /// `counter`.
     Counter,
     /// `notrack`: connection tracking ignores the packet. Only before connection tracking.

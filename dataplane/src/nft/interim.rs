@@ -136,7 +136,7 @@ mod tests {
         wanted.sets.insert("fs".into(), Set::new(SetKind::ProtocolPorts, failsafes));
         let elements = [("eth0".to_owned(), Verdict::Goto("ep".into()))].into();
         wanted.maps.insert("in".into(), elements);
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         let dispatch = Expr::Dispatch { side: Side::Source, map: "in".into() };
         let established = rule(vec![Expr::CtState(vec![CtState::Established]), Expr::accept()]);
         wanted.chains.insert("input".into(), Chain::base(hook, vec![established, rule(vec![dispatch])]));
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn interim_ruleset_of_many_endpoints_is_small() {
         let mut wanted = Ruleset::new("t");
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         let jumps = (0..300).map(|number| rule(vec![Expr::jump(format!("c{number}"))])).collect();
         wanted.chains.insert("input".into(), Chain::base(hook, jumps));
         for number in 0..300 {

@@ -90,7 +90,7 @@ fn whole_table(name: &str) -> NfListObject<'_> {
 
 fn chain<'a>(table: &'a str, name: &'a str, hook: Option<&Hook>) -> Chain<'a> {
     let chain = Chain { family: NfFamily::INet, table: table.into(), name: name.into(), ..Chain::default() };
-    let Some(Hook { point, priority }) = hook else { return chain };
+    let Some(Hook { point, priority, is_nat }) = hook else { return chain };
     let hook = match point {
         HookPoint::Prerouting => NfHook::Prerouting,
         HookPoint::Input => NfHook::Input,
@@ -98,8 +98,9 @@ fn chain<'a>(table: &'a str, name: &'a str, hook: Option<&Hook>) -> Chain<'a> {
         HookPoint::Output => NfHook::Output,
         HookPoint::Postrouting => NfHook::Postrouting,
     };
-    let (_type, policy) = (Some(NfChainType::Filter), Some(NfChainPolicy::Accept));
-    Chain { _type, hook: Some(hook), prio: Some(*priority), policy, ..chain }
+    let _type = Some(if *is_nat { NfChainType::NAT } else { NfChainType::Filter });
+
+    Chain { _type, hook: Some(hook), prio: Some(*priority), policy: Some(NfChainPolicy::Accept), ..chain }
 }
 
 /// Declares a set. Its members are added to those that it has.

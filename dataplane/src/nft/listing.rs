@@ -129,10 +129,10 @@ fn hook(fields: &Map<String, Value>) -> ActualHook {
     let point = HOOKS.into_iter().find(|known| script::hook_point(*known) == point);
     let priority =
         fields.get("prio").and_then(Value::as_i64).and_then(|priority| i32::try_from(priority).ok());
-    let is_ours = text("type") == Some("filter") && text("policy") == Some("accept");
+    let is_ours = text("policy") == Some("accept");
     match (point, priority) {
         (Some(point), Some(priority)) if is_ours && !fields.contains_key("dev") => {
-            ActualHook::Known(Hook { point, priority })
+            Hook::of_type(text("type").unwrap_or_default(), point, priority).map_or(ActualHook::Unknown, ActualHook::Known)
         }
         _ => ActualHook::Unknown,
     }
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(actual.maps["m"], Some([("eth0".to_owned(), Verdict::Goto("c".to_owned()))].into()));
         assert_eq!(actual.maps["strange"], None);
         assert_eq!(actual.foreign_objects, [("counter".to_owned(), "stray".to_owned())].into());
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         assert_eq!(actual.chains["b"].hook, ActualHook::Known(hook));
         assert_eq!(actual.chains["d"].hook, ActualHook::Unknown);
         let fingerprint = Fingerprint::parse("0123456789abcdef").unwrap();

@@ -326,7 +326,7 @@ mod tests {
         wanted.sets.insert(set.into(), Set::new(kind, elements));
         let verdicts = [("eth0".to_owned(), Verdict::Goto("ep".into()))].into();
         wanted.maps.insert("in".into(), verdicts);
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         let dispatch = Rule::new("", vec![Expr::Dispatch { side: Side::Source, map: "in".into() }]);
         wanted.chains.insert("input".into(), Chain::base(hook, vec![dispatch]));
         let lookup = Expr::AddressSet { side: Side::Source, op: Op::Eq, family: Family::V4, set: set.into() };

@@ -2,6 +2,8 @@
 //!
 //! Fingerprints are hashes of this text. If it changes, every node writes its rules once more after the upgrade.
 
+use std::net::IpAddr;
+
 use appliance_resources::rule::options::Limit;
 
 use crate::nft::family::nfproto_name;
@@ -58,6 +60,8 @@ fn expr(expr: &Expr) -> String {
         Expr::HasLabel(bit) => format!("ct label {bit}"),
         Expr::SetLabel(bit) => format!("ct label set {bit}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
+        Expr::OwnSource => "fib saddr type local".to_owned(),
+        Expr::OriginalPort(ports) => format!("ct original proto-dst {}", port_range(ports)),
         Expr::OwnDestination => "fib daddr type local".to_owned(),
         Expr::Reply => "ct direction reply".to_owned(),
         Expr::FirstPacket => "ct status & confirmed == 0".to_owned(),
@@ -99,6 +103,16 @@ fn expr(expr: &Expr) -> String {
         Expr::Sample(prefix) => {
             format!("log prefix {} group {SAMPLE_GROUP} snaplen {SAMPLE_BYTES}", quoted(prefix.as_str()))
         }
+        Expr::TranslateDestination { address, port } => {
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            match address {
+                Some(IpAddr::V4(address)) => format!("dnat ip to {address}{port}"),
+                Some(IpAddr::V6(address)) => format!("dnat ip6 to [{address}]{port}"),
+                None => format!("redirect to {port}"),
+            }
+        }
+        Expr::Masquerade => "masquerade".to_owned(),
+        Expr::ClampMss => "tcp flags & syn != 0 tcp option maxseg size set rt mtu".to_owned(),
         Expr::Counter => "counter".to_owned(),
         Expr::NoTrack => "notrack".to_owned(),
         Expr::TcpSyn => "tcp flags & (syn | ack) == syn".to_owned(),

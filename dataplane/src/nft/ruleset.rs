@@ -238,7 +238,7 @@ impl Chain {
     }
 }
 
-/// Where a base chain is called. Its type is always `filter`. Its policy is always accept, because interfaces without
+/// Where a base chain is called. Its policy is always accept, because interfaces without
 /// an endpoint stay open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hook {
@@ -246,6 +246,30 @@ pub struct Hook {
     pub point: HookPoint,
     /// Lower runs earlier.
     pub priority: i32,
+    /// Whether its type is `nat`, so that it sees only the first packet of a connection. Otherwise the type is `filter`.
+    pub is_nat: bool,
+}
+
+impl Hook {
+    /// For a chain of the type `filter`.
+    pub fn filter(point: HookPoint, priority: i32) -> Hook {
+        Hook { point, priority, is_nat: false }
+    }
+
+    /// For a chain of the type `nat`.
+    pub fn nat(point: HookPoint, priority: i32) -> Hook {
+        Hook { point, priority, is_nat: true }
+    }
+
+    /// A hook in a listing. `None` for a type that this program never creates.
+    pub(crate) fn of_type(kind: &str, point: HookPoint, priority: i32) -> Option<Hook> {
+        [Hook::filter(point, priority), Hook::nat(point, priority)].into_iter().find(|hook| hook.kind() == kind)
+    }
+
+    /// The type as nft names it.
+    pub(crate) fn kind(&self) -> &'static str {
+        if self.is_nat { "nat" } else { "filter" }
+    }
 }
 
 /// A rule. Its expressions are evaluated from left to right until one does not match. Clones share the content, which

@@ -149,7 +149,7 @@ fn element_line(elements: &[String]) -> Option<String> {
 
 /// The first line of a base chain.
 pub(crate) fn hook(hook: &Hook) -> String {
-    format!("type filter hook {} priority {}; policy accept;", hook_point(hook.point), hook.priority)
+    format!("type {} hook {} priority {}; policy accept;", hook.kind(), hook_point(hook.point), hook.priority)
 }
 
 pub(crate) fn hook_point(point: HookPoint) -> &'static str {
@@ -181,7 +181,7 @@ mod tests {
         wanted.sets.insert("s6_a".into(), Set::new(SetKind::Addresses(Family::V6), Elements::new()));
         let verdicts = [("eth0".to_owned(), Verdict::Goto("hep/eth0/input".into()))].into();
         wanted.maps.insert("loc_in".into(), verdicts);
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         let dispatch = Rule::new("", vec![Expr::Dispatch { side: Side::Source, map: "loc_in".into() }]);
         wanted.chains.insert("input".into(), Chain::base(hook, vec![dispatch]));
         let drop = Rule::new("end of tier", vec![Expr::Counter, Expr::drop()]);

@@ -61,6 +61,10 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         | Expr::RecordFamily { .. }
         | Expr::PayloadBegins(_)
         | Expr::UpdateSet { .. }
+        | Expr::OriginalPort(_)
+        | Expr::TranslateDestination { .. }
+        | Expr::Masquerade
+        | Expr::ClampMss
         | Expr::Hold => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
         Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
@@ -120,6 +124,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         }
         Expr::SetLabel(bit) => Statement::Mangle(stmt::Mangle { key: ct("label"), value: number(*bit) }),
         Expr::ForeignSource => compare(address_type(FibFlag::Saddr), Op::NotEq, text("local")),
+        Expr::OwnSource => compare(address_type(FibFlag::Saddr), Op::Eq, text("local")),
         Expr::OwnDestination => compare(address_type(FibFlag::Daddr), Op::Eq, text("local")),
         Expr::Reply => compare(ct("direction"), Op::Eq, text("reply")),
         Expr::FirstPacket => compare(and(ct("status"), text("confirmed")), Op::Eq, number(0_u32)),

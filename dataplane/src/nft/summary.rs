@@ -174,7 +174,7 @@ mod tests {
         let elements = [("eth0".to_owned(), Verdict::Goto("c".into()))].into();
         ruleset.maps.insert("m".into(), elements);
         ruleset.maps.insert("none".into(), VerdictMap::new());
-        let hook = Hook { point: HookPoint::Input, priority: -5 };
+        let hook = Hook::filter(HookPoint::Input, -5);
         ruleset.chains.insert("c".into(), Chain::new(vec![Rule::new("hep/e drop", vec![Expr::drop()])]));
         ruleset.chains.insert("input".into(), Chain::base(hook, vec![Rule::new("", vec![Expr::accept()])]));
         ruleset

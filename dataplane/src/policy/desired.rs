@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::expiry::Time;
+use appliance_resources::nat::Nat;
 use appliance_resources::packet::stage::PolicyClass;
 use appliance_resources::protection::{Bridge, Outgoing, Scope};
 use appliance_resources::{PolicyType, ResourceKey, TierAction};
@@ -53,6 +54,10 @@ pub struct Structure {
     pub cluster_access: Option<Vec<IpNet>>,
     /// `None` unless `any_interface` is the endpoint of a protected host.
     pub protected: Option<Protected>,
+    /// The port forwards and the masquerading of this host, in the order of their precedence.
+    pub nat: Vec<Nat>,
+    /// With port forwards: the interfaces that have an address, so that a packet can leave where it has arrived.
+    pub routed_interfaces: BTreeSet<String>,
     /// The sets with blocked addresses.
     pub blocks: BTreeMap<SetId, Blocked>,
     /// The policies of those endpoints, each once.

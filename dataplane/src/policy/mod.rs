@@ -53,6 +53,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::nat::admission;
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     AnyResource, EntityRule, InterfaceAddresses, Kind, PolicySpec, Refusal, ResourceKey, Selector,
@@ -163,6 +164,10 @@ impl Calculator {
             self.blocks.on_ban(&key.name, ban);
             self.changed = self.changed.max(Changed::Members);
         }
+        if let Some(derived) = admission::key(&key) {
+            let policy = resource.as_ref().and_then(admission::policy);
+            self.on_update(policy.map_or(Update::Deleted(derived), |policy| Update::Set(Box::new(policy))));
+        }
         if let Some(change) = self.inputs.on_resource(key, resource) {
             self.on_change(&change);
         }
@@ -193,7 +198,7 @@ impl Calculator {
             }
             Kind::Node if change.key.name != self.node => Changed::Nothing,
             Kind::FelixConfiguration if is_for_other_node(&change.key.name, &self.node) => Changed::Nothing,
-            Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess => Changed::Structure,
+            Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess | Kind::NatPolicy => Changed::Structure,
             _ => Changed::Nothing,
         };
         // Refusals are in the report, and the report is made together with the structure.

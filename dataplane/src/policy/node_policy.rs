@@ -5,6 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::is_visible_to_others;
+use appliance_resources::nat::NatPolicies;
+use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{Outgoing, Scope};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
@@ -88,6 +91,7 @@ impl NodePolicyInputs<'_> {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
+        self.add_nat(&mut node_policy.structure);
         node_policy.structure.protected = self.protected(&local_endpoints);
         node_policy.structure.interfaces = local_endpoints.interfaces.clone();
         node_policy.structure.vrfs = local_endpoints.vrfs.clone();
@@ -96,6 +100,20 @@ impl NodePolicyInputs<'_> {
         node_policy.report.renamed = renamed.gaps;
         node_policy.rule_bindings = renamed.bindings;
         node_policy
+    }
+
+    fn add_nat(&self, structure: &mut Structure) {
+        let usable = self.inputs.of_kind(Kind::NatPolicy).filter(|(key, _)| self.inputs.problem(key).is_none());
+        let own = self.inputs.of_kind(Kind::Node).find(|(key, _)| key.name == self.node);
+        let labels = own.map(|(_, node)| node.meta().labels.clone()).unwrap_or_default();
+        structure.nat = NatPolicies::new(usable.map(|(_, object)| object)).of_host(self.node, &labels);
+
+        if structure.nat.iter().any(|nat| nat.forward().is_some()) {
+            let routed = self.interfaces.iter().filter(|(name, interface)| {
+                *name != LOOPBACK && interface.addresses.iter().any(is_visible_to_others)
+            });
+            structure.routed_interfaces = routed.map(|(name, _)| name.clone()).collect();
+        }
     }
 
     fn protected(&self, local: &LocalEndpoints) -> Option<Protected> {

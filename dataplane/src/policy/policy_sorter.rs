@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_resources::packet::stage::PolicyClass;
-use appliance_resources::{PolicyType, Tier, TierAction, kinds::tier::built_in_values};
+use appliance_resources::{PolicyType, Tier, TierAction, kinds::tier::values_without_object};
 
 use crate::policy::desired::EndpointTier;
 use crate::policy::parsed::Policy;
@@ -44,7 +44,7 @@ impl TierLists {
             Some(tier) => {
                 Some((tier.spec.effective_order(), tier.spec.default_action.unwrap_or(TierAction::Deny)))
             }
-            None => built_in_values(name),
+            None => values_without_object(name),
         };
         let mut sorted = BTreeMap::<PolicyClass, Vec<EndpointTier>>::new();
         for ((class, name), Directions { ingress, egress }) in self.0.clone() {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::nat::Nat;
 use appliance_resources::ResourceKey;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use futures_util::FutureExt;
@@ -32,6 +33,7 @@ use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
 use crate::report::{Report, Reporter, format_time};
 use crate::rule_renderer::{Cache, RenderOptions, refresh, render_again, samples};
+use crate::reconciler::nat::NatHost;
 use crate::saved_ruleset::{Notes, RulesetWriter};
 use crate::traffic::RuleNames;
 
@@ -108,6 +110,8 @@ pub(crate) struct ControlLoop<N> {
     pub(super) local_rules: LocalRules,
     pub(super) live_trace: LiveTrace,
     pub(super) dns: Dns,
+    /// `None` on a simulated host.
+    pub(super) nat_host: Option<NatHost>,
     pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
     /// When the next inputs are read at the earliest.
@@ -153,6 +157,7 @@ impl<N: Nft> ControlLoop<N> {
             trials: Trials::default(),
             local_rules: LocalRules::new(options.local_rules),
             live_trace: LiveTrace::default(),
+            nat_host: None,
             rule_names: options.rule_names,
             state: State::WaitingForSync,
             next_change: Instant::now(),
@@ -309,6 +314,7 @@ impl<N: Nft> ControlLoop<N> {
         if let Some(interfaces) = &*interfaces.borrow_and_update() {
             self.calculator.on_interfaces(interfaces);
             self.trials.on_interfaces(interfaces);
+            self.nat_host.iter_mut().for_each(|host| host.on_interfaces(interfaces));
         }
     }
 
@@ -326,12 +332,44 @@ impl<N: Nft> ControlLoop<N> {
             always_open.outbound.len()
         );
         self.render.always_open = always_open;
+        if self.wanted.is_some() {
+            self.render_with_new_options().await;
+            self.enforce().await;
+        }
+    }
+
+    async fn render_with_new_options(&mut self) {
         let Some(wanted) = &mut self.wanted else { return };
         let desired = Desired { structure: Arc::clone(&wanted.rendered), ..wanted.desired.clone() };
+
         wanted.ruleset = render_again(&desired, &self.render, &mut self.rendered);
         self.trials.render_again(&self.render);
         self.record_revision().await;
-        self.enforce().await;
+    }
+
+    /// Returns whether the table needs another guard for NAT. Settings change without an event, so this runs each second.
+    async fn update_guard(&mut self) -> bool {
+        let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return false };
+        let guard = host.guard(&all_nat(wanted, &self.trials));
+        if guard == self.render.guard {
+            return false;
+        }
+
+        self.render.guard = guard;
+        self.render_with_new_options().await;
+        true
+    }
+
+    /// Adjusts the host to the NAT in the table, which the kernel must have.
+    pub(super) fn support_nat(&mut self) -> Result<(), NftError> {
+        let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return Ok(()) };
+
+        let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
+        switched.map_err(|error| NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}")))?;
+
+        let in_force = self.trials.rendered().map_or(&wanted.rendered, |(structure, _)| structure);
+        host.forget_old_translations(&in_force.nat, now().into());
+        Ok(())
     }
 
     async fn check_dns(&mut self) {
@@ -362,15 +400,21 @@ impl<N: Nft> ControlLoop<N> {
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
         let local_changed = std::mem::take(&mut self.local_rules.is_changed);
+        let guard_changed = self.update_guard().await;
         if is_unsaved
+            || guard_changed
             || local_changed
             || trial_changed
             || self.live_trace.is_changed()
             || self.dns.is_changed()
         {
             self.enforce().await;
-        } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
-            self.reporter.unchanged(self.revision);
+        } else if matches!(self.state, State::Enforced) {
+            match self.support_nat() {
+                Err(error) => self.on_failed(&error),
+                Ok(()) if self.reporter.revision() != self.revision => self.reporter.unchanged(self.revision),
+                Ok(()) => {}
+            }
         }
         // Only now, because freeing a large table takes milliseconds.
         drop(replaced);
@@ -512,6 +556,13 @@ impl<N: Nft> ControlLoop<N> {
             writer.save(&ruleset, Notes { bindings, chains, dns: self.dns.notes() });
         }
     }
+}
+
+/// The NAT of the stored policy and of the trial. The kernel can switch between the two at any time.
+fn all_nat<'a>(wanted: &'a Wanted, trials: &'a Trials) -> Vec<&'a Nat> {
+    let of_trial = trials.rendered().into_iter().flat_map(|(structure, _)| &structure.nat);
+
+    wanted.rendered.nat.iter().chain(of_trial).collect()
 }
 
 /// Waits until shutdown is requested and [`STOP_TIMEOUT`] has passed.

@@ -68,7 +68,8 @@ impl<N: Nft> ControlLoop<N> {
         self.local_rules.start_timers(&ruleset, &mut self.enforcer).await?;
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
-        self.live_trace.after_change(&mut self.enforcer).await
+        self.live_trace.after_change(&mut self.enforcer).await?;
+        self.support_nat()
     }
 
     /// Whether the kernel accepts the policy without the chains of the learner.

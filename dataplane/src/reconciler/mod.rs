@@ -17,6 +17,7 @@ mod full_limits;
 mod kernel_change;
 mod live_trace;
 mod local_rules;
+mod nat;
 mod quarantine;
 mod staged_counts;
 #[cfg(test)]
@@ -40,6 +41,7 @@ use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;
 use crate::reconciler::control_loop::ControlLoop;
+use crate::reconciler::nat::NatHost;
 use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
 use crate::traffic::RuleNames;
@@ -144,7 +146,10 @@ pub async fn run(
     let first = monitor.first().map_err(StartError::Interfaces)?;
     let (interfaces_sender, interfaces) = watch::channel(first);
     let kernel = Kernel::open(&options.nft, &options.table);
-    let enforcing = ControlLoop::new(options, kernel, report).run(inputs, interfaces, shutdown);
+    let mut control_loop = ControlLoop::new(options, kernel, report);
+    control_loop.nat_host = Some(NatHost::default());
+
+    let enforcing = control_loop.run(inputs, interfaces, shutdown);
     tokio::select! {
         () = enforcing => {}
         () = interfaces::follow(monitor, interfaces_sender) => {}

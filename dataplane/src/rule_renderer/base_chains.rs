@@ -70,7 +70,7 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
 pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
     let info = stage.info();
     let priority = if table.structure.settings.append { info.priority + APPEND } else { info.priority };
-    Hook { point: info.hook, priority }
+    Hook::filter(info.hook, priority)
 }
 
 /// Whether the stage can decide about a packet.

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::nft::{Chain, Expr, Rule, Ruleset, Set, SetKind};
+use crate::rule_renderer::nat;
 
 /// The set of the address families whose packets are not filtered.
 pub(crate) const DISARMED: &str = "disarmed";
@@ -17,10 +18,10 @@ pub(super) fn add_set(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
 }
 
-/// The chains that get the rule: each base chain, or in its place the chain that `selecting` names for it.
+/// The chains that get the rule: each base chain except those of NAT, or in its place the chain that `selecting` names for it.
 pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec<String> {
     let base_chains =
-        ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()).map(|(name, _)| name.as_str());
+        ruleset.chains.iter().filter(|(name, chain)| chain.hook.is_some() && !name.starts_with(nat::PREFIX)).map(|(name, _)| name.as_str());
     base_chains.map(|name| selecting.get(name).copied().unwrap_or(name).to_owned()).collect()
 }
 

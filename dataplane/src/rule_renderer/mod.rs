@@ -15,7 +15,7 @@
 //!
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `severed`, `cluster_access`
+//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `nat`, `severed`, `cluster_access`
 //! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists`, `sections`, `index` and `keys`
 //! divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
@@ -38,6 +38,7 @@ pub(crate) mod golden_case;
 pub(crate) mod index;
 mod keys;
 pub(crate) mod names;
+pub(crate) mod nat;
 pub(crate) mod policy_chains;
 mod policy_lists;
 pub(crate) mod protected_host;
@@ -63,6 +64,7 @@ use crate::rule_renderer::policy_chains::RuleChain;
 
 pub use cache::Cache;
 pub use index::PartSizes;
+pub use nat::Guard;
 pub(crate) use names::staged_label;
 
 /// The input of `render` besides `Desired`.
@@ -80,6 +82,8 @@ pub struct RenderOptions {
     pub labels: bool,
     /// The numbers of the timers of local rules.
     pub timers: BTreeSet<u16>,
+    /// `Some` if the node switches IPv4 forwarding on, or has done so.
+    pub guard: Option<Guard>,
     /// How long lists are divided.
     pub parts: PartSizes,
 }
@@ -94,6 +98,7 @@ impl Default for RenderOptions {
             samples: false,
             labels: true,
             timers: BTreeSet::new(),
+            guard: None,
             parts: PartSizes::USUAL,
         }
     }
@@ -125,6 +130,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     timers::render(&mut table);
     blocks::render(&mut table);
     severed::render(&mut table);
+    nat::render(&mut table);
     base_chains::render(&mut table);
     policy_lists::add_chains(&mut table);
     samples::render(&mut table);

@@ -70,7 +70,7 @@ fn version(number: u32) -> Ruleset {
     let endpoint_chain = format!("endpoint_{}", name_number % 4);
     wanted.chains.insert(endpoint_chain.clone(), Chain::new(endpoint));
     wanted.maps.insert("in".into(), [("flood".to_owned(), Verdict::Goto(endpoint_chain))].into());
-    let hook = Hook { point: HookPoint::Input, priority: -5 };
+    let hook = Hook::filter(HookPoint::Input, -5);
     let dispatch = Rule::new("", vec![Expr::Dispatch { side: Side::Source, map: "in".into() }]);
     wanted.chains.insert("input".into(), Chain::base(hook, vec![dispatch]));
     wanted
@@ -297,7 +297,7 @@ fn no_packet_passes_while_a_timed_set_is_filled_again() {
     let set = "timed".to_owned();
     let mut wanted = Ruleset::new(TABLE);
     wanted.sets.insert(set.clone(), Set::timed(SetKind::Families));
-    let hook = Hook { point: HookPoint::Input, priority: -5 };
+    let hook = Hook::filter(HookPoint::Input, -5);
     let rule = Rule::new("", vec![Expr::NfProtoSet { set: set.clone() }, Expr::drop()]);
     wanted.chains.insert("input".into(), Chain::base(hook, vec![rule]));
     let members: Elements = Family::ALL.map(Element::Family).into_iter().collect();

@@ -244,7 +244,7 @@ pub(crate) fn everything() -> Ruleset {
         ("output", HookPoint::Output, -5),
         ("post", HookPoint::Postrouting, -155),
     ] {
-        let hook = Hook { point, priority };
+        let hook = Hook::filter(point, priority);
         wanted.chains.insert(name.into(), Chain::base(hook, Vec::new()));
     }
     wanted

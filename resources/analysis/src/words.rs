@@ -3,6 +3,7 @@
 //! A rule is called by the command that has written it. Calico's terms appear only for objects that somebody has written in YAML.
 
 use appliance_resources::Kind;
+use appliance_resources::nat::admission;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::LOCAL_TIER;
@@ -25,7 +26,7 @@ const HASH_DIGITS: usize = 10;
 /// Who has written a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
-    /// `allow` or `deny`.
+    /// `allow`, `deny`, `port-forward` or `masquerade`.
     Command,
     /// `protect`, for all protected hosts.
     Protect,
@@ -87,9 +88,9 @@ pub fn rule(policy: &Reference, command: Option<&str>) -> String {
 
 /// The words that are left of a command in the name of its policy: `allow 80 tcp to web1`.
 pub fn command_in_name(name: &str) -> Option<String> {
-    let (slug, hash) = name.rsplit_once('-')?;
+    let (slug, hash) = name.trim_start_matches(admission::PREFIX).rsplit_once('-')?;
     let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let has_verb = slug.starts_with("allow-") || slug.starts_with("deny-");
+    let has_verb = ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));
 
     (is_hash && has_verb).then(|| slug.replace('-', " "))
 }

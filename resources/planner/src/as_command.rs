@@ -10,13 +10,15 @@ use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
-use appliance_resources::protection::{self, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text};
+use appliance_resources::nat::admission;
+use appliance_resources::protection::{self, COMMAND, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{
     AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule,
 };
 
 use crate::block::{self, single_net};
+use crate::nat::rule::NatRule;
 use crate::peers::Peers;
 use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
@@ -116,6 +118,10 @@ impl Line {
                 None if set.metadata.labels.contains_key(SITES) => line(Subject::Shared, Vec::new()),
                 None => line(Subject::Block(block_arguments(object)?), Vec::new()),
             },
+            AnyResource::NatPolicy(_) => {
+                let rule = NatRule::of(object)?;
+                line(Subject::Rule(rule.arguments()), [rule.options(), rule_flags(object, RuleOption::Plain)].concat())
+            }
             _ if is_shared(object) => line(Subject::Shared, Vec::new()),
             _ => {
                 let (id, (option, end)) = (RuleId::of_unedited(object)?, Periods::of(object).first()?);
@@ -202,6 +208,11 @@ impl Change {
 
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
 pub fn of_policy(object: &AnyResource) -> Option<String> {
+    if object.meta().name.starts_with(admission::PREFIX) {
+        let command = object.meta().annotations.get(COMMAND)?.split(' ').map(str::to_owned);
+        return Some(quoted_words(command.chain(rule_flags(object, RuleOption::Plain))));
+    }
+
     let Line { subject: Subject::Rule(arguments), options, .. } = Line::of(object)? else { return None };
     Some(quoted_words(arguments.iter().chain(&options)))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use appliance_resources::command::{BatchSpec, WarningReason};
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::protection::{FORWARD_TIER, IMPORTED, short_hash};
+use appliance_resources::protection::{FORWARD_TIER, FORWARD_TIER_ORDER, IMPORTED, short_hash};
 use appliance_resources::{
     AnyResource, GlobalNetworkPolicy, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
@@ -13,9 +13,10 @@ use crate::as_command;
 use crate::block::Block;
 use crate::fleet::{Fleet, Host};
 use crate::list::{self, List, Purpose};
+use crate::nat::NatRules;
 use crate::peers::Peers;
 use crate::plan::{Plan, metadata};
-use crate::rule::{FORWARD_TIER_ORDER, Rules, add_tier};
+use crate::rule::{Rules, add_tier};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names, slug};
 
@@ -31,6 +32,7 @@ pub(crate) struct Batch {
     lists: Vec<List>,
     pub(crate) rules: Vec<Rules>,
     pub(crate) blocks: Vec<Block>,
+    pub(crate) nat: Vec<NatRules>,
     ingress: Vec<Rule>,
     egress: Vec<Rule>,
     forwarded: Vec<Rule>,
@@ -51,6 +53,7 @@ impl Batch {
             lists,
             rules: Vec::new(),
             blocks: Vec::new(),
+            nat: Vec::new(),
             ingress: spec.ingress.clone(),
             egress: spec.egress.clone(),
             forwarded: spec.forwarded.clone(),
@@ -70,6 +73,9 @@ impl Batch {
         let names: Vec<&str> = self.lists.iter().map(|list| list.name.as_str()).collect();
         for rules in &self.rules {
             rules.write(fleet.source, plan, &names, fleet.now, false)?;
+        }
+        for nat in &self.nat {
+            nat.write(fleet.source, plan)?;
         }
         self.write_ordered(fleet.source, plan)?;
         // Rules share their tiers.

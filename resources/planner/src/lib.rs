@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`protect`], and a join | a HostEndpoint `*`, a FelixConfiguration and two shared policies |
 //! | `allow`, `deny` ([`rule`]) | a GlobalNetworkPolicy for each port. Its name follows from the rule, so a repetition finds it |
+//! | `port-forward`, `masquerade` ([`nat`]) | a NatPolicy for each port and IP version |
 //! | [`block`] | a GlobalNetworkSet for each address, or some for a [`list`] |
 //! | `--url`, `refresh` | also a ListSource ([`list_source`]). The caller downloads, and reads the files with [`list_file`] |
 //! | [`never_block`] | the SafetySettings |
@@ -47,6 +48,7 @@ pub mod list;
 pub mod list_file;
 pub mod list_source;
 pub mod local;
+pub mod nat;
 pub mod nets;
 pub mod never_block;
 pub mod peers;

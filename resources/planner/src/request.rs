@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::{
-    BatchSpec, BlockSpec, CommandSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec,
+    BatchSpec, BlockSpec, CommandSpec, NatSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec,
     SyncLine, SyncSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -13,6 +13,7 @@ use appliance_resources::{Action, Kind, PolicyType};
 use crate::batch::Batch;
 use crate::block::{self, Block, Unblock};
 use crate::list::{self, List, Purpose};
+use crate::nat::{self, HostFacts, NatRules};
 use crate::never_block::NeverBlock;
 use crate::peers::Peers;
 use crate::plan::Plan;
@@ -47,6 +48,8 @@ pub enum Request {
     Unprotect(BTreeSet<String>),
     /// `allow` or `deny`.
     Rules(Box<Rules>),
+    /// `port-forward` or `masquerade`. The caller adds the facts.
+    Nat(NatRules, HostFacts),
     /// `block`.
     Block(Block),
     /// `unblock`.
@@ -88,7 +91,7 @@ impl Request {
     /// Whether only a node of this version can run the command.
     pub fn needs_node(&mut self) -> bool {
         match self {
-            Request::NeverBlock(_) | Request::Sync(_) => true,
+            Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) => true,
             Request::Protect(protect) => protect.batch.is_some(),
             Request::Rules(rules) if rules.common.has_sites() => true,
             _ => self.list_to_download().is_some(),
@@ -101,6 +104,8 @@ impl Request {
             unprotect,
             allow,
             deny,
+            port_forward,
+            masquerade,
             block,
             unblock,
             never_block,
@@ -115,6 +120,8 @@ impl Request {
             unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
             allow.as_ref().map(|spec| defaults.rules(Action::Allow, spec)),
             deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
+            port_forward.as_ref().map(|spec| Ok(Request::Nat(defaults.port_forwards(spec)?, HostFacts::default()))),
+            masquerade.as_ref().map(|spec| Ok(Request::Nat(defaults.masquerade(spec)?, HostFacts::default()))),
             block.as_ref().map(|spec| defaults.block(spec)),
             unblock.as_ref().map(parse_unblock),
             never_block.as_ref().map(parse_never_block),
@@ -127,7 +134,7 @@ impl Request {
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(
-                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock, neverBlock, refresh, rollback, export and sync"
+                "spec must have exactly one of protect, unprotect, allow, deny, portForward, masquerade, block, unblock, neverBlock, refresh, rollback, export and sync"
                     .to_owned(),
             ),
         }
@@ -139,6 +146,7 @@ impl Request {
             Request::Protect(_)
             | Request::Unprotect(_)
             | Request::Rules(_)
+            | Request::Nat(..)
             | Request::Rollback(_)
             | Request::Sync(_) => true,
             Request::Block(_)
@@ -153,6 +161,7 @@ impl Request {
     pub fn end(&self) -> Option<Time> {
         match self {
             Request::Rules(rules) => rules.end,
+            Request::Nat(rules, _) => rules.end(),
             Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
             Request::Protect(_)
             | Request::Unprotect(_)
@@ -192,6 +201,7 @@ impl Request {
             Request::Protect(protect) => protect.plan(source, now),
             Request::Unprotect(hosts) => unprotect::plan(hosts, source),
             Request::Rules(rules) => rules.plan(source, now, is_trial),
+            Request::Nat(rules, facts) => rules.plan(source, facts, now),
             Request::Block(block) => block.plan(source, now),
             Request::Unblock(unblock) => unblock.plan(source, now),
             Request::NeverBlock(never) => never.plan(source, is_trial),
@@ -251,6 +261,12 @@ impl Defaults<'_> {
                 _ => return Err("with excludes remove and download, and in rules addresses".to_owned()),
             }
         }
+        let forwards = spec.port_forward.iter().map(|nat| self.port_forwards(nat));
+        batch.nat = forwards.chain(spec.masquerade.iter().map(|nat| self.masquerade(nat))).collect::<Result<_, _>>()?;
+        if batch.nat.iter().any(|nat| nat.removes) {
+            return Err("with excludes remove".to_owned());
+        }
+
         check_count("with", batch.rules.iter().map(|rules| rules.ports.len().max(1)).sum())?;
         Ok(batch)
     }
@@ -265,11 +281,7 @@ impl Defaults<'_> {
                 "name a port, such as 443/tcp or https, or say who is meant with {flag}; for all ports, write `any`"
             ));
         }
-        if spec.comment.as_ref().is_some_and(|comment| comment_text(comment) != *comment) {
-            return Err(format!(
-                "--comment must be one line of at most {COMMENT_MAX} characters, without control characters"
-            ));
-        }
+        check_comment(spec.comment.as_deref())?;
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());
         }
@@ -347,6 +359,29 @@ impl Defaults<'_> {
         })
     }
 
+    fn port_forwards(self, spec: &NatSpec) -> Result<NatRules, String> {
+        let rules = nat::parse::port_forwards(spec, &ports(&spec.ports)?, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
+
+        nat_rules(spec, rules)
+    }
+
+    fn masquerade(self, spec: &NatSpec) -> Result<NatRules, String> {
+        let rule = nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
+
+        nat_rules(spec, vec![rule])
+    }
+
+    fn translating_hosts(self, spec: &NatSpec) -> Result<Peers, String> {
+        let Some(at) = peers("--at", spec.at.as_deref())? else {
+            return Ok(Peers::host(self.this_host("name the hosts with --at")?));
+        };
+
+        if !at.nets.is_empty() || !at.sites.is_empty() {
+            return Err("--at takes only hosts, labels and `all`. A forward applies at all addresses of its hosts".to_owned());
+        }
+        Ok(if at.all || at.is_anywhere() { Peers { all: true, ..Peers::default() } } else { at })
+    }
+
     fn block(self, spec: &BlockSpec) -> Result<Request, String> {
         let end = self.end(spec.for_seconds, block::step(spec.for_seconds))?;
         if spec.download.is_some() && (spec.list.is_none() || !spec.addresses.is_empty() || end.is_some()) {
@@ -394,6 +429,23 @@ impl Defaults<'_> {
     }
 }
 
+fn nat_rules(spec: &NatSpec, rules: Vec<nat::rule::NatRule>) -> Result<NatRules, String> {
+    check_comment(spec.comment.as_deref())?;
+    check_count("ports", rules.len())?;
+    if spec.remove && spec.for_seconds.is_some() {
+        return Err("remove excludes forSeconds".to_owned());
+    }
+
+    Ok(NatRules { rules, removes: spec.remove, comment: spec.comment.clone() })
+}
+
+fn check_comment(comment: Option<&str>) -> Result<(), String> {
+    if comment.is_some_and(|comment| comment_text(comment) != comment) {
+        return Err(format!("--comment must be one line of at most {COMMENT_MAX} characters, without control characters"));
+    }
+    Ok(())
+}
+
 fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String> {
     match (action, spec.limit.as_deref(), spec.reject) {
         (_, None, None) => Ok(None),
@@ -422,8 +474,8 @@ fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
 }
 
 fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), String> {
-    let SyncLine { number: line, protect, unprotect, allow, deny, block } = spec.clone();
-    let spec = CommandSpec { protect, unprotect, allow, deny, block, ..CommandSpec::default() };
+    let SyncLine { number: line, protect, unprotect, allow, deny, port_forward, masquerade, block } = spec.clone();
+    let spec = CommandSpec { protect, unprotect, allow, deny, port_forward, masquerade, block, ..CommandSpec::default() };
     let request = Request::parse(&spec, Defaults { host: None, now })
         .map_err(|why| why.replace(NO_SOCKET, "a line must mean the same on every host"))?;
     if request.end().is_some() {
@@ -436,6 +488,7 @@ fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), Stri
             Ok(())
         }
         Request::Rules(rules) => file.add_rules(line, *rules),
+        Request::Nat(rules, _) => file.add_nat(line, rules),
         Request::Block(block) => file.add_block(line, block),
         _ => Err("a file has no such command".to_owned()),
     }

@@ -1,6 +1,6 @@
 //! Parts of names and messages.
 
-use appliance_resources::command::RuleSpec;
+use appliance_resources::command::{NatSpec, RuleSpec};
 use appliance_resources::expiry::Time;
 pub(crate) use appliance_resources::name_list::{NAMED_MAX, first_names};
 
@@ -49,6 +49,22 @@ pub fn rule_arguments(verb: &str, rule: &RuleSpec) -> Vec<String> {
         words.extend(value.iter().flat_map(|value| [flag.to_owned(), value.clone()]));
     }
     words.extend(switches(&[("--reject", rule.reject == Some(true)), ("--remove", rule.remove)]));
+    words
+}
+
+/// The arguments of `port-forward` or `masquerade` for a rule without an end.
+pub fn nat_arguments(verb: &str, rule: &NatSpec) -> Vec<String> {
+    let mut words = vec![verb.to_owned()];
+    words.extend((!rule.ports.is_empty()).then(|| rule.ports.join(",")));
+
+    for (flag, values) in
+        [("--to", &rule.to), ("--on", &rule.on), ("--out-on", &rule.out_on), ("--from", &rule.from), ("--at", &rule.at)]
+    {
+        words.extend(values.iter().flat_map(|values| [flag.to_owned(), values.join(",")]));
+    }
+    words.extend(rule.masquerade.then(|| "--masquerade".to_owned()));
+    words.extend(rule.comment.iter().flat_map(|comment| ["--comment".to_owned(), comment.clone()]));
+    words.extend(rule.remove.then(|| "--remove".to_owned()));
     words
 }
 

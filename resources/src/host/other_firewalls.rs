@@ -1,9 +1,14 @@
 //! The programs that keep rules of their own beside any firewall.
 
+/// The name of Docker as an owner.
+pub const DOCKER: &str = "Docker";
+/// The name of libvirt as an owner.
+pub const LIBVIRT: &str = "libvirt";
+
 /// Each program with the beginnings of the names of its chains, tables and sets.
 const OWNERS: [(&str, &[&str]); 12] = [
     (
-        "Docker",
+        DOCKER,
         &[
             "DOCKER-ISOLATION",
             "DOCKER-FORWARD",
@@ -15,7 +20,7 @@ const OWNERS: [(&str, &[&str]); 12] = [
         ],
     ),
     ("Podman", &["NETAVARK", "netavark", "CNI-"]),
-    ("libvirt", &["LIBVIRT_", "libvirt_network"]),
+    (LIBVIRT, &["LIBVIRT_", "libvirt_network"]),
     ("LXD", &["lxd", "lxc", "incus"]),
     ("NetworkManager", &["nm-shared-"]),
     ("miniupnpd", &["miniupnpd", "MINIUPNPD"]),
@@ -32,7 +37,7 @@ pub fn owner_of(name: &str) -> Option<&'static str> {
     let begins_with_any =
         |beginnings: &[&str]| beginnings.iter().any(|beginning| name.starts_with(beginning));
     match name {
-        "DOCKER" => Some("Docker"),
+        "DOCKER" => Some(DOCKER),
         // This chain is for the rules of the administrator, as DOCKER-USER is.
         "CNI-ADMIN" => None,
         _ => OWNERS.into_iter().find(|(_, beginnings)| begins_with_any(beginnings)).map(|(owner, _)| owner),

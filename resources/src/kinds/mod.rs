@@ -29,6 +29,7 @@ pub mod ipam_handle;
 pub mod kube_controllers_configuration;
 pub mod list_source;
 pub(crate) mod metadata;
+pub mod nat_policy;
 pub mod network_policy;
 pub mod network_set;
 pub mod node;
@@ -69,6 +70,7 @@ macro_rules! for_each_kind {
             disarm::Disarm,
             cluster_access::ClusterAccess,
             list_source::ListSource,
+            nat_policy::NatPolicy,
             network_set::NetworkSet,
             network_policy::NetworkPolicy,
             staged_global_network_policy::StagedGlobalNetworkPolicy,

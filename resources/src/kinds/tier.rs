@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use crate::protection::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use super::{
     Definition,
     definition::{Cell, KindInfo, NAME, Writers, always},
@@ -94,6 +95,11 @@ pub fn built_in_values(name: &str) -> Option<(f64, TierAction)> {
         "kube-baseline" => Some((10_000_000.0, TierAction::Pass)),
         _ => None,
     }
+}
+
+/// The order and the default action of a tier that has no object. The policy for masquerading needs its tier without one.
+pub fn values_without_object(name: &str) -> Option<(f64, TierAction)> {
+    built_in_values(name).or((name == FORWARD_TIER).then_some((FORWARD_TIER_ORDER, TierAction::Pass)))
 }
 
 string_enum! {

@@ -90,7 +90,7 @@ impl Kind {
 
     /// The kinds with which operators describe policy. Other programs write most objects of the others. Tiers and profiles are the
     /// first, because other objects need them.
-    pub const POLICY: [Kind; 13] = [
+    pub const POLICY: [Kind; 14] = [
         Kind::Tier,
         Kind::Profile,
         Kind::GlobalNetworkSet,
@@ -104,6 +104,7 @@ impl Kind {
         Kind::FelixConfiguration,
         Kind::ClusterAccess,
         Kind::ListSource,
+        Kind::NatPolicy,
     ];
 
     /// The kind that a staged policy becomes when it is enforced. `None` for other kinds.

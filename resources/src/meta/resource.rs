@@ -205,8 +205,10 @@ impl AnyResource {
 
     /// The times at which the object or one of its rules ends.
     pub fn expiries(&self) -> impl Iterator<Item = Time> {
-        let block = self.block().and_then(|block| Time::of(&block.metadata.annotations));
-        self.rules().filter_map(|rule| rule.options().expires).chain(block)
+        let ends_as_a_whole = self.block().is_some() || self.kind() == Kind::NatPolicy;
+        let end = if ends_as_a_whole { Time::of(&self.meta().annotations) } else { None };
+
+        self.rules().filter_map(|rule| rule.options().expires).chain(end)
     }
 
     /// The key of the object.

@@ -11,6 +11,7 @@ use super::translation::{Arrival, Translation};
 use crate::address::Family;
 use crate::host::nat::{NatRule, NatTarget};
 use crate::is_visible_to_others;
+use crate::nat::Nat;
 use crate::packet::{LOOPBACK, Message, Packet, Path};
 
 /// The kinds of interfaces whose peers reach each other only through a host.
@@ -27,18 +28,24 @@ pub struct HostNetwork {
     pub omits_interfaces: bool,
     /// The routes.
     pub routing: Routing,
-    /// Whether any interface forwards IPv4.
+    /// Whether any interface forwards IPv4, apart from those that the node has switched on for NAT.
     pub forwards_ipv4: bool,
     /// Whether the host forwards IPv6.
     pub forwards_ipv6: bool,
     /// The DNAT rules of other programs, in their order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nat: Vec<NatRule>,
+    /// Our own NAT, after [`HostNetwork::with_own_nat`].
+    #[serde(skip)]
+    pub own_nat: Vec<Nat>,
     /// The DNS servers that the host or its local cache asks.
     pub resolvers: BTreeSet<IpAddr>,
     /// The firewalls beside ours that can drop packets, such as `ufw` or `table inet filter`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub other_firewalls: BTreeSet<String>,
+    /// The programs that drop forwarded packets which are not for their own guests: Docker and libvirt.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub forward_filters: BTreeSet<String>,
     /// Whether its kernel cannot hold DNS responses for the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_queue: bool,

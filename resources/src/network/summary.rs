@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
+use crate::host::other_firewalls::{DOCKER, LIBVIRT};
 use super::host::{HostNetwork, Interface};
 use super::resolvers::RESOLVERS_MAX;
 use super::routing::{Route, RouteKind, Routing};
@@ -63,6 +64,8 @@ impl HostNetwork {
             forwards_ipv4: self.forwards_ipv4,
             forwards_ipv6: self.forwards_ipv6,
             nat: self.nat.clone(),
+            own_nat: Vec::new(),
+            forward_filters: [DOCKER, LIBVIRT].map(str::to_owned).into_iter().filter(|name| self.forward_filters.contains(name)).collect(),
             lacks_queue: self.lacks_queue,
             other_firewalls: self
                 .other_firewalls

@@ -65,6 +65,9 @@ impl Scope {
     }
 }
 
+/// The [`FORWARD_TIER`] comes after `default`, so that the policies of users come first, as for any `allow`.
+pub const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
+
 /// A bridge for the guests of this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bridge {

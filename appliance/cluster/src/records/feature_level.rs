@@ -20,7 +20,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 12;
+const SUPPORTED: u32 = 13;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -58,6 +58,9 @@ pub(crate) const ENTRIES: u32 = 11;
 
 /// From this level on, rules can have DNS names.
 const DOMAINS: u32 = 12;
+
+/// From this level on, there are port forwards and masquerading.
+const NAT: u32 = 13;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -141,6 +144,7 @@ const FEATURES: &[Feature] = &[
         name: "a rule with DNS names",
         used_by: |object| object.rules().any(Rule::has_domains),
     },
+    Feature { level: NAT, name: "NAT", used_by: |object| object.kind() == Kind::NatPolicy },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];
 

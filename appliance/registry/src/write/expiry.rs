@@ -1,4 +1,4 @@
-//! Removes the blocks, and the rules of `ctl allow` and `ctl deny`, that have expired. The hosts do not need this, unless their
+//! Removes the blocks, and the rules of commands such as `allow`, that have expired. The hosts do not need this, unless their
 //! clocks are not set.
 
 use std::collections::BTreeMap;
@@ -105,7 +105,7 @@ impl Known {
 
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
-        let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]);
+        let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy]);
         let (revision, keys) =
             registry.bans().changed_others(reader, &kinds, self.revision, &self.objects)?;
         for key in keys {

@@ -7,7 +7,7 @@ mod local_rules;
 mod ssh_search;
 mod sync;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_agent::{listeners, own_network};
@@ -18,6 +18,7 @@ use appliance_planner::block::{Block, Unblock};
 use appliance_planner::list::List;
 use appliance_planner::list_source::Origin;
 use appliance_planner::local;
+use appliance_planner::nat::{HostFacts, NatRules};
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
@@ -62,7 +63,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let mut author = if api.cluster().restricted { call.author()? } else { call.author_with_request_id()? };
     let Parsed { mut request, now, trial, shows_objects, local, warning } = parse(api, call, body)?;
     if let Request::Rules(rules) = &mut request {
-        rules.own_host = describe_own_host(api).await;
+        rules.own_host = describe_own_host(api, false).await;
     }
     if let Some(duration) = local {
         let command = LocalCommand { request: &request, now, duration, dry_run: options.dry_run };
@@ -75,7 +76,14 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
         Request::Rules(rules) => rules.with_local_rules = local_rules::hosts_with_rules(api).await?,
-        Request::Sync(file) => sync::add_members(api, call, file).await?,
+        Request::Nat(rules, facts) => *facts = facts_for_nat(api, call, rules.hosts_to_ask()).await?,
+        Request::Sync(file) => {
+            sync::add_members(api, call, file).await?;
+            if file.nat().next().is_some() {
+                let hosts = file.nat().flat_map(NatRules::hosts_to_ask).collect();
+                file.facts = facts_for_nat(api, call, hosts).await?;
+            }
+        }
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
             if author.reason.is_empty() {
@@ -216,14 +224,29 @@ fn own_host<'a>(api: &'a Api, call: &Call<'_>) -> Option<&'a str> {
 }
 
 /// A script can add an interface or a container just before a rule, and the store does not have that yet.
-async fn describe_own_host(api: &Api) -> Option<Box<OwnHost>> {
+async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHost>> {
     let (name, reader) = (api.options.node_name.clone(), api.registry.reader().clone());
     let read = move || {
         let network = own_network::read(&reader, &name).ok()?.summary();
-        let listening = if network.nat.is_empty() { BTreeSet::new() } else { listeners::ports().ok()? };
+        let listening = if needs_listeners || !network.nat.is_empty() { listeners::ports().ok()? } else { BTreeSet::new() };
         Some(Box::new(OwnHost { name, network, listening }))
     };
     tokio::task::spawn_blocking(read).await.ok()?
+}
+
+/// Asks these hosts for their SSH ports, which no forward may take. A viewer, who can only compare a file, gets the stored ports.
+async fn facts_for_nat(api: &Api, call: &Call<'_>, mut hosts: BTreeSet<String>) -> Result<HostFacts, ApiError> {
+    let members = api.cluster().records.members_local()?;
+    hosts.retain(|host| members.iter().any(|member| member.name == *host));
+
+    let mut ssh = BTreeMap::new();
+    if !hosts.is_empty() && transaction::authorise(call).is_ok() {
+        ssh = ssh_search::ask(api, call, hosts, true).await?;
+    }
+    ssh_search::add_session(api, call, &mut ssh);
+
+    let cluster_ports = api.cluster().always_open.borrow().inbound.clone();
+    Ok(HostFacts { own: describe_own_host(api, true).await, ssh, cluster_ports })
 }
 
 /// Finds the members to protect, and asks them for their SSH ports.

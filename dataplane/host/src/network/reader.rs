@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
-use std::{fs, io};
+use std::io;
 
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::{HostNetwork, Interface};
 use rustix::io::Errno;
 
 use super::{resolvers, routing};
+use crate::forwarding::{self, Forwarding};
 use crate::interfaces;
 use crate::nat::NatReader;
 use crate::netlink::{Socket, socket};
@@ -49,13 +50,14 @@ impl NetworkReader {
         if self.is_outdated {
             self.read_interfaces()?;
             self.network.routing = routing::read(&self.network, &self.names)?;
-            self.network.forwards_ipv4 = self.names.values().any(|name| forwards("ipv4", name));
-            self.network.forwards_ipv6 = forwards("ipv6", "all");
+            self.network.forwards_ipv4 = self.names.values().any(|name| forwarding::of(name) == Forwarding::On);
+            self.network.forwards_ipv6 = forwarding::is_on_for_ipv6();
             self.is_outdated = false;
         }
         self.network.nat = self.read_nat();
-        self.network.other_firewalls =
-            self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
+        let others = self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
+        self.network.other_firewalls = others.firewalls;
+        self.network.forward_filters = others.forward_filters;
         self.network.resolvers = resolvers::read();
         Ok(&self.network)
     }
@@ -96,9 +98,4 @@ impl NetworkReader {
             vec![NatRule::unknown("(unreadable)")]
         })
     }
-}
-
-fn forwards(version: &str, interface: &str) -> bool {
-    let setting = fs::read_to_string(format!("/proc/sys/net/{version}/conf/{interface}/forwarding"));
-    setting.is_ok_and(|value| value.trim() != "0")
 }

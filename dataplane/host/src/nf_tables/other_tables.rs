@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use appliance_resources::host::other_firewalls::owner_of_chain;
+use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT, owner_of_chain};
 
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
 use crate::nf_tables::{GET_RULE, INET, NEW_RULE, NfTables, RULE_CHAIN, SUBSYSTEM};
@@ -37,6 +37,15 @@ pub const VERDICT_CODE: u16 = 1;
 /// `NF_DROP`.
 const DROP: u32 = 0;
 
+/// What else on the host can drop packets.
+#[derive(Clone, Default)]
+pub(crate) struct OtherFilters {
+    /// The firewalls. Programs such as Docker and fail2ban do not count.
+    pub(crate) firewalls: BTreeSet<String>,
+    /// The programs that drop forwarded packets which are not for their own guests.
+    pub(crate) forward_filters: BTreeSet<String>,
+}
+
 impl NfTables {
     /// The tables besides `inet own` with a rule or a chain policy that drops or rejects packets, for example `ip filter`.
     pub fn other_tables_that_drop(&self, own: &str) -> io::Result<BTreeSet<String>> {
@@ -53,8 +62,8 @@ impl NfTables {
         Ok(chains?.into_iter().chain(rules?).collect())
     }
 
-    /// The firewalls besides `inet own` that can drop packets. Programs such as Docker and fail2ban do not count.
-    pub(crate) fn other_firewalls(&self, own: &str) -> io::Result<BTreeSet<String>> {
+    /// What can drop packets besides `inet own`.
+    pub(crate) fn other_firewalls(&self, own: &str) -> io::Result<OtherFilters> {
         let read = |answer: Message<'_>| {
             let (family, table) = (*answer.payload.first()?, text(answer.attribute(TABLE)?));
             let drops = answer.attribute(CHAIN_POLICY).and_then(be32) == Some(DROP);
@@ -65,6 +74,7 @@ impl NfTables {
             tables.entry(table).or_default().extend([chain]);
         }
         let mut firewalls = BTreeSet::new();
+        let mut forward_filters = BTreeSet::new();
         // Docker 28 drops packets for the addresses of its containers in that table.
         if tables.values().any(|chains| chains.contains_key("DOCKER-FORWARD")) {
             tables.retain(|(_, table), _| table != "raw");
@@ -79,6 +89,13 @@ impl NfTables {
             };
             let mut dropping = self.dump(GET_RULE, only_table, chain_if_drop)?;
             let is_of_docker = |chain: &str| chain == "FORWARD" && chains.contains_key("DOCKER");
+            if chains.iter().any(|(chain, drops)| *drops && is_of_docker(chain)) {
+                forward_filters.insert(DOCKER.to_owned());
+            }
+            if dropping.iter().any(|chain| owner_of_chain(&table, chain) == Some(LIBVIRT)) {
+                forward_filters.insert(LIBVIRT.to_owned());
+            }
+
             dropping.extend(
                 chains
                     .iter()
@@ -92,7 +109,7 @@ impl NfTables {
                 firewalls.insert(format!("table {} {table}", family_name(family)));
             }
         }
-        Ok(firewalls)
+        Ok(OtherFilters { firewalls, forward_filters })
     }
 
     /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.

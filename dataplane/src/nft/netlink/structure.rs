@@ -124,7 +124,7 @@ fn chain(message: &Message<'_>) -> Option<(String, ActualHook)> {
 
 /// `None` for a base chain that this program never creates.
 fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
-    if text(chain.attribute(CHAIN_TYPE)?) != "filter" || be32(chain.attribute(CHAIN_POLICY)?)? != ACCEPT {
+    if be32(chain.attribute(CHAIN_POLICY)?)? != ACCEPT {
         return None;
     }
     let point = match be32(attribute(hook, HOOK_NUMBER)?)? {
@@ -135,7 +135,7 @@ fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
         4 => HookPoint::Postrouting,
         _ => return None,
     };
-    Some(Hook { point, priority: be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed() })
+    Hook::of_type(&text(chain.attribute(CHAIN_TYPE)?), point, be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed())
 }
 
 /// A rule and the name of its chain.

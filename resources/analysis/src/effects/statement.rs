@@ -7,7 +7,7 @@ use appliance_planner::plan::{Operation, Plan, StatedRule, manifest};
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
-use crate::evaluator::Changes;
+use crate::evaluator::{Changes, with_admissions};
 use crate::tracer::{KINDS, Tracer};
 
 /// The search for conflicts goes through all rules of the written policies, at each host. With more policies, it is left out.
@@ -114,7 +114,7 @@ impl Statement {
         };
         let mut changes = SplitChanges::default();
 
-        for (key, mut object) in change.objects {
+        for (key, mut object) in with_admissions(change.objects) {
             let earlier = stored.objects().get(&key);
             if let (None, Some(AnyResource::HostEndpoint(new))) = (earlier, &mut object) {
                 assume_addresses(new, stored);

@@ -8,7 +8,8 @@ use appliance_planner::text::command_line;
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::protection::configuration_key;
+use appliance_resources::nat::admission;
+use appliance_resources::protection::{COMMAND, configuration_key};
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector};
@@ -183,8 +184,13 @@ impl Wording<'_> {
 
     /// A policy by its command, if it has one.
     fn quoted(&self, policy: &ResourceKey) -> String {
-        match self.rule(policy) {
-            Some(rule) => format!("the rule `{}`", rule.command()),
+        let of_nat = || {
+            let object = self.object(policy).filter(|object| object.meta().name.starts_with(admission::PREFIX))?;
+            object.meta().annotations.get(COMMAND).cloned()
+        };
+
+        match self.rule(policy).map(|rule| rule.command()).or_else(of_nat) {
+            Some(command) => format!("the rule `{command}`"),
             None => match Author::of(&policy.into()) {
                 Author::Protect => "the default of protected hosts".to_owned(),
                 Author::Import => "an imported rule".to_owned(),

@@ -6,14 +6,17 @@ use std::sync::{Arc, OnceLock};
 
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::labels::NAMESPACE;
+use appliance_resources::nat::{Nat, NatPolicies};
+use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
 use super::address_set::Addresses;
 use super::blocks::Blocks;
 use super::host::Settings;
 use super::members::Members;
-use super::objects::{AllLabels, Changes, Objects};
+use super::objects::{AllLabels, Changes, Objects, with_admissions};
 use super::policies::Rules;
 use super::selectors::policy_selector;
 
@@ -30,6 +33,7 @@ pub(crate) struct ClusterPolicy {
     /// The times at which rules and blocks expire.
     expiries: OnceLock<BTreeSet<Time>>,
     blocks: OnceLock<Arc<Blocks>>,
+    nat: OnceLock<NatPolicies>,
     /// All policies in the order of their evaluation.
     policies: Vec<Arc<TieredPolicy>>,
     /// For each policy, the position of the first one with the same selector. So each selector is evaluated only once.
@@ -79,6 +83,7 @@ impl Reusable {
 impl ClusterPolicy {
     /// The state after a change. The policies that do not depend on the changed objects stay prepared.
     pub(crate) fn with_changes(&self, changes: Changes) -> ClusterPolicy {
+        let changes = with_admissions(changes);
         let changed: Vec<ResourceKey> = changes.keys().cloned().collect();
         let mut objects = self.objects.clone();
         objects.change(changes);
@@ -154,6 +159,28 @@ impl ClusterPolicy {
         self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
     }
 
+    /// The NAT that a host has now.
+    pub(crate) fn nat_of(&self, node: &str) -> Vec<Nat> {
+        let usable = || self.objects.of_kind(Kind::NatPolicy).filter(|(key, _)| self.objects.is_usable(key));
+        let policies = self.nat.get_or_init(|| NatPolicies::new(usable().map(|(_, object)| object)));
+        if policies.is_empty() {
+            return Vec::new();
+        }
+
+        let mut all = policies.of_host(node, &self.objects.node_labels(node));
+        all.retain(|nat| self.now.is_none_or(|now| nat.is_in_force(now)));
+        all
+    }
+
+    /// The TCP ports that a protected host keeps open, and that no forward takes.
+    pub(crate) fn ssh_ports_of(&self, node: &str) -> BTreeSet<u16> {
+        if self.objects.get(&endpoint_key(node)).is_none() {
+            return BTreeSet::new();
+        }
+
+        self.settings(node).failsafe_inbound.iter().filter(|open| open.protocol == TCP).map(|open| open.port).collect()
+    }
+
     /// The settings of a host.
     pub(super) fn settings(&self, node: &str) -> Arc<Settings> {
         let (labels, all) = (self.objects.node_labels(node), || self.objects.configurations());
@@ -192,7 +219,7 @@ fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
 /// Whether the prepared form of a policy can depend on this object.
 fn affects_other_policies(key: &ResourceKey) -> bool {
     let is_unrelated =
-        matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest | Kind::ClusterAccess);
+        matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest | Kind::ClusterAccess | Kind::NatPolicy);
     !is_unrelated && !POLICY_KINDS.contains(&key.kind)
 }
 

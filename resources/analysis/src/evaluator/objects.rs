@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, built_in_values};
+use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
+use appliance_resources::nat::admission;
 use appliance_resources::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
     WorkloadEndpoint, labels,
@@ -37,6 +38,17 @@ pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 
 /// The labels of an object, with those that it inherits.
 pub(crate) type AllLabels<'a> = BTreeMap<&'a str, &'a str>;
+
+/// Adds the changes of the policies that admit the connections of NAT, which are not stored.
+pub(crate) fn with_admissions(mut changes: Changes) -> Changes {
+    let derived = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
+        Some((admission::key(key)?, object.as_ref().and_then(admission::policy)))
+    };
+
+    let mut admissions = changes.iter().filter_map(derived).collect();
+    changes.append(&mut admissions);
+    changes
+}
 
 impl Objects {
     pub(super) fn change(&mut self, changes: Changes) {
@@ -97,7 +109,7 @@ impl Objects {
     /// The order and the default action of a tier. `None` if it does not exist.
     pub(super) fn tier(&self, name: &str) -> Option<(f64, TierAction)> {
         let Some(AnyResource::Tier(tier)) = self.get(&ResourceKey::global(Kind::Tier, name)) else {
-            return built_in_values(name);
+            return values_without_object(name);
         };
         let order = tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER);
         Some((order, tier.spec.default_action.unwrap_or(TierAction::Deny)))

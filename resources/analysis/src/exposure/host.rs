@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_planner::as_command;
+use appliance_resources::nat::Nat;
+use appliance_resources::{Kind, ResourceKey};
 use appliance_resources::blocks;
 use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
@@ -51,6 +54,9 @@ pub struct Exposure {
     /// What it forwards. `None` if the host has not described its network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarding: Option<Forwarding>,
+    /// Its port forwards and its masquerading.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nat: Vec<ListedNat>,
     /// The hosts that its rules name, but which are behind NAT at another site.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub named_behind_nat: BTreeSet<String>,
@@ -60,6 +66,20 @@ pub struct Exposure {
     /// The tiers of its endpoints, if the request asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiers: Vec<EndpointTiers>,
+}
+
+/// A port forward, or masquerading.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListedNat {
+    /// Its command, or else the name of its object.
+    pub rule: String,
+    /// When it ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// Whether it has no effect for IPv6, because the host does not forward that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_ipv6_forwarding: bool,
 }
 
 /// Whether an [`Exposure`] lists the rules. Those of all hosts together can be millions.
@@ -164,14 +184,35 @@ pub struct Block {
     pub expires: Option<String>,
 }
 
+impl ListedNat {
+    fn all(tracer: &Tracer, network: &HostNetwork) -> Vec<ListedNat> {
+        let listed = |nat: &Nat| {
+            let key = ResourceKey::global(Kind::NatPolicy, &nat.name);
+            let command = tracer.objects().get(&key).and_then(as_command::of_policy);
+
+            ListedNat {
+                rule: command.unwrap_or_else(|| key.to_string()),
+                expires: nat.end.map(|end| end.to_string()),
+                lacks_ipv6_forwarding: network.lacks_ipv6_forwarding(nat),
+            }
+        };
+
+        let mut all = Vec::from_iter(network.own_nat.iter().map(listed));
+        all.sort_by(|one, other| one.rule.cmp(&other.rule));
+        all
+    }
+}
+
 impl Exposure {
     /// The exposure of a host that has described itself.
     pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
+        let inventory = &*inventory.with_own_nat(tracer, node);
         let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
         let search = Search { tracer, node, network: &inventory.network };
 
         let mut exposure = Exposure::of_policy(&search, &evaluator, Some(&inventory.network), detail);
         exposure.examine(&evaluator, inventory, detail);
+        exposure.nat = ListedNat::all(tracer, &inventory.network);
         exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
 
         let rules =
@@ -211,6 +252,7 @@ impl Exposure {
 
     /// Replaces what the policy says by what happens while the kernel does not enforce it.
     pub fn ignore_policy(&mut self, tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) {
+        let inventory = &*inventory.with_own_nat(tracer, node);
         let were_open: Vec<bool> = self.all_services().map(|service| service.is_open).collect();
         let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks().without_enforcement();
         self.examine(&evaluator, inventory, detail);
@@ -221,9 +263,13 @@ impl Exposure {
 
     /// Notes what closes. `before` is the exposure for the same inventory before a change.
     pub fn compare(&mut self, mut before: Exposure) {
-        for (service, earlier) in self.all_services().zip(before.all_services()) {
-            service.compare(earlier);
+        // A change of NAT adds or removes ports, so the two lists can differ.
+        let id = |service: &Service| (service.protocol, service.port, service.forwarded_at.clone());
+        let earlier = BTreeMap::from_iter(before.all_services().map(|service| (id(service), service)));
+        for service in self.all_services() {
+            earlier.get(&id(service)).into_iter().for_each(|earlier| service.compare(earlier));
         }
+
         if let (Some(forwarding), Some(earlier)) = (&mut self.forwarding, &before.forwarding) {
             forwarding.compare(earlier);
         }

@@ -1,5 +1,6 @@
 //! The network and the listeners of a host at one moment, and the services that follow from them.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -13,6 +14,7 @@ use appliance_resources::rule::domain;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::tracer::Tracer;
 use super::service::Service;
 
 /// Upper limit for the listening ports of a host, and for the published ones. One rule can publish thousands.
@@ -51,6 +53,14 @@ pub struct Inventory {
 }
 
 impl Inventory {
+    /// The same host with the NAT that the policy gives to it.
+    pub(super) fn with_own_nat(&self, tracer: &Tracer, node: &str) -> Cow<'_, Inventory> {
+        match tracer.with_own_nat(node, &self.network) {
+            Cow::Borrowed(_) => Cow::Borrowed(self),
+            Cow::Owned(network) => Cow::Owned(Inventory { network, ..self.clone() }),
+        }
+    }
+
     /// Takes the complete description of a host.
     pub fn new(network: HostNetwork, listeners: BTreeSet<Listener>, groups: Groups) -> Inventory {
         let mut link_local = BTreeMap::new();

@@ -180,9 +180,9 @@ impl<'a> Probe<'a> {
         if received.nat.doubt.is_some() {
             packets.extend(self.all_translated.receive(interface, message, client, destination).packets);
         }
-        if !network.forwards(client) || is_link_local(client) {
-            packets.retain(|packet| matches!(packet.path, Path::In { .. }));
-        }
+        packets.retain(|packet| {
+            matches!(packet.path, Path::In { .. }) || (network.forwards_packet(packet) && !is_link_local(client))
+        });
         packets
     }
 }

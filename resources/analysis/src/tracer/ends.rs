@@ -248,5 +248,7 @@ fn publishes_at(network: &HostNetwork, address: IpAddr) -> bool {
 fn connects(network: &HostNetwork, source: IpAddr, destination: IpAddr) -> bool {
     let arriving = network.arriving(source, destination);
     let leaving = network.leaving(arriving.first().copied(), source, destination);
-    network.forwards(source) && !arriving.is_empty() && !leaving.is_empty() && arriving != leaving
+    let forwards = network.forwards(source) || network.own_nat.iter().any(|nat| nat.needs_forwarding(Family::of_address(source)));
+
+    forwards && !arriving.is_empty() && !leaving.is_empty() && arriving != leaving
 }

@@ -24,6 +24,7 @@ mod network_tests;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -116,7 +117,9 @@ impl Tracer {
     }
 
     fn of(hosts: &Topology, policy: ClusterPolicy) -> Tracer {
-        let topology = hosts.with_objects(&policy.objects);
+        let mut topology = hosts.with_objects(&policy.objects);
+        topology.add_own_nat(&policy);
+
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
         Tracer { policy, topology, evaluators }
     }
@@ -154,6 +157,11 @@ impl Tracer {
     /// The network of a host. `None` if the host has not described it.
     pub fn network(&self, node: &str) -> Option<&HostNetwork> {
         self.topology.network(node)
+    }
+
+    /// A network that a host has just described, together with the NAT that the policy gives to the host.
+    pub fn with_own_nat<'a>(&self, node: &str, network: &'a HostNetwork) -> Cow<'a, HostNetwork> {
+        self.topology.with_own_nat(node, network, &self.policy).map_or(Cow::Borrowed(network), Cow::Owned)
     }
 
     /// The policy of a host with this network.
@@ -546,12 +554,13 @@ fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule:
 }
 
 /// The kinds that decide about packets. Other objects can be omitted.
-pub const KINDS: [Kind; 11] = [
+pub const KINDS: [Kind; 12] = [
     Kind::ClusterAccess,
     Kind::FelixConfiguration,
     Kind::GlobalNetworkPolicy,
     Kind::GlobalNetworkSet,
     Kind::HostEndpoint,
+    Kind::NatPolicy,
     Kind::NetworkPolicy,
     Kind::NetworkSet,
     Kind::Node,

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use appliance_resources::address::Family;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, Packet, Path, UDP};
@@ -32,16 +32,20 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
         // A bridge connects its ports without forwarding.
         let is_bridged =
             from == to && network.interfaces.get(from).is_some_and(|interface| interface.kind == "bridge");
-        if !network.forwards(source) && !is_bridged {
+        if !network.forwards_packet(packet) && !is_bridged {
             let family = Family::of_address(source);
+            let exception = if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
             notes.push(format!(
-                "{node} does not forward {family}, so the packet is lost whatever the policy says"
+                "{node} does not forward {family}{exception}, so the packet is lost whatever the policy says"
             ));
         } else if !network.omits_interfaces && network.leaving(Some(from), source, destination).is_empty() {
             notes.push(format!("{node} has no route to {destination}"));
         } else {
             notes.push(format!("{node} routes the packet from {from} to {to}"));
         }
+    }
+    if let Some(own) = network.translated_source(packet) {
+        notes.push(format!("{node} masquerades the connection, so {destination} sees {own} as the client"));
     }
     notes
 }
@@ -91,6 +95,9 @@ pub(super) fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
             }
             _ => "",
         };
+        if table == OWN_NAT_TABLE {
+            return format!("{node} forwards this port to {to}");
+        }
         format!("{node} publishes this port: table {table} translates it to {to} (DNAT){forwarded}")
     });
     let doubt = hop.nat.doubt.filter(|_| verdict == Verdict::Deny).map(|table| {

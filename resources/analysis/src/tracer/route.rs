@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use appliance_resources::host::nat::NatTarget;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::network::{Arrival, HostNetwork, Translation};
+use appliance_resources::network::{Arrival, HostNetwork, OWN_NAT_TABLE, Translation};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Packet, Path};
+use appliance_resources::packet::{LOOPBACK, Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::Tracer;
@@ -145,7 +145,8 @@ impl<'t, 'q> Search<'t, 'q> {
         for arriving in self.arriving(node, entry, destination) {
             let nat = match (asked, &arriving) {
                 (None, Some(interface)) => self.translation(node, interface, destination),
-                _ => Translation::default(),
+                (None, None) => self.own_translation(node, destination),
+                (Some(_), _) => Translation::default(),
             };
             let target = nat.found.map(|(_, target)| target);
             let translated_to = match (target, self.tracer.network(node), &arriving) {
@@ -233,6 +234,16 @@ impl<'t, 'q> Search<'t, 'q> {
             .unwrap_or_default()
     }
 
+    /// The forward that a connection of the host itself meets. Whether the rules of other programs apply to it is not known.
+    fn own_translation(&self, node: &str, destination: SocketAddr) -> Translation<'t> {
+        let rules = self.tracer.topology.nat(node);
+        let own = &rules[..rules.partition_point(|rule| rule.table == OWN_NAT_TABLE)];
+        let is_local = self.is_own(node, destination.ip()) && !destination.ip().is_loopback();
+
+        let protocol = self.question.message.protocol;
+        Arrival { interface: Some(LOOPBACK), protocol, source: self.source_at(node), destination, is_local }.translate(own)
+    }
+
     /// The ways through a host to the destination `last`. `target` is that of the rule that has translated it.
     fn paths(
         &self,
@@ -275,6 +286,11 @@ impl<'t, 'q> Search<'t, 'q> {
 
     /// The source of the packet at the next host. A question with an address asks about packets that have it.
     fn source_at(&self, node: &str) -> IpAddr {
+        let translated = |hop: &Hop<'_>| self.tracer.network(hop.node)?.translated_source(&hop.evaluation.request.packet);
+        if let Some(source) = self.hops.iter().rev().find_map(translated) {
+            return source;
+        }
+
         match (self.hops.first(), &self.question.from) {
             (None, _) | (_, Peer::Address(_)) => self.from.address,
             (Some(sender), _) => self.tracer.source_after_nat(sender, node).unwrap_or(self.from.address),

@@ -94,6 +94,13 @@ impl Tracer {
         let [sender, .., receiver] = &route.hops[..] else { return Vec::new() };
         let (from, to, mut notes) = (sender.node, receiver.node, Vec::new());
         let source = receiver.evaluation.request.packet.source.ip();
+        let is_translated = |hop: &Hop<'_>| {
+            self.network(hop.node).is_some_and(|network| network.translated_source(&hop.evaluation.request.packet).is_some())
+        };
+        if route.hops.iter().any(is_translated) {
+            return notes;
+        }
+
         if source != route.from {
             notes.push(format!("{from} is behind NAT, so {to} sees the address of its site, {source}"));
         } else if self.leaves_site(sender, to) {

@@ -16,7 +16,7 @@ use appliance_resources::protection::Scope;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
 use ipnet::IpNet;
 
-use crate::evaluator::{Host, Objects};
+use crate::evaluator::{ClusterPolicy, Host, Objects};
 
 /// A host of the cluster, in addition to what its objects say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,6 +70,8 @@ pub(super) struct Topology {
     /// The networks of the guest bridges of each node that is not restricted.
     pub(super) guest_networks: BTreeMap<String, Vec<IpNet>>,
     members: Arc<BTreeMap<String, Member>>,
+    /// The networks of the members that have NAT of ours, with that NAT.
+    translating: BTreeMap<String, HostNetwork>,
     pub(super) reported: Arc<ReportedAddresses>,
 }
 
@@ -88,9 +90,31 @@ impl Topology {
         Topology::new(&self.reported, members)
     }
 
+    pub(super) fn add_own_nat(&mut self, policy: &ClusterPolicy) {
+        let with_nat = |member: &Member| Some((member.name.clone(), self.with_own_nat(&member.name, &member.network, policy)?));
+
+        self.translating = self.members.values().filter_map(with_nat).collect();
+    }
+
+    /// `None` if the host has no NAT of ours.
+    pub(super) fn with_own_nat(&self, node: &str, network: &HostNetwork, policy: &ClusterPolicy) -> Option<HostNetwork> {
+        let nat = policy.nat_of(node);
+        if nat.is_empty() {
+            return None;
+        }
+
+        let mut kept = policy.ssh_ports_of(node);
+        kept.extend(self.members.get(node).iter().flat_map(|member| &member.always_open.inbound));
+        Some(network.with_own_nat(nat, &kept))
+    }
+
+    fn network_of<'a>(&'a self, member: &'a Member) -> &'a HostNetwork {
+        self.translating.get(&member.name).unwrap_or(&member.network)
+    }
+
     /// The network of a node, if the node has described it.
     pub(super) fn network(&self, node: &str) -> Option<&HostNetwork> {
-        Some(&self.members.get(node)?.network).filter(|network| network.is_described())
+        Some(self.network_of(self.members.get(node)?)).filter(|network| network.is_described())
     }
 
     pub(super) fn visibility(&self, node: &str) -> Option<&Visibility> {
@@ -102,7 +126,7 @@ impl Topology {
     }
 
     pub(super) fn nat(&self, node: &str) -> &[NatRule] {
-        self.members.get(node).map_or(&[], |member| &member.network.nat)
+        self.members.get(node).map_or(&[], |member| &self.network_of(member).nat)
     }
 
     /// The same hosts with these objects. The HostEndpoints must have the reported addresses already.
@@ -209,7 +233,7 @@ impl Topology {
     pub(super) fn trusted_networks(&self) -> impl Iterator<Item = (&str, &HostNetwork)> {
         let trusted =
             self.members.values().filter(|member| !member.is_restricted && member.network.is_described());
-        trusted.map(|member| (member.name.as_str(), &member.network))
+        trusted.map(|member| (member.name.as_str(), self.network_of(member)))
     }
 
     fn add_endpoint(&mut self, endpoint: &HostEndpoint) {

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, LOCAL_TIER};
+use appliance_resources::protection::{COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER};
 use appliance_resources::rule::domain;
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
@@ -38,8 +38,6 @@ use crate::text::{NAMED_MAX, first_names};
 const LOCAL_TIER_ORDER: f64 = -1_000_000.0;
 /// The tier of `deny` comes before all built-in tiers.
 const DENY_TIER_ORDER: f64 = 100.0;
-/// The tier of `allow --forward` comes after `default`, so that the policies of users come first, as for any `allow`.
-pub(crate) const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
 
 /// Upper limit for the number of ports times the number of clients times the number of servers in one command.
 const COMBINATIONS_MAX: usize = 1_000_000;

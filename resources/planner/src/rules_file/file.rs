@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use crate::block::{self, Block};
 use crate::list::{List, Purpose};
 use crate::list_source::part_prefix;
+use crate::nat::{HostFacts, NatRules};
 use crate::plan::{Operation, Plan};
 use crate::protect::{Protect, SshSearch, open_to_all};
 use crate::rule::Rules;
@@ -24,6 +25,7 @@ pub struct RulesFile {
     pub(super) unprotected: Vec<Numbered<BTreeSet<String>>>,
     /// Without the content of their lists.
     pub(super) rules: Vec<Numbered<Rules>>,
+    pub(super) nat: Vec<Numbered<NatRules>>,
     pub(super) blocks: BTreeMap<IpNet, u64>,
     pub(super) lists: BTreeMap<String, Numbered<NewList>>,
     /// The lists that the caller has not downloaded, because they follow their URLs already.
@@ -33,6 +35,8 @@ pub struct RulesFile {
     pub members: BTreeMap<String, SshSearch>,
     /// Whether the caller should look for connections to SSH that the change denies.
     pub checks_ssh: bool,
+    /// The caller adds them if the file [has NAT](RulesFile::nat).
+    pub facts: HostFacts,
 }
 
 #[derive(Debug)]
@@ -59,7 +63,8 @@ impl RulesFile {
 
     pub(crate) fn check_size(&self) -> Result<(), String> {
         let rules: usize = self.rules.iter().map(|rules| rules.value.ports.len()).sum();
-        if rules + self.blocks.len() > ENTRIES_MAX {
+        let nat: usize = self.nat().map(|nat| nat.rules.len()).sum();
+        if rules + nat + self.blocks.len() > ENTRIES_MAX {
             return Err(too_many_entries());
         }
         Ok(())
@@ -71,6 +76,11 @@ impl RulesFile {
         let of_list = || self.lists.iter().find(|(list, _)| name.starts_with(&part_prefix(list)));
 
         of_block.map(|(_, line)| *line).or_else(|| of_list().map(|(_, list)| list.line))
+    }
+
+    /// The lines with `port-forward` and `masquerade`.
+    pub fn nat(&self) -> impl Iterator<Item = &NatRules> {
+        self.nat.iter().map(|line| &line.value)
     }
 
     /// Whether a line protects this member.
@@ -148,6 +158,15 @@ impl RulesFile {
             self.add_list(line, list, Purpose::Rules)?;
         }
         self.rules.push(Numbered { line, value: rules });
+        Ok(())
+    }
+
+    pub(crate) fn add_nat(&mut self, line: u64, rules: NatRules) -> Result<(), String> {
+        if rules.removes {
+            return Err("to remove a rule, delete its line".to_owned());
+        }
+
+        self.nat.push(Numbered { line, value: rules });
         Ok(())
     }
 

@@ -9,15 +9,16 @@ use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{AnyResource, Kind, ListSourceSpec, ResourceKey};
 use ipnet::IpNet;
 
-use crate::as_command::{Settings, is_shared, rule_flags, ssh_flags, url_flags, words};
+use crate::as_command::{self, Settings, is_shared, rule_flags, ssh_flags, url_flags, words};
 use crate::block::{self, single_net};
+use crate::nat::rule::NatRule;
 use crate::plan::{Operation, Plan};
 use crate::rule::id::{RuleId, uses_list};
 use crate::rule::periods::{Periods, RuleOption};
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::quoted_words;
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 9] = [
     Kind::Node,
     Kind::HostEndpoint,
     Kind::FelixConfiguration,
@@ -26,6 +27,7 @@ const KINDS: [Kind; 8] = [
     Kind::Profile,
     Kind::GlobalNetworkSet,
     Kind::ListSource,
+    Kind::NatPolicy,
 ];
 
 /// The objects of these kinds, without bans.
@@ -37,13 +39,15 @@ pub(super) struct State<'a> {
     pub(super) hosts: BTreeMap<&'a str, Protection>,
     /// The rules that have a period without an end, by the names of their policies.
     pub(super) rules: BTreeMap<&'a str, PermanentRule<'a>>,
+    /// The permanent port forwards and masquerading.
+    pub(super) nat: Vec<&'a AnyResource>,
     /// The permanent blocks without an owner.
     pub(super) blocks: BTreeMap<IpNet, &'a AnyResource>,
     pub(super) lists: BTreeMap<&'a str, StoredList<'a>>,
     /// The policies, endpoints and blocks that no command has written.
     pub(super) in_yaml: Vec<&'a AnyResource>,
-    /// The rules whose periods all have an end.
-    pub(super) timed: Vec<RuleId>,
+    /// The commands of the rules whose periods all have an end.
+    pub(super) timed: Vec<String>,
     /// The objects with rules that the file does not have.
     other_users: Vec<&'a AnyResource>,
 }
@@ -122,6 +126,11 @@ impl<'a> State<'a> {
             }
             AnyResource::HostEndpoint(_) => self.in_yaml.push(object),
             AnyResource::GlobalNetworkPolicy(_) | AnyResource::NetworkPolicy(_) => self.add_policy(object),
+            AnyResource::NatPolicy(_) => match NatRule::of(object) {
+                Some(rule) if rule.nat.end.is_some() => self.timed.push(rule.command()),
+                Some(_) => self.nat.push(object),
+                None => self.in_yaml.push(object),
+            },
             AnyResource::Profile(_) => self.other_users.push(object),
             AnyResource::GlobalNetworkSet(_) => self.add_set(object),
             AnyResource::ListSource(source) => {
@@ -146,7 +155,7 @@ impl<'a> State<'a> {
                 self.rules.insert(&policy.meta().name, PermanentRule { id, option, policy });
             }
             None => {
-                self.timed.push(id);
+                self.timed.push(id.command());
                 self.other_users.push(policy);
             }
         }
@@ -200,6 +209,8 @@ impl<'a> State<'a> {
                 lines.rules.push(line(Vec::new()));
             }
         }
+        lines.rules.extend(BTreeSet::from_iter(self.nat.iter().copied().filter_map(as_command::of_policy)));
+
         lines.blocks.extend(self.blocks.keys().map(|net| quoted_words(["block", &net_text(net)])));
         for (name, _) in self.lists.iter().filter(|(_, list)| list.is_blocked) {
             if let Some((list, spec)) = self.followed(name) {

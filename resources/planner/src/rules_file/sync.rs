@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
+use appliance_resources::nat::admission;
 use appliance_resources::protection::{self, COMMENT, Ssh};
 use appliance_resources::{AnyResource, ResourceKey};
 use ipnet::IpNet;
@@ -16,9 +17,10 @@ use super::state::{Objects, PermanentRule, Protection, State};
 use crate::as_command::Settings;
 use crate::fleet::{self, Fleet};
 use crate::list::{self, Purpose};
+use crate::nat::NatRules;
 use crate::never_block::warn_of_ssh_clients;
 use crate::peers::{Meaning, as_domain, blocked_list, list_name};
-use crate::plan::{Operation, Plan};
+use crate::plan::{Operation, Plan, StatedRule};
 use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::periods::{Periods, RuleOption};
@@ -74,10 +76,11 @@ impl RulesFile {
         let hosts = planner.plan_hosts()?;
         planner.plan_lists()?;
         let rules = planner.plan_rules()?;
+        let nat = planner.plan_nat()?;
         planner.plan_blocks()?;
         planner.remove_lists()?;
         planner.remove_repeated_steps();
-        planner.warn_of_effects(&hosts, &rules)?;
+        planner.warn_of_effects(&hosts, &rules, &nat)?;
         planner.finish()
     }
 }
@@ -275,6 +278,41 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Returns the lines that add or change NAT.
+    fn plan_nat(&mut self) -> Result<Vec<&'a Numbered<NatRules>>, PlanError> {
+        let mut named: BTreeMap<ResourceKey, Numbered<AnyResource>> = BTreeMap::new();
+        let mut changed = Vec::new();
+
+        for numbered @ Numbered { line, value: rules } in &self.file.nat {
+            let mut planned = Plan::default();
+            for rule in &rules.rules {
+                let key = rule.key();
+                let stored = self.objects.get(&key);
+                let object = rule.object(Some(rules.comment.as_deref().unwrap_or_default()), stored);
+
+                let differs = |key: &ResourceKey| named.get(key).filter(|first| first.value != object);
+                if let Some(first) = differs(&key).or(rule.replaced_keys().iter().find_map(differs)) {
+                    let why = format!("line {} has the same ports and clients with another target or comment", first.line);
+                    return Err(at_line(*line, &why).into());
+                }
+                if planned.put(object.clone(), stored) {
+                    planned.stated_rules.extend(admission::key(&key).map(|policy| StatedRule::Added { policy, sets_option: false }));
+                }
+                named.insert(key, Numbered { line: *line, value: object });
+            }
+
+            if planned.is_change() {
+                self.plan.append(planned);
+                changed.push(numbered);
+            }
+        }
+
+        for object in self.state.nat.iter().filter(|object| !named.contains_key(&object.key())) {
+            self.plan.delete(object);
+        }
+        Ok(changed)
+    }
+
     fn plan_blocks(&mut self) -> Result<(), PlanError> {
         let mut added: Vec<IpNet> = Vec::new();
         for (net, line) in self.file.blocks.iter().filter(|(net, _)| !self.state.blocks.contains_key(net)) {
@@ -325,6 +363,7 @@ impl<'a> Planner<'a> {
         &mut self,
         hosts: &BTreeSet<&String>,
         rules: &[(&Rules, Ends)],
+        nat: &[&Numbered<NatRules>],
     ) -> Result<(), PlanError> {
         if !self.plan.is_change() {
             return Ok(());
@@ -337,6 +376,12 @@ impl<'a> Planner<'a> {
         fleet::warn_of_gaps(&enforcing, &mut self.plan);
         for (rules, ends) in rules.iter().take(COMPARED_MAX) {
             rules.compare(&fleet, ends, &mut self.plan)?;
+        }
+        for (position, Numbered { line, value }) in nat.iter().enumerate() {
+            on_line(*line, value.refuse_lock_out(&fleet, &self.file.facts))?;
+            if position < COMPARED_MAX {
+                value.compare(&fleet, &self.file.facts, &mut self.plan)?;
+            }
         }
         if rules.len() > COMPARED_MAX {
             let message = format!(
@@ -417,7 +462,7 @@ fn left_alone(state: &State<'_>) -> Vec<String> {
     if !in_yaml.is_empty() {
         messages.push(format!("these objects are in YAML, and stay as they are: {in_yaml}"));
     }
-    let timed = first_names(state.timed.iter().map(RuleId::command), NAMED_MAX);
+    let timed = first_names(&state.timed, NAMED_MAX);
     if !timed.is_empty() {
         messages.push(format!("these rules have --for, and stay until their end: {timed}"));
     }

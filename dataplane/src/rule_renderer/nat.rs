@@ -1,0 +1,285 @@
+//! The rules for port forwards and masquerading (`appliance_resources::nat`).
+//!
+//! ```text
+//!  nat-prerouting, nat-output ──► to an own address ──► nat/ports ──► a tree of port ranges ──► dnat, redirect
+//!  nat-forward                ──► clamps the MSS; with a guard, drops all IPv4 that is not for NAT
+//!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
+//! ```
+//!
+//! These chains filter nothing that the policy decides, so `disarm` leaves them alone.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+use std::ops::RangeInclusive;
+
+use appliance_resources::expiry::EARLIEST;
+use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::packet::TCP;
+use appliance_resources::rule::interface::ANY;
+use ipnet::IpNet;
+
+use crate::nft::{
+    Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
+};
+use crate::rule_renderer::Table;
+
+/// The beginning of the names of all chains and sets of this file.
+pub(crate) const PREFIX: &str = "nat";
+
+const PORTS: &str = "nat/ports";
+const TO_TARGET: &str = "nat/to_target";
+
+/// Just before the NAT of iptables, Docker and firewalld, so that our translation applies if both have one.
+const DESTINATION_PRIORITY: i32 = -101;
+const SOURCE_PRIORITY: i32 = 99;
+
+/// After the stages of the policy, with any `chainInsertMode`, so that the policy records the packets that it denies.
+const FORWARD_PRIORITY: i32 = 10;
+
+/// A chain with more forwards divides its ports among [`BRANCHES`] further chains. So a packet meets a few rules on each of at most
+/// eight levels, and a new forward changes only the chains on its way.
+const FORWARDS_PER_CHAIN: usize = 4;
+const BRANCHES: u32 = 4;
+
+const LOOPBACK_NETS: [IpNet; 2] = [
+    IpNet::new_assert(IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 0)), 8),
+    IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128),
+];
+
+/// Limits the IPv4 forwarding that the node has switched on to the connections of NAT.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Guard {
+    /// The interfaces that forward because the administrator wants that.
+    pub(crate) forwarding: BTreeSet<String>,
+    /// With the module br_netfilter, the packets between the ports of a bridge meet the hook for forwarded ones.
+    pub(crate) bridges: BTreeSet<String>,
+}
+
+type Forward<'a> = (&'a Nat, &'a PortForward);
+
+pub(super) fn render(table: &mut Table<'_>) {
+    let all = &table.structure.nat;
+    let forwards = Vec::from_iter(all.iter().filter_map(|nat| Some((nat, nat.forward()?))));
+    let to_targets = add_targets(table, &forwards);
+    let masqueraded = Vec::from_iter(all.iter().flat_map(masqueraded_paths));
+
+    if !forwards.is_empty() {
+        translate_destinations(table, &forwards);
+    }
+    let forwards_packets = !to_targets.is_empty() || !masqueraded.is_empty();
+    if forwards_packets {
+        translate_sources(table, &forwards, &to_targets, &masqueraded);
+    }
+    if forwards_packets || table.options.guard.is_some() {
+        check_forwarded(table, &to_targets, &masqueraded);
+    }
+}
+
+fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
+    let mut rules = Vec::from_iter(kept_ports(table));
+    rules.extend(by_port(table, forwards, 0..=u16::MAX));
+    add_chain(table, PORTS, None, rules);
+
+    let to_ports = Rule::new("to an address of this host", vec![Expr::OwnDestination, Expr::goto(PORTS)]);
+    let prerouting = Hook::nat(HookPoint::Prerouting, DESTINATION_PRIORITY);
+    add_chain(table, "nat-prerouting", Some(prerouting), vec![to_ports.clone()]);
+
+    // The kernel does not route a packet from a loopback address to another machine.
+    let keep = |net: IpNet| {
+        let to_loopback = Expr::Address { side: Side::Destination, op: Op::Eq, net };
+        Rule::new("loopback", vec![Expr::NfProto(Family::of(&net)), to_loopback, Expr::accept()])
+    };
+    let rules = LOOPBACK_NETS.into_iter().map(keep).chain([to_ports]).collect();
+    add_chain(table, "nat-output", Some(Hook::nat(HookPoint::Output, DESTINATION_PRIORITY)), rules);
+}
+
+/// The command refuses a forward for these ports, but a label or another SSH port can bring the two together later.
+fn kept_ports(table: &Table<'_>) -> Option<Rule> {
+    let mut ports = table.options.always_open.inbound.clone();
+    if table.structure.protected.is_some() {
+        let failsafes = table.structure.settings.failsafe_inbound.iter();
+        ports.extend(failsafes.filter(|open| open.protocol == TCP).map(|open| open.port));
+    }
+    if ports.is_empty() {
+        return None;
+    }
+
+    let ports = ports.into_iter().map(|port| PortRange { min: port, max: port }).collect();
+    let exprs = vec![protocol(TCP), Expr::Port { side: Side::Destination, op: Op::Eq, ports }, Expr::accept()];
+    Some(Rule::new("SSH and the cluster", exprs))
+}
+
+/// The rules for the forwards that have some of these ports. Adds the chains to which the rules lead.
+fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusive<u16>) -> Vec<Rule> {
+    let has_all = |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
+    if forwards.iter().filter(|(_, forward)| !has_all(forward)).count() <= FORWARDS_PER_CHAIN {
+        return forwards.iter().flat_map(|(nat, forward)| translations(nat, forward)).collect();
+    }
+
+    let width = ports.len() as u32 / BRANCHES;
+    let mut branches = Vec::new();
+    for first in (0..BRANCHES).map(|branch| u32::from(*ports.start()) + branch * width) {
+        let part = first as u16..=(first + width - 1) as u16;
+        let overlaps = |(_, forward): &&Forward<'_>| forward.ports.start() <= part.end() && part.start() <= forward.ports.end();
+        let within = Vec::from_iter(forwards.iter().filter(overlaps).copied());
+        if !within.is_empty() {
+            branches.push((part, within));
+        }
+    }
+
+    // The rule of each forward checks its ports itself, so a single branch needs no chain.
+    if let [(part, within)] = &branches[..] {
+        return by_port(table, within, part.clone());
+    }
+    let mut rules = Vec::new();
+    for (part, within) in branches {
+        let name = format!("{PORTS}/{}-{}", part.start(), part.end());
+        rules.push(Rule::new("ports", vec![destination_ports(&part), Expr::goto(&name)]));
+
+        let inner = by_port(table, &within, part);
+        add_chain(table, &name, None, inner);
+    }
+    rules
+}
+
+fn translations(nat: &Nat, forward: &PortForward) -> Vec<Rule> {
+    let translate = Expr::TranslateDestination { address: forward.address, port: forward.port };
+
+    let mut rules = Vec::new();
+    for number in &forward.protocols {
+        for client in clients(nat) {
+            let port = vec![protocol(*number), destination_ports(&forward.ports)];
+            rules.push(Rule::new(&nat.name, [port, client, vec![translate.clone()]].concat()));
+        }
+    }
+    rules
+}
+
+/// Adds a set with the targets of each IP version, and returns the matches for the forwarded connections to them.
+fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>> {
+    let mut matches = Vec::new();
+    for family in Family::ALL {
+        let targets = forwards.iter().filter_map(|(_, forward)| forward.address);
+        let targets = BTreeSet::from_iter(targets.filter(|address| Family::of_address(*address) == family));
+        if targets.is_empty() {
+            continue;
+        }
+
+        let set = format!("{PREFIX}_targets{}", family.version());
+        let elements = targets.into_iter().map(|address| Element::Net(address.into())).collect();
+        table.add_set(set.clone(), Set::new(SetKind::Addresses(family), elements));
+
+        let to_target = Expr::AddressSet { side: Side::Destination, op: Op::Eq, family, set };
+        matches.push(vec![Expr::Dnat, Expr::NfProto(family), to_target]);
+    }
+    matches
+}
+
+/// The matches for the forwarded connections that a NAT masquerades, each with its name.
+fn masqueraded_paths(nat: &Nat) -> Vec<(&str, Vec<Expr>)> {
+    let NatAction::Masquerade(out_on) = &nat.action else { return Vec::new() };
+
+    let mut paths = Vec::new();
+    for pattern in out_on {
+        // The host's own packets have no arriving interface.
+        let interfaces = vec![Expr::interfaces(Side::Source, ANY), Expr::interfaces(Side::Destination, pattern)];
+        paths.extend(clients(nat).into_iter().map(|client| (nat.name.as_str(), [interfaces.clone(), client].concat())));
+    }
+    paths
+}
+
+fn translate_sources(
+    table: &mut Table<'_>,
+    forwards: &[Forward<'_>],
+    to_targets: &[Vec<Expr>],
+    masqueraded: &[(&str, Vec<Expr>)],
+) {
+    let mut rules = Vec::from_iter(to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))));
+    rules.extend(masqueraded.iter().map(|(name, matches)| with(name, matches, Expr::Masquerade)));
+    add_chain(table, "nat-postrouting", Some(Hook::nat(HookPoint::Postrouting, SOURCE_PRIORITY)), rules);
+    if to_targets.is_empty() {
+        return;
+    }
+
+    let mut rules = vec![with("from this host", &[Expr::OwnSource], Expr::Masquerade)];
+    for name in &table.structure.routed_interfaces {
+        rules.push(with("from the network of the target", &at_both_sides(name), Expr::Masquerade));
+    }
+    for (nat, forward) in forwards.iter().filter(|(_, forward)| forward.masquerades) {
+        let Some(target) = forward.address else { continue };
+        let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
+        let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
+
+        for (number, client) in forward.protocols.iter().flat_map(|number| clients(nat).into_iter().map(move |client| (number, client))) {
+            let matches = [client, vec![to_target.clone(), protocol(*number), ports.clone()]].concat();
+            rules.push(with(&nat.name, &matches, Expr::Masquerade));
+        }
+    }
+    add_chain(table, TO_TARGET, None, rules);
+}
+
+/// A tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. So the MSS is clamped.
+fn check_forwarded(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Vec<Expr>)]) {
+    let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
+
+    if let Some(guard) = &table.options.guard {
+        let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
+        rules.push(accept("known connections", &[Expr::CtState(vec![CtState::Established, CtState::Related])]));
+        rules.push(accept("the node has switched on only IPv4", &[Expr::NfProto(Family::V6)]));
+        rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
+
+        // NAT ignores an invalid packet, which would leave with its private source.
+        let is_new = [Expr::CtState(vec![CtState::New])];
+        rules.extend(masqueraded.iter().map(|(name, matches)| accept(name, &[&is_new, &matches[..]].concat())));
+
+        let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
+        rules.extend(guard.forwarding.iter().map(|name| accept("forwards without NAT too", &from(name))));
+        rules.extend(guard.bridges.iter().map(|name| accept("within a bridge", &at_both_sides(name))));
+        rules.push(Rule::new("this host forwards only for NAT", vec![Expr::Counter, Expr::drop()]));
+    }
+    add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
+}
+
+/// The alternatives for the clients of a NAT, during its time.
+fn clients(nat: &Nat) -> Vec<Vec<Expr>> {
+    let mut interfaces = Vec::from_iter(nat.on.iter().map(|pattern| Some(Expr::interfaces(Side::Source, pattern))));
+    if interfaces.is_empty() {
+        interfaces.push(None);
+    }
+    let lifetime = nat.end.map(|end| [Expr::NotBefore(EARLIEST.into()), Expr::Before(end)]);
+
+    let mut alternatives = Vec::new();
+    for net in Family::ALL.into_iter().flat_map(|family| nat.clients(family)) {
+        let mut matches = vec![Expr::NfProto(Family::of(&net))];
+        if net.prefix_len() > 0 {
+            matches.push(Expr::Address { side: Side::Source, op: Op::Eq, net });
+        }
+        matches.extend(lifetime.iter().flatten().cloned());
+
+        alternatives.extend(interfaces.iter().map(|interface| interface.iter().chain(&matches).cloned().collect()));
+    }
+    alternatives
+}
+
+/// `Table::add_chain` would report the dropped packets as denied by the policy.
+fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
+    let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
+
+    table.ruleset.chains.insert(name.to_owned(), chain);
+}
+
+fn with(label: &str, matches: &[Expr], action: Expr) -> Rule {
+    Rule::new(label, [matches, &[action]].concat())
+}
+
+fn at_both_sides(interface: &str) -> [Expr; 2] {
+    [Side::Source, Side::Destination].map(|side| Expr::Interface { side, name: interface.to_owned() })
+}
+
+fn protocol(protocol: u8) -> Expr {
+    Expr::L4Proto { op: Op::Eq, protocol }
+}
+
+fn destination_ports(ports: &RangeInclusive<u16>) -> Expr {
+    Expr::Port { side: Side::Destination, op: Op::Eq, ports: vec![PortRange { min: *ports.start(), max: *ports.end() }] }
+}

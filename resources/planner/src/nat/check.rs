@@ -1,0 +1,302 @@
+//! Compares new NAT with its hosts. With other firewalls, a missing step fails without a message, so each one gets a warning here.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_resources::address::Family;
+use appliance_resources::command::WarningReason;
+use appliance_resources::host::nat::NatRule as ForeignRule;
+use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT};
+use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::network::{HostNetwork, IPV6_FORWARDING};
+use appliance_resources::packet::TCP;
+use appliance_resources::protection::SSH_PORT;
+use appliance_resources::rule::interface;
+use appliance_resources::{Kind, Selector};
+
+use super::HostFacts;
+use super::rule::{NatRule, ports_text};
+use crate::fleet::{Fleet, Host};
+use crate::plan::{Operation, Plan, Step};
+use crate::source::{PlanError, in_force};
+use crate::text::{NAMED_MAX, command_line, first_names, quoted};
+
+/// The rules of a command that are compared with the networks of the hosts, and the hosts. The refusals apply to all.
+const COMPARED_MAX: usize = 16;
+
+/// One rule at one host.
+struct Check<'a> {
+    nat: &'a Nat,
+    host: &'a str,
+    network: &'a HostNetwork,
+    plan: &'a mut Plan,
+}
+
+pub(super) fn compare(rules: &[NatRule], fleet: &Fleet<'_>, facts: &HostFacts, plan: &mut Plan) -> Result<(), PlanError> {
+    let Some(first) = rules.first() else { return Ok(()) };
+    let hosts = hosts(first, fleet)?;
+    if let ([], Some(labels)) = (&hosts[..], first.at.values().first()) {
+        let label = command_line(["label", "HOST"].into_iter().chain(labels.split(',')));
+        plan.warn(WarningReason::NoMatch, format!("no host has {labels} yet; to label one: {label}"));
+    }
+
+    let compared = &rules[..rules.len().min(COMPARED_MAX)];
+    for host in hosts.iter().take(COMPARED_MAX) {
+        let own = facts.own.as_deref().filter(|own| own.name == host.name);
+        let network = match own {
+            Some(own) => Some(Cow::Borrowed(&own.network)),
+            None => fleet.source.network(&host.name)?.map(Cow::Owned),
+        };
+
+        warn_of_other_forwards(compared, host, fleet, plan)?;
+        for NatRule { nat, .. } in compared {
+            warn_of_policy(nat, host, fleet, plan);
+            if let Some(network) = &network {
+                Check { nat, host: &host.name, network, plan }.run(own.map(|own| &own.listening));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The hosts that get the rule now, protected or not.
+pub(super) fn hosts<'a>(rule: &NatRule, fleet: &'a Fleet<'_>) -> Result<Vec<&'a Host>, PlanError> {
+    let all = || fleet.hosts.iter().filter(|host| host.is_of_protect());
+    if let Some(name) = rule.at.names.iter().find(|name| all().all(|host| host.name != **name)) {
+        return Err(format!("--at {name:?} is no host of this cluster; `appliance ctl status --all` lists the hosts").into());
+    }
+
+    let selector: Selector = rule.selector().parse().map_err(|error| format!("--at: {error}"))?;
+    Ok(all().filter(|host| selector.matches(host.labels())).collect())
+}
+
+pub(super) fn refuse_lock_out(forward: &PortForward, hosts: &[&Host], facts: &HostFacts) -> Result<(), String> {
+    let refuse = |port: u16, owner: String| {
+        Err(format!(
+            "nothing was changed, because the forward of {} would take the port {port} from {owner}. Forward other ports, such as 2222/tcp \
+             for the SSH server of a guest",
+            ports_text(forward)
+        ))
+    };
+    let taken = |ports: &BTreeSet<u16>| ports.iter().copied().find(|port| forward.has_port(TCP, *port));
+
+    for host in hosts {
+        if let Some(port) = taken(&ssh_ports(host, facts)) {
+            return refuse(port, format!("the SSH server of {}", host.name));
+        }
+    }
+    if hosts.is_empty() && forward.has_port(TCP, SSH_PORT) {
+        return refuse(SSH_PORT, "the SSH server of each host that gets the label".to_owned());
+    }
+    taken(&facts.cluster_ports).map_or(Ok(()), |port| refuse(port, "the cluster".to_owned()))
+}
+
+/// The stored ports of a host that is not protected are only a guess, so what the host has found replaces them.
+fn ssh_ports(host: &Host, facts: &HostFacts) -> BTreeSet<u16> {
+    let search = facts.ssh.get(&host.name);
+    let mut ports = BTreeSet::from_iter(search.iter().flat_map(|search| search.found.iter().copied().chain(search.session)));
+
+    if !host.is_open || ports.is_empty() {
+        ports.extend(&host.ssh.ports);
+    }
+    ports
+}
+
+/// Warns where the forward gets around a restriction of SSH, and where the host's policy is not that of `protect`.
+fn warn_of_policy(nat: &Nat, host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
+    let name = &host.name;
+    let leads_to_ssh = |forward: &PortForward| {
+        forward.address.is_none() && forward.protocols.contains(&TCP) && forward.port.is_some_and(|port| host.ssh.ports.contains(&port))
+    };
+    if host.ssh.is_restricted() && nat.forward().is_some_and(leads_to_ssh) {
+        let message = format!("the clients of this forward reach SSH of {name} in spite of --ssh-from and --ssh-on");
+        plan.warn(WarningReason::OpensMore, message);
+    }
+
+    let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
+    let in_yaml = first_names(in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint.metadata.name)), NAMED_MAX);
+    if !in_yaml.is_empty() {
+        let message = format!("the policies in YAML must allow these connections at the interface of {in_yaml}");
+        plan.warn(WarningReason::NotEnforced, message);
+    }
+}
+
+/// Names the other forwards of a host that have some of the same connections, and says which one applies.
+fn warn_of_other_forwards(rules: &[NatRule], host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) -> Result<(), PlanError> {
+    for object in in_force(fleet.source, Kind::NatPolicy, "")? {
+        let is_in_plan = |step: &Step| step.key == object.key() && step.operation != Operation::Read;
+        let Some(other) = NatRule::of(&object).filter(|other| other.nat.is_in_force(fleet.now)) else { continue };
+        let has_host = other.selector().parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
+        if !has_host || plan.steps.iter().any(is_in_plan) {
+            continue;
+        }
+
+        for rule in rules.iter().filter(|rule| compete(&rule.nat, &other.nat)) {
+            let precedence = |rule: &NatRule| Nat { name: rule.key().name, ..rule.nat.clone() }.precedence();
+            let command = other.command();
+            if precedence(&other) < precedence(rule) {
+                plan.warn(WarningReason::Overridden, format!("the rule `{command}` keeps the connections that both rules have"));
+            } else {
+                let time = if rule.nat.end.is_some() { " until it ends" } else { "" };
+                plan.warn(WarningReason::Replaced, format!("this rule takes connections from the rule `{command}`{time}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether two forwards send a connection to different targets.
+fn compete(one: &Nat, other: &Nat) -> bool {
+    let (Some(first), Some(second)) = (one.forward(), other.forward()) else { return false };
+    let share_client = |family: Family| {
+        let others = other.clients(family);
+        one.clients(family).iter().any(|net| others.iter().any(|other| net.contains(other) || other.contains(net)))
+    };
+
+    first.shares_port_with(second)
+        && (first.address, first.port) != (second.address, second.port)
+        && interface::overlap(&one.on, &other.on)
+        && Family::ALL.into_iter().any(share_client)
+}
+
+impl Check<'_> {
+    /// `listening` has the protocols and ports of the host's own services, if they are known.
+    fn run(&mut self, listening: Option<&BTreeSet<(u8, u16)>>) {
+        let host = self.host;
+        self.interfaces(&self.nat.on);
+
+        match &self.nat.action {
+            NatAction::Masquerade(out_on) => self.interfaces(out_on),
+            NatAction::Forward(forward) => {
+                self.earlier_owners(forward, listening);
+                forward.address.into_iter().for_each(|target| self.way_to(forward, target));
+            }
+        }
+
+        if self.nat.needs_forwarding(Family::V4) && !self.network.forwards_ipv4 {
+            self.say(format!("Forwarding: {host} switches it on for IPv4, but only for the connections of NAT"));
+        }
+        if self.network.lacks_ipv6_forwarding(self.nat) {
+            let message = format!("{host} does not forward IPv6, so this rule has no effect for IPv6 until you set {IPV6_FORWARDING}");
+            self.plan.warn(WarningReason::NotEnforced, message);
+        }
+        self.other_filters();
+    }
+
+    fn interfaces(&mut self, patterns: &[String]) {
+        let network = self.network;
+        if !network.is_described() || network.omits_interfaces {
+            return;
+        }
+
+        for pattern in patterns {
+            let mut matching = network.interfaces.iter().filter(|(name, _)| interface::matches(pattern, name)).peekable();
+            if matching.peek().is_none() {
+                let names = first_names(network.links().map(|(name, _)| name).collect::<BTreeSet<_>>(), 2 * NAMED_MAX);
+                let message = format!("{} has no interface {pattern} yet; it has {names}", self.host);
+                self.plan.warn(WarningReason::NoMatch, message);
+            } else if let Some(upper) = matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>() {
+                let message = format!("{pattern} of {} is a port of {}, where its packets arrive; name that", self.host, upper[0]);
+                self.plan.warn(WarningReason::NoMatch, message);
+            }
+        }
+    }
+
+    /// Our forward comes before the DNAT rules of other programs, and before the host's own services.
+    fn earlier_owners(&mut self, forward: &PortForward, listening: Option<&BTreeSet<(u8, u16)>>) {
+        let host = self.host;
+        let ports = ports_text(forward);
+
+        let has_port = |rule: &&ForeignRule| {
+            rule.published().any(|(protocol, port, _)| forward.has_port(protocol, port))
+        };
+        if let Some(rule) = self.network.nat.iter().find(has_port) {
+            let message = format!(
+                "the table {} of {host} forwards {ports} too, for example to a container. This rule comes first, so its clients no longer \
+                 reach that target",
+                rule.table
+            );
+            self.plan.warn(WarningReason::ClosesMore, message);
+        } else if listening.into_iter().flatten().any(|(protocol, port)| forward.has_port(*protocol, *port) && forward.port != Some(*port)) {
+            let message = format!("a service of {host} listens on {ports}, and the clients of this rule no longer reach it");
+            self.plan.warn(WarningReason::ClosesMore, message);
+        }
+    }
+
+    /// Says which address the target sees, because a reply that takes another way back is lost without a sign.
+    fn way_to(&mut self, forward: &PortForward, target: IpAddr) {
+        let host = self.host;
+        if !self.network.is_described() || self.network.is_own(target) {
+            return;
+        }
+
+        let Some(leaving) = self.network.leaving(None, target, target).first().copied() else {
+            return self.plan.warn(WarningReason::NoMatch, format!("{host} has no route to {target}"));
+        };
+        if self.network.is_group(target) {
+            let message = format!("{target} is the broadcast address of {leaving}, and {host} does not forward to it");
+            return self.plan.warn(WarningReason::NoMatch, message);
+        }
+
+        let is_uplink = self.network.routing.uplinks(Family::of_address(target)).contains(&leaving);
+        self.say(if forward.masquerades {
+            format!("Replies: {target} sees the address of {host} instead of that of the client")
+        } else if is_uplink {
+            format!("Replies: {target} is behind {leaving}, so it sees the address of {host} instead of that of a client on {leaving}")
+        } else {
+            format!("Replies: {target} sees the real clients, so its route to them must lead through {host}; otherwise add --masquerade")
+        });
+    }
+
+    /// A packet must pass all tables, so ours cannot allow what another one drops.
+    fn other_filters(&mut self) {
+        let host = self.host;
+        if !self.network.other_firewalls.is_empty() {
+            let names = first_names(&self.network.other_firewalls, NAMED_MAX);
+            let message = format!(
+                "another firewall on {host} can still drop these connections: {names}. To switch it off, run there: appliance ctl import --steps"
+            );
+            self.plan.warn(WarningReason::OtherFirewall, message);
+        }
+        if !self.nat.needs_forwarding(Family::V4) {
+            return;
+        }
+
+        let target = self.nat.forward().and_then(|forward| forward.address);
+        let leaving = target.and_then(|target| self.network.leaving(None, target, target).first().copied());
+        if self.network.forward_filters.contains(DOCKER) {
+            let mut commands = vec!["iptables -I DOCKER-USER -m conntrack --ctstate DNAT,SNAT -j ACCEPT".to_owned()];
+            commands.extend(target.is_none().then(|| format!("iptables -I DOCKER-USER {} -j ACCEPT", self.clients_for_iptables())));
+            let message = format!(
+                "Docker on {host} drops the forwarded packets that are not for its containers, unless DOCKER-USER accepts them. Run there, \
+                 also after each boot: {}",
+                commands.join("; ")
+            );
+            self.plan.warn(WarningReason::OtherFirewall, message);
+        }
+        if let Some(bridge) = leaving.filter(|name| name.starts_with("virbr"))
+            && self.network.forward_filters.contains(LIBVIRT)
+        {
+            let message = format!(
+                "libvirt on {host} rejects new connections to the guests of a network in its NAT mode. Give the network of {bridge} \
+                 <forward mode='open'/> with `virsh net-edit`, and let the guests out with `masquerade --on {bridge}`"
+            );
+            self.plan.warn(WarningReason::OtherFirewall, message);
+        }
+    }
+
+    fn clients_for_iptables(&self) -> String {
+        match self.nat.on.first() {
+            Some(pattern) => format!("-i {}", quoted(&pattern.replace('*', "+"))),
+            None => format!("-s {}", Vec::from_iter(self.nat.clients(Family::V4).iter().map(ToString::to_string)).join(",")),
+        }
+    }
+
+    /// The rules of one command have much in common.
+    fn say(&mut self, message: String) {
+        if !self.plan.messages.contains(&message) {
+            self.plan.say(message);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! `port-forward` and `masquerade`.
+//!
+//! [`rule`] has the name, the command and the NatPolicy of one rule, and `parse` reads the flags. `check` refuses a forward that would
+//! lock somebody out, and says what else the host needs.
+
+mod check;
+pub(crate) mod parse;
+pub(crate) mod rule;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::nat::admission;
+use appliance_resources::packet::TCP;
+
+use self::rule::NatRule;
+use crate::fleet::Fleet;
+use crate::plan::{Plan, StatedRule};
+use crate::protect::SshSearch;
+use crate::rule::network::OwnHost;
+use crate::source::{PlanError, Source};
+
+/// A request to add or remove port forwards, or masquerading.
+#[derive(Debug)]
+pub struct NatRules {
+    pub(crate) rules: Vec<NatRule>,
+    pub(crate) removes: bool,
+    /// `None` leaves the comment, and an empty text removes it.
+    pub(crate) comment: Option<String>,
+}
+
+/// What the node knows about the hosts, and the store does not. The caller adds it before it plans.
+#[derive(Debug, Default)]
+pub struct HostFacts {
+    /// The host of the node.
+    pub own: Option<Box<OwnHost>>,
+    /// The SSH ports of some hosts.
+    pub ssh: BTreeMap<String, SshSearch>,
+    /// The API port and the peer port.
+    pub cluster_ports: BTreeSet<u16>,
+}
+
+impl NatRules {
+    /// The named hosts that the caller should ask for their SSH ports.
+    pub fn hosts_to_ask(&self) -> BTreeSet<String> {
+        let has_tcp = |rule: &&NatRule| rule.nat.forward().is_some_and(|forward| forward.protocols.contains(&TCP));
+        let added = self.rules.iter().filter(|rule| !self.removes && has_tcp(rule));
+
+        added.flat_map(|rule| rule.at.names.iter().cloned()).collect()
+    }
+
+    pub(crate) fn end(&self) -> Option<Time> {
+        self.rules.first()?.nat.end
+    }
+
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &HostFacts, now: Time) -> Result<Plan, PlanError> {
+        let mut plan = Plan::default();
+        self.write(source, &mut plan)?;
+
+        if !self.removes {
+            let fleet = Fleet::read(source, &plan, now)?;
+            self.refuse_lock_out(&fleet, facts)?;
+            self.compare(&fleet, facts, &mut plan)?;
+        }
+        Ok(plan)
+    }
+
+    /// Plans the objects, without a look at the hosts.
+    pub(crate) fn write(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+        for rule in &self.rules {
+            if self.removes {
+                remove(source, plan, rule)?;
+            } else {
+                add(source, plan, rule, self.comment.as_deref())?;
+            }
+        }
+
+        // The rules for both IP versions replace the same earlier ones.
+        let mut keys = BTreeSet::new();
+        plan.steps.retain(|step| keys.insert(step.key.clone()));
+        Ok(())
+    }
+
+    /// Refuses unknown hosts, and a forward that would take the port of SSH or of the cluster.
+    pub(crate) fn refuse_lock_out(&self, fleet: &Fleet<'_>, facts: &HostFacts) -> Result<(), PlanError> {
+        let Some(first) = self.rules.first() else { return Ok(()) };
+        let hosts = check::hosts(first, fleet)?;
+
+        for forward in self.rules.iter().filter_map(|rule| rule.nat.forward()) {
+            check::refuse_lock_out(forward, &hosts, facts)?;
+        }
+        Ok(())
+    }
+
+    /// Says what else the hosts need for these rules.
+    pub(crate) fn compare(&self, fleet: &Fleet<'_>, facts: &HostFacts, plan: &mut Plan) -> Result<(), PlanError> {
+        check::compare(&self.rules, fleet, facts, plan)
+    }
+}
+
+fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&str>) -> Result<(), PlanError> {
+    let key = rule.key();
+    let stored = source.get(&key)?;
+    if stored.as_ref().is_some_and(|stored| NatRule::of(stored).is_none()) {
+        plan.warn(WarningReason::Replaced, format!("{key} was edited, and this command replaces it"));
+    }
+
+    let mut replaced = Vec::from_iter(stored.as_ref().and_then(NatRule::of));
+    for other in rule.replaced_keys() {
+        if let Some(other) = source.get(&other)? {
+            replaced.extend(NatRule::of(&other));
+            plan.delete(&other);
+        }
+    }
+
+    let is_changed = plan.put(rule.object(comment, stored.as_ref()), stored.as_ref());
+    plan.say(rule.result(is_changed));
+    for earlier in replaced.iter().filter(|earlier| earlier.nat.action != rule.nat.action) {
+        plan.say(format!("Replaced: {}", earlier.command()));
+    }
+
+    if let Some(policy) = admission::key(&key) {
+        plan.stated_rules.push(StatedRule::Added { policy, sets_option: false });
+    }
+    Ok(())
+}
+
+/// A rule that does not exist is no error, so that a script can be repeated.
+fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), PlanError> {
+    let mut others = Vec::new();
+    let mut is_found = false;
+    for key in rule.all_keys() {
+        let Some(stored) = source.get(&key)? else { continue };
+        let earlier = NatRule::of(&stored);
+        if let Some(other) = earlier.as_ref().filter(|earlier| !rule.names_target_of(earlier)) {
+            others.push(format!("`{}`", other.command()));
+            continue;
+        }
+
+        plan.delete(&stored);
+        plan.say(format!("Removed: {}", earlier.as_ref().unwrap_or(rule).command()));
+        is_found = true;
+    }
+
+    if !is_found {
+        plan.say(format!("No such rule: {}", rule.command()));
+        others.extend(rule.similar(source)?.iter().map(|other| format!("`{}`", other.command())));
+        others.sort();
+        others.dedup();
+        for other in others {
+            plan.warn(WarningReason::OtherRuleRemains, format!("the rule {other} stays; repeat that command with --remove"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! Reads the flags of `port-forward` and `masquerade`. Each error names the flag, and what to write instead.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use appliance_resources::ProtocolName;
+use appliance_resources::command::NatSpec;
+use appliance_resources::expiry::Time;
+use appliance_resources::kinds::nat_policy::{NAT_SOURCES_MAX, check_masqueraded, check_target};
+use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::packet::{TCP, UDP};
+use appliance_resources::rule::interface::ANY;
+use ipnet::IpNet;
+
+use super::rule::NatRule;
+use crate::interfaces;
+use crate::peers::Peers;
+use crate::ports::Ports;
+
+/// The kernel cannot shift a range of ports, so each of its ports gets a forward of its own.
+const SHIFTED_PORTS_MAX: usize = 256;
+
+const TARGET_FORMS: &str = "write an address and a port such as 10.0.0.5:80 or [fd00::5]:80, only an address to keep the port, or \
+    :8080 for another port of the same host";
+
+/// The value of `--to`.
+#[derive(Default)]
+struct Target {
+    address: Option<IpAddr>,
+    ports: Option<RangeInclusive<u16>>,
+}
+
+/// One rule for each port and target.
+pub(crate) fn port_forwards(spec: &NatSpec, ports: &[Ports], at: &Peers, end: Option<Time>) -> Result<Vec<NatRule>, String> {
+    if spec.out_on.is_some() {
+        return Err("--out-on is only for masquerade, because the route to the target decides where a forward leaves".to_owned());
+    }
+    if ports.is_empty() {
+        return Err("name the port of this host and its target, such as: port-forward 8080/tcp --to 10.0.0.5:80".to_owned());
+    }
+    let sources = sources(spec)?;
+    let on = arriving(spec)?;
+
+    let mut rules = Vec::new();
+    let targets = targets(spec)?;
+    for target in &targets {
+        let from = clients_of(target, &sources, targets.len())?;
+        for ports in ports {
+            for forward in forwards(*ports, target, spec)? {
+                let nat = Nat { name: String::new(), from: from.clone(), on: on.clone(), end, action: NatAction::Forward(forward) };
+                rules.push(NatRule { at: at.clone(), nat });
+            }
+        }
+    }
+    Ok(rules)
+}
+
+pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Result<NatRule, String> {
+    if !spec.ports.is_empty() || spec.to.is_some() || spec.masquerade {
+        return Err("masquerade has no ports and no target; to close some of its connections, use `deny --forward`".to_owned());
+    }
+
+    let from = sources(spec)?;
+    for net in &from {
+        check_masqueraded(*net).map_err(|why| format!("--from {net}: {why}; allow it with `allow any --forward --from {net}`"))?;
+    }
+    let on = arriving(spec)?;
+    if from.is_empty() && on.is_empty() {
+        return Err("name the clients with --on INTERFACE or --from NETWORK, because otherwise everybody could use this host as a \
+                    relay. For example: masquerade --on wg0 --out-on eth0"
+            .to_owned());
+    }
+
+    let mut out_on = interfaces::parse("--out-on", spec.out_on.as_deref(), interfaces::ANY)?
+        .ok_or("name the interface that leads to the internet with --out-on, for example --out-on eth0. `ip route` shows it after `default`")?;
+    if out_on.is_empty() {
+        out_on.push(ANY.to_owned());
+    }
+
+    let nat = Nat { name: String::new(), from, on, end, action: NatAction::Masquerade(out_on) };
+    Ok(NatRule { at: at.clone(), nat })
+}
+
+fn arriving(spec: &NatSpec) -> Result<Vec<String>, String> {
+    Ok(interfaces::parse("--on", spec.on.as_deref(), interfaces::ANY)?.unwrap_or_default())
+}
+
+fn sources(spec: &NatSpec) -> Result<Vec<IpNet>, String> {
+    let from = Peers::parse("--from", spec.from.as_deref().unwrap_or_default())?;
+
+    if from != (Peers { nets: from.nets.clone(), ..Peers::default() }) {
+        return Err("for NAT, --from takes only addresses and networks, and no hosts, labels, lists or DNS names".to_owned());
+    }
+    if from.nets.len() > NAT_SOURCES_MAX {
+        return Err(format!("--from has more than {NAT_SOURCES_MAX} networks; use wider networks, or repeat the command for the others"));
+    }
+    Ok(from.nets.into_iter().collect())
+}
+
+/// With a target for each IP version, each gets the clients of its version.
+fn clients_of(target: &Target, sources: &[IpNet], target_count: usize) -> Result<Vec<IpNet>, String> {
+    let Some(address) = target.address else { return Ok(sources.to_vec()) };
+
+    let own = Vec::from_iter(sources.iter().filter(|net| net.addr().is_ipv4() == address.is_ipv4()).copied());
+    let checked = if target_count > 1 && !own.is_empty() { &own } else { sources };
+    check_target(address, checked).map_err(|why| format!("--to {address} {why}"))?;
+    Ok(own)
+}
+
+/// At most one target for each IP version. A removal needs none.
+fn targets(spec: &NatSpec) -> Result<Vec<Target>, String> {
+    let Some(values) = &spec.to else {
+        let missing = format!("name the target with --to; {TARGET_FORMS}");
+        return if spec.remove { Ok(vec![Target::default()]) } else { Err(missing) };
+    };
+
+    let mut targets: Vec<Target> = Vec::new();
+    for text in values.iter().flat_map(|value| value.split(',')).map(str::trim) {
+        let target = target(text).ok_or_else(|| format!("--to {text:?} is no target; {TARGET_FORMS}"))?;
+        let differs = |other: &Target| target.address.zip(other.address).is_some_and(|(one, other)| one.is_ipv4() != other.is_ipv4());
+        if !targets.iter().all(differs) {
+            return Err("--to takes one target for each IP version, because a forward does not balance the load".to_owned());
+        }
+        targets.push(target);
+    }
+    Ok(targets)
+}
+
+fn target(text: &str) -> Option<Target> {
+    if let Ok(address) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+        return Some(Target { address: Some(address), ports: None });
+    }
+
+    let (address, ports) = text.rsplit_once(':').unwrap_or(("", text));
+    let address = match address.strip_prefix('[') {
+        Some(bracketed) => Some(IpAddr::V6(bracketed.strip_suffix(']')?.parse().ok()?)),
+        None if address.is_empty() => None,
+        None => Some(IpAddr::V4(address.parse().ok()?)),
+    };
+
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    let ports = first.parse().ok()?..=last.parse().ok()?;
+    (*ports.start() > 0 && !ports.is_empty()).then_some(Target { address, ports: Some(ports) })
+}
+
+fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortForward>, String> {
+    let (own, protocols) = match ports {
+        Ports::Range { first, last, protocol: None } => (first..=last, vec![TCP, UDP]),
+        Ports::Range { first, last, protocol: Some(name @ (ProtocolName::Tcp | ProtocolName::Udp)) } => {
+            (first..=last, vec![name.number()])
+        }
+        _ => return Err(format!("{ports} cannot be forwarded; name ports of TCP or UDP, such as 8080/tcp or 2456-2457/udp")),
+    };
+    if spec.masquerade && target.address.is_none() && !spec.remove {
+        return Err("--masquerade is only for a target on another machine".to_owned());
+    }
+
+    let forward = |ports: RangeInclusive<u16>, port: Option<u16>| PortForward {
+        protocols: protocols.clone(),
+        ports,
+        address: target.address,
+        port,
+        masquerades: spec.masquerade,
+    };
+    match &target.ports {
+        Some(same) if *same == own && target.address.is_none() => {
+            Err(format!("--to names the same port of the same host; to open it, write: allow {ports}"))
+        }
+        Some(same) if *same == own => Ok(vec![forward(own, None)]),
+        None => Ok(vec![forward(own, None)]),
+        Some(single) if single.len() == 1 => Ok(vec![forward(own, Some(*single.start()))]),
+        Some(other) if other.len() != own.len() => {
+            Err(format!("--to has {} ports, and {ports} has {}; give --to one port, or as many", other.len(), own.len()))
+        }
+        Some(_) if own.len() > SHIFTED_PORTS_MAX => {
+            Err(format!("a range that moves to other ports can have at most {SHIFTED_PORTS_MAX} ports; keep the ports, or divide it"))
+        }
+        Some(other) => Ok(own.zip(other.clone()).map(|(port, to)| forward(port..=port, Some(to))).collect()),
+    }
+}

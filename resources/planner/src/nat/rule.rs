@@ -1,0 +1,265 @@
+//! One rule of `port-forward` or `masquerade`: its name, its command and its NatPolicy.
+//!
+//! The ports, the clients and the hosts identify a forward, so a command with another target replaces it. It has one object for each
+//! IP version. A rule with an end has an object of its own, so the permanent rule applies again afterwards.
+
+use std::net::IpAddr;
+
+use appliance_resources::expiry::EXPIRES;
+use appliance_resources::kinds::nat_policy::{MasqueradeSpec, NatPolicy, NatPolicySpec, PortForwardSpec};
+use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::packet::TCP;
+use appliance_resources::protection::{self, COMMAND, COMMENT, short_hash};
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::rule::interface::ANY;
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+
+use crate::interfaces;
+use crate::peers::Peers;
+use crate::plan::metadata;
+use crate::source::{PlanError, Source};
+use crate::text::{quoted_words, slug};
+
+/// A NAT with the hosts that have it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct NatRule {
+    /// Hosts, labels or `all`.
+    pub(crate) at: Peers,
+    /// Its name is not used. In a removal, a forward can lack its target.
+    pub(crate) nat: Nat,
+}
+
+/// What tells the objects with the same ports, clients and hosts apart, besides an end.
+#[derive(Clone, Copy, PartialEq)]
+enum Target {
+    Ipv4,
+    Ipv6,
+    ThisHost,
+    /// The rule masquerades.
+    None,
+}
+
+impl NatRule {
+    /// The rule of an object that a command has written. `None` if the object was edited since.
+    pub(crate) fn of(object: &AnyResource) -> Option<NatRule> {
+        let AnyResource::NatPolicy(policy) = object else { return None };
+        let words = Vec::from_iter(policy.metadata.annotations.get(COMMAND)?.split(' '));
+        let at = words.windows(2).filter(|pair| pair[0] == "--at").map(|pair| pair[1].to_owned());
+
+        let nat = Nat { name: String::new(), ..Nat::of(policy)? };
+        let rule = NatRule { at: Peers::parse("", &Vec::from_iter(at)).ok()?, nat };
+        (rule.key() == object.key() && rule.spec() == policy.spec).then_some(rule)
+    }
+
+    pub(crate) fn key(&self) -> ResourceKey {
+        self.key_for(self.target(), self.nat.end.is_some())
+    }
+
+    /// The other objects that end with this command: a forward to this host has both IP versions, and a permanent rule ends a timed one.
+    pub(crate) fn replaced_keys(&self) -> Vec<ResourceKey> {
+        let is_timed = self.nat.end.is_some();
+        let competes = |target: &Target| *target == self.target() || [*target, self.target()].contains(&Target::ThisHost);
+
+        let mut keys = Vec::new();
+        for target in self.targets().iter().copied().filter(competes) {
+            keys.push(self.key_for(target, true));
+            if !is_timed {
+                keys.push(self.key_for(target, false));
+            }
+        }
+        keys.retain(|key| *key != self.key());
+        keys
+    }
+
+    /// All objects with the same ports, clients and hosts.
+    pub(super) fn all_keys(&self) -> Vec<ResourceKey> {
+        self.targets().iter().flat_map(|target| [false, true].map(|is_timed| self.key_for(*target, is_timed))).collect()
+    }
+
+    /// Whether this removal is for a stored rule. Without `--to`, it is for each target.
+    pub(super) fn names_target_of(&self, stored: &NatRule) -> bool {
+        let target = |rule: &NatRule| rule.nat.forward().map(|forward| (forward.address, forward.port));
+
+        target(self) == Some((None, None)) || target(self) == target(stored)
+    }
+
+    /// The stored rules that somebody may have meant with this removal, which names other clients or hosts.
+    pub(super) fn similar(&self, source: &dyn Source) -> Result<Vec<NatRule>, PlanError> {
+        let is_similar = |other: &NatRule| match (self.nat.forward(), other.nat.forward()) {
+            (Some(own), Some(other)) => own.shares_port_with(other),
+            (own, other) => own.is_none() && other.is_none(),
+        };
+
+        Ok(source.list(Kind::NatPolicy, "")?.iter().filter_map(NatRule::of).filter(is_similar).collect())
+    }
+
+    /// Without a `comment`, that of the stored object stays, and an empty one removes it.
+    pub(crate) fn object(&self, comment: Option<&str>, stored: Option<&AnyResource>) -> AnyResource {
+        let mut metadata = metadata(&self.key().name, stored);
+        let annotations = &mut metadata.annotations;
+        annotations.insert(COMMAND.to_owned(), [self.arguments(), self.options()].concat().join(" "));
+        annotations.extend(self.nat.end.map(|end| (EXPIRES.to_owned(), end.to_string())));
+
+        if comment == Some("") {
+            annotations.remove(COMMENT);
+        } else if let Some(comment) = comment {
+            annotations.insert(COMMENT.to_owned(), comment.to_owned());
+        }
+        NatPolicy { metadata, spec: self.spec() }.into()
+    }
+
+    /// The command without its comment and its end, for a shell.
+    pub(crate) fn command(&self) -> String {
+        quoted_words([self.arguments(), self.options()].concat())
+    }
+
+    /// The arguments with which `--remove` takes the rule back.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let mut arguments = self.identity();
+        if let Some(forward) = self.nat.forward().filter(|forward| forward.address.is_some() || forward.port.is_some()) {
+            arguments.splice(2..2, ["--to".to_owned(), forward.target_text()]);
+        }
+        arguments
+    }
+
+    pub(crate) fn options(&self) -> Vec<String> {
+        let masquerades = self.nat.forward().is_some_and(|forward| forward.masquerades);
+
+        Vec::from_iter(masquerades.then(|| "--masquerade".to_owned()))
+    }
+
+    /// The message after the command.
+    pub(super) fn result(&self, is_changed: bool) -> String {
+        let mut clients = if self.nat.from.is_empty() { "anywhere".to_owned() } else { self.sources() };
+        if !self.nat.on.is_empty() {
+            clients += &format!(" on {}", self.nat.on.join(","));
+        }
+        let hosts = if self.at.all { "all hosts".to_owned() } else { self.at.to_string() };
+        let end = self.nat.end.map(|end| format!(", until {end}")).unwrap_or_default();
+
+        match &self.nat.action {
+            NatAction::Forward(forward) => {
+                let verb = if is_changed { "Forwarded" } else { "Already forwarded" };
+                let target = match forward.address {
+                    Some(_) => forward.target_text(),
+                    None => format!("its port {}", &forward.target_text()[1..]),
+                };
+                format!("{verb}: {} of {hosts} from {clients} to {target}{end}", ports_text(forward))
+            }
+            NatAction::Masquerade(out_on) => {
+                let verb = if is_changed { "Masqueraded" } else { "Already masqueraded" };
+                format!("{verb}: connections from {clients} that leave {hosts} on {}{end}", interfaces_text(out_on))
+            }
+        }
+    }
+
+    /// The selector for the Nodes of its hosts.
+    pub(super) fn selector(&self) -> String {
+        if self.at.all {
+            return "all()".to_owned();
+        }
+
+        let of_labels = |labels: &Vec<(String, String)>| {
+            Vec::from_iter(labels.iter().map(|(key, value)| format!("{key} == '{value}'"))).join(" && ")
+        };
+        let named = self.at.names.iter().map(|name| protection::selector(name));
+        Vec::from_iter(named.chain(self.at.labels.iter().map(of_labels))).join(" || ")
+    }
+
+    fn spec(&self) -> NatPolicySpec {
+        let mut spec = NatPolicySpec {
+            selector: self.selector(),
+            from: self.nat.from.iter().map(ToString::to_string).collect(),
+            on: self.nat.on.clone(),
+            ..NatPolicySpec::default()
+        };
+
+        match &self.nat.action {
+            NatAction::Masquerade(out_on) => spec.masquerade = Some(MasqueradeSpec { out_on: out_on.clone() }),
+            NatAction::Forward(forward) => {
+                spec.port_forward = Some(PortForwardSpec {
+                    protocol: protocol_name(forward).map(str::to_uppercase),
+                    port: *forward.ports.start(),
+                    end_port: (forward.ports.len() > 1).then(|| *forward.ports.end()),
+                    to_address: forward.address.map(|address| address.to_string()),
+                    to_port: forward.port,
+                    masquerade: forward.masquerades,
+                });
+            }
+        }
+        spec
+    }
+
+    /// The command without its target. Stored names contain its hash, so it must never change.
+    fn identity(&self) -> Vec<String> {
+        let mut words = match &self.nat.action {
+            NatAction::Forward(forward) => vec!["port-forward".to_owned(), ports_text(forward)],
+            NatAction::Masquerade(_) => vec!["masquerade".to_owned()],
+        };
+        let mut add = |flag: &str, value: String| {
+            if !value.is_empty() {
+                words.extend([flag.to_owned(), value]);
+            }
+        };
+
+        add("--on", self.nat.on.join(","));
+        if let NatAction::Masquerade(out_on) = &self.nat.action {
+            add("--out-on", interfaces_text(out_on));
+        }
+        add("--from", self.sources());
+        self.at.values().into_iter().for_each(|hosts| add("--at", hosts));
+        words
+    }
+
+    fn key_for(&self, target: Target, is_timed: bool) -> ResourceKey {
+        let target = match target {
+            Target::Ipv4 => "ipv4",
+            Target::Ipv6 => "ipv6",
+            Target::ThisHost => "local",
+            Target::None => "",
+        };
+        let identity = self.identity().join(" ");
+        let hash = short_hash(&format!("{identity} {target} {is_timed}"));
+
+        ResourceKey::global(Kind::NatPolicy, format!("{}-{hash}", slug(&identity)))
+    }
+
+    fn target(&self) -> Target {
+        match self.nat.forward().map(|forward| forward.address) {
+            Some(Some(IpAddr::V4(_))) => Target::Ipv4,
+            Some(Some(IpAddr::V6(_))) => Target::Ipv6,
+            Some(None) => Target::ThisHost,
+            None => Target::None,
+        }
+    }
+
+    fn targets(&self) -> &'static [Target] {
+        if self.target() == Target::None { &[Target::None] } else { &[Target::Ipv4, Target::Ipv6, Target::ThisHost] }
+    }
+
+    fn sources(&self) -> String {
+        Vec::from_iter(self.nat.from.iter().map(net_text)).join(",")
+    }
+}
+
+/// `8080/tcp`, `2456-2457/udp`, or `53` for both protocols.
+pub(super) fn ports_text(forward: &PortForward) -> String {
+    let mut text = forward.ports.start().to_string();
+    if forward.ports.len() > 1 {
+        text += &format!("-{}", forward.ports.end());
+    }
+
+    text + &protocol_name(forward).map(|name| format!("/{name}")).unwrap_or_default()
+}
+
+fn protocol_name(forward: &PortForward) -> Option<&'static str> {
+    match forward.protocols[..] {
+        [TCP] => Some("tcp"),
+        [_] => Some("udp"),
+        _ => None,
+    }
+}
+
+fn interfaces_text(patterns: &[String]) -> String {
+    if patterns == [ANY] { interfaces::ANY.to_owned() } else { patterns.join(",") }
+}

@@ -1,0 +1,194 @@
+//! NatPolicy: a port forward, or masquerading. This kind is not from Calico. [`crate::nat`] has its meaning.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always};
+use super::{Definition, kind};
+use crate::expiry::{EXPIRES, Time};
+use crate::rule::cidr::parse_net;
+use crate::rule::interface::{ANY, PATTERNS_MAX};
+use crate::schema::{Shape, object};
+use crate::validate::{Checker, is_exact_net, name};
+
+/// Each network of `from` becomes a kernel rule for each interface and protocol.
+pub const NAT_SOURCES_MAX: usize = 64;
+
+/// The name of the policy that admits the connections is longer.
+const NAME_BYTES_MAX: usize = 200;
+
+/// The IPv6 addresses that can be masqueraded. All others are routed without NAT.
+pub const PRIVATE_IPV6: IpNet = IpNet::new_assert(IpAddr::V6(std::net::Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0)), 7);
+
+kind! {
+    /// Forwards a port, or masquerades connections, and allows exactly that traffic on a protected host. The commands port-forward
+    /// and masquerade write these objects.
+    NatPolicy {
+        /// The hosts, the clients and the translation.
+        spec: NatPolicySpec,
+    }
+}
+
+impl Definition for NatPolicy {
+    const INFO: KindInfo = KindInfo {
+        name: "NatPolicy",
+        plural: "natpolicies",
+        group: &APPLIANCE,
+        name_rule: nat_name,
+        writers: Writers::Operators,
+        kubectl_columns: &[always("Selector", Cell::Value("/spec/selector")), AGE],
+        ctl_columns: &[NAME, always("SELECTOR", Cell::Value("/spec/selector"))],
+        ..KindInfo::DEFAULT
+    };
+
+    fn check(&self, checker: &mut Checker) {
+        let spec = &self.spec;
+        if spec.selector.trim().is_empty() {
+            checker.required("spec.selector", "name the hosts that translate, or write all()");
+        } else {
+            checker.selector_without_global("spec.selector", &spec.selector, "must select hosts by their labels");
+        }
+        if let Some(end) = self.metadata.annotations.get(EXPIRES) {
+            checker.text(&format!("metadata.annotations[{EXPIRES}]"), end, |text| text.parse::<Time>().map(drop));
+        }
+
+        checker.unique_texts("spec.from", &spec.from, is_exact_net);
+        checker.at_most("spec.from", spec.from.len(), NAT_SOURCES_MAX, "use wider networks");
+        check_interfaces(checker, "spec.on", &spec.on);
+
+        match (&spec.port_forward, &spec.masquerade) {
+            (Some(forward), None) => forward.check(checker, &spec.sources()),
+            (None, Some(masquerade)) => masquerade.check(checker, spec),
+            _ => checker.required("spec.portForward", "set exactly one of portForward and masquerade"),
+        }
+    }
+}
+
+object! {
+    /// The hosts, the clients and the translation.
+    pub struct NatPolicySpec {
+        /// Selects the hosts that translate by the labels of their Nodes. The label appliance/host has the name of the host.
+        "selector" => selector: String,
+        /// The addresses and ranges of the clients. If omitted, everybody.
+        "from" => from: Vec<String>,
+        /// The interfaces at which the connections arrive: names, or prefixes such as wg*. If omitted, all.
+        "on" => on: Vec<String>,
+        /// Sends the connections to a port of the host to another machine or port.
+        "portForward" => port_forward: Option<PortForwardSpec>,
+        /// Forwards the connections, and gives them the address of the interface at which they leave.
+        "masquerade" => masquerade: Option<MasqueradeSpec>,
+    }
+
+    /// A port of the host, and its target.
+    pub struct PortForwardSpec {
+        /// If omitted, both TCP and UDP.
+        "protocol" => protocol: Option<String> as Shape::Enum(&["TCP", "UDP"]),
+        /// The port at the addresses of the host, or the first port of a range.
+        "port" => port: u16,
+        /// The last port of the range.
+        "endPort" => end_port: Option<u16>,
+        /// The address of the target. The forward is for the IP version of this address. If omitted, the host itself is the target for
+        /// both versions.
+        "toAddress" => to_address: Option<String>,
+        /// The port at the target. If omitted, the port stays.
+        "toPort" => to_port: Option<u16>,
+        /// Whether the target sees the address of the host instead of that of the client. A target needs this if its replies do not
+        /// return through the host.
+        "masquerade" => masquerade: bool,
+    }
+
+    /// Where masqueraded connections leave.
+    pub struct MasqueradeSpec {
+        /// The interfaces: names, prefixes such as eth*, or * for all.
+        "outOn" => out_on: Vec<String>,
+    }
+}
+
+impl NatPolicySpec {
+    /// The networks of `from`. Validation refuses invalid entries.
+    pub fn sources(&self) -> Vec<IpNet> {
+        self.from.iter().filter_map(|net| parse_net(net)).collect()
+    }
+}
+
+impl PortForwardSpec {
+    fn check(&self, checker: &mut Checker, sources: &[IpNet]) {
+        if self.port == 0 {
+            checker.required("spec.portForward.port", "must be from 1 to 65535");
+        }
+        if let Some(end) = self.end_port.filter(|end| *end < self.port) {
+            checker.invalid("spec.portForward.endPort", end, "must not be less than port");
+        }
+        if self.to_port == Some(0) {
+            checker.invalid("spec.portForward.toPort", 0, "must be from 1 to 65535");
+        }
+        if let Some(protocol) = self.protocol.as_deref().filter(|name| !["TCP", "UDP"].contains(name)) {
+            checker.invalid("spec.portForward.protocol", protocol, "must be TCP or UDP");
+        }
+
+        let Some(address) = &self.to_address else {
+            if self.to_port.is_none() || self.masquerade {
+                checker.required("spec.portForward.toAddress", "a forward to the host itself needs toPort, and no masquerade");
+            }
+            return;
+        };
+        checker.text("spec.portForward.toAddress", address, |text| {
+            check_target(text.parse().map_err(|_| "must be an IP address".to_owned())?, sources)
+        });
+    }
+}
+
+impl MasqueradeSpec {
+    fn check(&self, checker: &mut Checker, spec: &NatPolicySpec) {
+        if self.out_on.is_empty() {
+            checker.required("spec.masquerade.outOn", "name the interfaces at which the connections leave, or write *");
+        }
+        check_interfaces(checker, "spec.masquerade.outOn", &self.out_on);
+
+        if spec.from.is_empty() && spec.on.is_empty() {
+            checker.required("spec.on", "name the clients with from or on, because everybody could use the host as a relay");
+        }
+        for (index, net) in spec.sources().into_iter().enumerate() {
+            if let Err(why) = check_masqueraded(net) {
+                checker.invalid(&format!("spec.from[{index}]"), net.to_string(), why);
+            }
+        }
+    }
+}
+
+/// Checks the target of a port forward for these clients.
+pub fn check_target(address: IpAddr, sources: &[IpNet]) -> Result<(), String> {
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    let is_broadcast = address == std::net::Ipv4Addr::BROADCAST;
+
+    if address.is_loopback() {
+        Err("cannot be reached from the network; for a port of the host itself, leave the address out".to_owned())
+    } else if address.is_unspecified() || address.is_multicast() || is_broadcast || is_link_local || address != address.to_canonical() {
+        Err("must be the routed address of one machine".to_owned())
+    } else if sources.iter().any(|net| net.addr().is_ipv4() != address.is_ipv4()) {
+        Err("must have the IP version of all clients, because NAT cannot change the version".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks a network whose connections are masqueraded.
+pub fn check_masqueraded(net: IpNet) -> Result<(), String> {
+    if net.addr().is_ipv4() || PRIVATE_IPV6.contains(&net) {
+        return Ok(());
+    }
+    Err(format!("only private IPv6 addresses ({PRIVATE_IPV6}) are masqueraded, because public ones need no NAT"))
+}
+
+fn check_interfaces(checker: &mut Checker, path: &str, patterns: &[String]) {
+    checker.at_most(path, patterns.len(), PATTERNS_MAX, "use a prefix such as wg*");
+    checker.unique_texts(path, patterns, |pattern| if pattern == ANY { Ok(()) } else { name::interface_pattern(pattern) });
+}
+
+fn nat_name(text: &str) -> Result<(), String> {
+    if text.len() > NAME_BYTES_MAX || text.contains('.') {
+        return Err(format!("name must have at most {NAME_BYTES_MAX} characters, and no dot"));
+    }
+    name::policy(text)
+}

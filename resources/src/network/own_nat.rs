@@ -1,0 +1,111 @@
+//! Our own NAT in the network of a host. A host reports only the NAT of other programs, because ours follows from the policy.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::host::HostNetwork;
+use crate::address::Family;
+use crate::host::nat::{NatCondition, NatRule, NatTarget};
+use crate::nat::{self, Nat, PortForward};
+use crate::packet::{Packet, Path, TCP};
+use crate::rule::interface::ANY;
+use crate::{is_visible_to_others, packet::stage::InterfaceSide};
+
+/// The table of our own rules, as nft names it.
+pub const OWN_NAT_TABLE: &str = "inet appliance";
+
+/// The settings with which a host forwards IPv6 and keeps the routes that its router advertises.
+pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding=1, and net.ipv6.conf.INTERFACE.accept_ra=2 for each interface \
+    that gets its address or route from a router";
+
+impl HostNetwork {
+    /// The same network with this NAT, whose rules come before those of other programs. No forward takes the TCP ports in `kept`.
+    #[must_use]
+    pub fn with_own_nat(&self, all: Vec<Nat>, kept: &BTreeSet<u16>) -> HostNetwork {
+        let own = all.iter().flat_map(|nat| nat.forward().map(|forward| self.rules_of(nat, forward, kept)));
+        let others = self.nat.iter().filter(|rule| rule.table != OWN_NAT_TABLE).cloned();
+        let nat = own.flatten().chain(others).collect();
+
+        HostNetwork { nat, own_nat: all, ..self.clone() }
+    }
+
+    /// Whether the kernel forwards this packet. If the host does not forward IPv4 by itself, it does so only for our NAT.
+    pub fn forwards_packet(&self, packet: &Packet) -> bool {
+        let source = packet.source.ip();
+
+        self.forwards(source) || (source.is_ipv4() && (self.forward_of(packet).is_some() || self.is_masqueraded(packet)))
+    }
+
+    /// The source that our NAT gives to a packet. `None` if the source stays.
+    ///
+    /// A forwarded port keeps the address of its client, unless the reply would not return through this host. That is the case if the
+    /// packet leaves where it has arrived, or if the host itself is the client.
+    pub fn translated_source(&self, packet: &Packet) -> Option<IpAddr> {
+        let leaving = packet.path.interface(InterfaceSide::Leaving)?;
+        let arriving = packet.path.interface(InterfaceSide::Arriving);
+        let hides_client = |forward: &PortForward| forward.masquerades || arriving.is_none_or(|name| name == leaving);
+        if !self.forward_of(packet).is_some_and(hides_client) && !self.is_masqueraded(packet) {
+            return None;
+        }
+
+        let mut addresses = self.links().filter(|(name, _)| *name == leaving).map(|(_, net)| net.addr());
+        addresses.find(|own| own.is_ipv4() == packet.source.is_ipv4() && is_visible_to_others(own))
+    }
+
+    /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs
+    /// IPv6 only if that interface has a private IPv6 address.
+    pub fn lacks_ipv6_forwarding(&self, nat: &Nat) -> bool {
+        let has_client = |(name, net): (&str, ipnet::IpNet)| net.addr().is_ipv6() && nat.has_client(Some(name), net.addr());
+        let is_meant = nat.forward().is_some() || !nat.from.is_empty() || self.links().any(has_client);
+
+        !self.forwards_ipv6 && nat.needs_forwarding(Family::V6) && is_meant
+    }
+
+    fn forward_of(&self, packet: &Packet) -> Option<&PortForward> {
+        let arriving = packet.path.interface(InterfaceSide::Arriving);
+        if packet.translated_to.is_none() || !self.is_own(packet.destination.ip()) {
+            return None;
+        }
+
+        nat::forward_for(&self.own_nat, arriving, packet.source.ip(), packet.protocol, packet.destination.port())
+    }
+
+    fn is_masqueraded(&self, packet: &Packet) -> bool {
+        let Path::Through { from, to } = &packet.path else { return false };
+
+        self.own_nat.iter().any(|nat| nat.masquerades(from, to, packet.source.ip()))
+    }
+
+    /// One rule for each arriving interface.
+    fn rules_of(&self, nat: &Nat, forward: &PortForward, kept: &BTreeSet<u16>) -> Vec<NatRule> {
+        let mut conditions = vec![
+            NatCondition::Local,
+            NatCondition::Protocols(forward.protocols.clone()),
+            NatCondition::Ports(vec![(*forward.ports.start(), *forward.ports.end())]),
+        ];
+        conditions.extend(forward.address.map(|to| NatCondition::Family(Family::of_address(to))));
+        if !nat.from.is_empty() {
+            conditions.push(NatCondition::Source(nat.from.clone()));
+        }
+
+        let kept = kept.iter().filter(|port| forward.has_port(TCP, **port));
+        let unless = Vec::from_iter(
+            kept.map(|port| vec![NatCondition::Protocols(vec![TCP]), NatCondition::Ports(vec![(*port, *port)])]),
+        );
+
+        let remote = forward.address.filter(|to| !self.is_own(*to));
+        let interface = remote.map(|to| self.leaving(None, to, to).first().copied().unwrap_or(ANY).to_owned());
+        let target = Some(NatTarget { address: forward.address, port: forward.port, interface });
+
+        let rule = NatRule { table: OWN_NAT_TABLE.to_owned(), conditions, unless, target };
+        if nat.on.is_empty() {
+            return vec![rule];
+        }
+        let at_interface = |pattern: &String| {
+            let mut rule = rule.clone();
+            rule.conditions.push(NatCondition::Interface(pattern.clone()));
+            rule
+        };
+        nat.on.iter().map(at_interface).collect()
+    }
+}
