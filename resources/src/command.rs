@@ -74,6 +74,8 @@ object! {
         "labels" => labels: Labels,
         /// Ports to open for everybody, such as 443/tcp or https.
         "allow" => allow: Vec<String>,
+        /// For ports in allow, such as 443/tcp: the comment of a new rule. A rules file ignores it.
+        "portComments" => port_comments: Labels,
         /// The only addresses and networks that can reach SSH, or any.
         #[if_empty(Refuse)]
         "sshFrom" => ssh_from: Option<Vec<String>>,
@@ -183,6 +185,8 @@ object! {
         "reject" => reject: Option<bool>,
         /// A text that stays with the rule. An empty one removes it.
         "comment" => comment: Option<String>,
+        /// For ports such as 443/tcp: the comment if neither the command nor the stored rule has one. A rules file ignores it.
+        "portComments" => port_comments: Labels,
         /// Ends the rule after this time.
         "forSeconds" => for_seconds: Option<u64>,
         /// Takes the rule back.

@@ -32,26 +32,47 @@ impl Ports {
     /// `system` is the content of `/etc/services`, for the names that are not built in.
     pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, String> {
         let mut all = Vec::new();
-        for argument in arguments.iter().map(|argument| argument.to_lowercase()) {
-            let items: Vec<&str> =
-                argument.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
-            let shared = items
-                .last()
-                .and_then(|last| last.split_once('/'))
-                .filter(|_| argument.matches('/').count() == 1);
-            for item in items {
-                let ports = match (range(item), shared.and_then(|(_, protocol)| transport(protocol))) {
-                    (Some(_), Some(protocol)) => {
-                        one(&format!("{item}/{}", protocol.as_str().to_lowercase()), system)?
-                    }
-                    _ => one(item, system)?,
-                };
-                if !all.contains(&ports) {
-                    all.push(ports);
-                }
+        for (_, ports) in Ports::parse_items(arguments, system) {
+            let ports = ports?;
+            if !all.contains(&ports) {
+                all.push(ports);
             }
         }
         Ok(all)
+    }
+
+    /// Each item of the arguments with its own result, for a caller that knows further names.
+    pub fn parse_items<'a>(arguments: &'a [String], system: &str) -> Vec<(&'a str, Result<Ports, String>)> {
+        let mut all = Vec::new();
+        for argument in arguments {
+            let items: Vec<&str> =
+                argument.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+            let shared = match items.last().and_then(|last| last.split_once('/')) {
+                Some((_, protocol)) if argument.matches('/').count() == 1 => transport(protocol),
+                _ => None,
+            };
+
+            for item in items {
+                let text = match (range(item), shared) {
+                    (Some(_), Some(protocol)) => format!("{item}/{}", protocol.as_str()),
+                    _ => item.to_owned(),
+                };
+                all.push((item, one(&text.to_lowercase(), system)));
+            }
+        }
+        all
+    }
+
+    /// Whether one of the `others` has these ports, for each of their protocols.
+    pub fn is_within(self, others: &[Ports]) -> bool {
+        let Ports::Range { first, last, protocol } = self else {
+            return others.contains(&self) || others.contains(&Ports::Any);
+        };
+
+        let protocols = protocol.map_or(vec![ProtocolName::Tcp, ProtocolName::Udp], |name| vec![name]);
+        protocols
+            .into_iter()
+            .all(|name| others.iter().any(|other| other.has(name, first) && other.has(name, last)))
     }
 
     /// The protocol and the ports of a rule. `None` for a named port, and for other ICMP messages than echo requests.

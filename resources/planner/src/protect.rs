@@ -42,6 +42,8 @@ pub struct Protect {
     pub hosts: BTreeMap<String, SshSearch>,
     pub(crate) labels: Labels,
     pub(crate) allow: Vec<Ports>,
+    /// The comments of new rules, by the text of their ports.
+    pub(crate) port_comments: BTreeMap<String, String>,
     /// Empty for everybody.
     pub(crate) ssh_from: Option<BTreeSet<IpNet>>,
     /// Empty for all interfaces.
@@ -101,7 +103,8 @@ impl Protect {
             self.plan_member(source, &stored, &mut plan, host, search)?;
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
-                rule::add_unless_permanent(source, &mut plan, &id, &ends, now)?;
+                let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
+                rule::add_unless_permanent(source, &mut plan, &id, &ends, comment, now)?;
                 protocols::explain(&id, &mut plan);
                 plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
             }

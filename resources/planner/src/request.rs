@@ -225,6 +225,7 @@ impl Defaults<'_> {
             hosts: BTreeMap::new(),
             labels: spec.labels.clone(),
             allow: ports(&spec.allow)?,
+            port_comments: port_comments(&spec.port_comments)?,
             ssh_from: ssh_from.map(|from| from.nets),
             ssh_on: interfaces::parse("--ssh-on", spec.ssh_on.as_deref(), interfaces::ANY)?,
             ssh_ports: spec.ssh_ports.iter().copied().collect(),
@@ -296,6 +297,7 @@ impl Defaults<'_> {
             with_local_rules: Default::default(),
             removes: spec.remove,
             comment: spec.comment.clone(),
+            port_comments: port_comments(&spec.port_comments)?,
         })))
     }
 
@@ -502,6 +504,16 @@ fn peers(flag: &str, values: Option<&[String]>) -> Result<Option<Peers>, String>
 fn ports(values: &[String]) -> Result<Vec<Ports>, String> {
     check_count("ports", items(values))?;
     Ports::parse(values, "")
+}
+
+fn port_comments(comments: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
+    check_count("portComments", comments.len())?;
+    if comments.values().any(|comment| comment_text(comment) != *comment) {
+        return Err(format!(
+            "each of portComments must be one line of at most {COMMENT_MAX} characters, without control characters"
+        ));
+    }
+    Ok(comments.clone())
 }
 
 fn single_blocks(addresses: &[String]) -> Result<Vec<ipnet::IpNet>, String> {

@@ -101,7 +101,12 @@ impl RuleId {
         (id.key() == policy.key()).then_some(id)
     }
 
-    /// The same, unless the policy was edited since, so that the command would write something else.
+    /// The ports of the rule.
+    pub fn ports(&self) -> Ports {
+        self.ports
+    }
+
+    /// The same as [`RuleId::of_policy`], unless the policy was edited since, so that the command would write something else.
     pub(crate) fn of_unedited(policy: &AnyResource) -> Option<RuleId> {
         let id = RuleId::of_policy(policy)?;
         let ends = id.ends_in(policy).ok()?;

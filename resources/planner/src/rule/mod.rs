@@ -11,7 +11,7 @@ pub(crate) mod protocols;
 pub(crate) mod ssh;
 pub(crate) mod warnings;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
@@ -57,6 +57,8 @@ pub struct Rules {
     pub(crate) list: Option<List>,
     pub(crate) removes: bool,
     pub(crate) comment: Option<String>,
+    /// The comments for rules that would have none, by the text of their ports.
+    pub(crate) port_comments: BTreeMap<String, String>,
     /// The caller can add this before it plans.
     pub own_host: Option<Box<OwnHost>>,
     /// The hosts that have local rules, which are not in the store. The caller adds them.
@@ -68,6 +70,8 @@ pub struct Rules {
 struct Wanted<'a> {
     /// `None` leaves the comment, and an empty text removes it.
     comment: Option<&'a str>,
+    /// The comment if neither the command nor the stored rule has one.
+    default_comment: Option<&'a str>,
     /// `None` leaves the option of an existing rule.
     option: Option<RuleOption>,
     end: Option<Time>,
@@ -84,6 +88,7 @@ impl Rules {
             list: None,
             removes: false,
             comment: None,
+            port_comments: BTreeMap::new(),
             own_host: None,
             with_local_rules: BTreeSet::new(),
         }
@@ -157,8 +162,15 @@ impl Rules {
             self.ids()?.iter().try_for_each(|id| remove(source, plan, id))?;
         } else {
             self.prepare(source, plan, &ends, is_trial)?;
-            let wanted = Wanted { option: self.option, end: self.end, comment: self.comment.as_deref() };
-            self.ids()?.iter().try_for_each(|id| add(source, plan, id, &ends, wanted, now))?;
+            for id in self.ids()? {
+                let wanted = Wanted {
+                    option: self.option,
+                    end: self.end,
+                    comment: self.comment.as_deref(),
+                    default_comment: self.port_comments.get(&id.ports.to_string()).map(String::as_str),
+                };
+                add(source, plan, &id, &ends, wanted, now)?;
+            }
             self.explain_names(&ends, plan);
         }
         Ok(ends)
@@ -281,12 +293,20 @@ pub(crate) fn add_unless_permanent(
     plan: &mut Plan,
     id: &RuleId,
     ends: &Ends,
+    default_comment: Option<&str>,
     now: Time,
 ) -> Result<(), PlanError> {
     let is_permanent =
         |stored: &AnyResource| stored.expiries().next().is_none() || Periods::of(stored).is_permanent();
     let Some(stored) = source.get(&id.key())?.filter(is_permanent) else {
-        return add(source, plan, id, ends, Wanted { option: None, end: None, comment: None }, now);
+        return add(
+            source,
+            plan,
+            id,
+            ends,
+            Wanted { option: None, end: None, comment: None, default_comment },
+            now,
+        );
     };
     if stored.policy() != Some(&id.spec(ends, &Periods::of(&stored))?) {
         plan.warn(WarningReason::Kept, format!("{} was edited, and stays as it is", stored.key()));
@@ -342,7 +362,10 @@ fn add(
         );
     }
     periods.set(wanted.option, wanted.end);
-    let is_changed = plan.put(policy(id, ends, &periods, wanted.comment, stored.as_ref())?, stored.as_ref());
+
+    let has_comment = stored.as_ref().is_some_and(|stored| stored.meta().annotations.contains_key(COMMENT));
+    let comment = if has_comment { wanted.comment } else { wanted.comment.or(wanted.default_comment) };
+    let is_changed = plan.put(policy(id, ends, &periods, comment, stored.as_ref())?, stored.as_ref());
     let verb = match (is_changed, id.action) {
         (true, Action::Allow) => "Allowed",
         (true, _) => "Denied",
