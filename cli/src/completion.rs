@@ -8,8 +8,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::Duration;
 
+use appliance_planner::text::quoted;
 use appliance_resources::Kind;
-use appliance_resources::services::services;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 use clap_complete::CompleteEnv;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
@@ -22,6 +22,7 @@ use crate::config;
 use crate::console::Console;
 use crate::environment::variables;
 use crate::error::ClientError;
+use crate::services::{self, Services};
 use crate::{fleet, object};
 
 /// The variable that a script sets for a completion.
@@ -130,6 +131,7 @@ fn topics(command: &str, argument: &str) -> &'static [Topic] {
         ("protect" | "unprotect", "hosts") | ("trace", "via") => &[Hosts],
         ("protect", "labels") => &[Labels],
         ("allow" | "deny", "ports") | ("protect", "allow") | ("drops" | "flows", "port") => &[Services],
+        ("services", "names") => &[Services],
         (_, "list") => &[Lists],
         _ => &[],
     }
@@ -143,13 +145,19 @@ fn values(topics: &[Topic], word: &str) -> Vec<CompletionCandidate> {
     let mut values = BTreeSet::new();
     for topic in topics {
         let of_topic = match (topic, &matches) {
-            (Topic::Services, _) => Some(services().map(|(name, _)| name.to_owned()).collect()),
+            (Topic::Services, _) => Some(service_names()),
             (_, Some(matches)) => ask(matches, async |client| topic.read(client).await),
             (_, None) => None,
         };
         values.extend(of_topic.into_iter().flatten().map(|value| format!("{earlier}{value}")));
     }
     candidates(values.into_iter().collect(), word)
+}
+
+/// A shell inserts a name without quotes, so each has the spelling that needs none.
+fn service_names() -> Vec<String> {
+    let names = Vec::from_iter(Services::of_this_machine().names().into_iter().map(services::key));
+    names.into_iter().filter(|name| quoted(name) == *name).collect()
 }
 
 impl Topic {

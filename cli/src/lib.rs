@@ -61,6 +61,7 @@ mod manifest;
 mod object;
 mod output;
 mod response;
+mod services;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod usage;

@@ -224,12 +224,27 @@ pub(crate) struct Deny {
     pub(crate) change: ChangeFlags,
 }
 
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance services\n  \
+    appliance services 'Nginx Full'\n\n\
+    The list has the built-in names, and the application profiles that packages have installed on this machine for ufw and firewalld.\n\
+    The names in /etc/services work too. The command needs no running node.")]
+pub(crate) struct ListServices {
+    /// Show only these names, with their sources and notes
+    #[arg(value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    #[command(flatten)]
+    pub(crate) format: OutputFlag,
+}
+
 /// What `allow` and `deny` share.
 #[derive(Debug, Args)]
 pub(crate) struct RuleFlags {
     /// 443/tcp, 53 for TCP and UDP, 6000-6007, https, ping or any
     ///
-    /// It can also be a protocol (vrrp, esp, ah, gre, ospf, ipip, or a number as proto/103), or a list with commas
+    /// It can also be a protocol (vrrp, esp, ah, gre, ospf, ipip, or a number as proto/103), or a list with commas.
+    /// `appliance services` lists the names, which include application profiles such as 'Nginx Full'
     #[arg(value_name = "PORT")]
     pub(crate) ports: Vec<String>,
     /// Clients: addresses, networks, hosts, labels or lists

@@ -149,6 +149,8 @@ pub(crate) enum Command {
     Refresh(firewall::Refresh),
     /// Show whether a host is protected, which ports are open, and what is blocked
     Status(firewall::Status),
+    /// List the names of services and applications that `allow` and `deny` take, with their ports
+    Services(firewall::ListServices),
     /// Print the protection, rules and blocks of all hosts as commands, for git and `sync`
     #[command(after_help = "Examples:\n  appliance export > firewall.rules")]
     Export,

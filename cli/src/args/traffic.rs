@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use appliance_planner::ports::Ports;
 use appliance_resources::{ProtocolName, parse_net};
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
@@ -10,6 +11,7 @@ use super::cluster::OutputFlag;
 use super::headings::MORE;
 use super::trial::TrialFlags;
 use crate::duration;
+use crate::services::{self, Services};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -165,6 +167,20 @@ fn address(text: &str) -> Result<IpNet, String> {
 }
 
 fn port(text: &str) -> Result<PortFilter, String> {
+    fixed_port(text).or_else(|why| {
+        let Ok(resolved) = Services::of_this_machine().resolve(&[text.to_owned()]) else { return Err(why) };
+        match resolved.ports[..] {
+            [Ports::Range { first, last, protocol }] if first == last => {
+                Ok(PortFilter { port: Some(first), protocol: protocol.map(ProtocolName::number) })
+            }
+            _ if resolved.comments.is_empty() => Err(why),
+            _ => Err(format!("it stands for {}; name one of these ports", services::list(&resolved.ports))),
+        }
+    })
+}
+
+/// A number, a protocol or a built-in name.
+fn fixed_port(text: &str) -> Result<PortFilter, String> {
     let text = text.to_lowercase();
     if let Some(protocol) = appliance_resources::services::protocol_number(&text) {
         return Ok(PortFilter { port: None, protocol: Some(protocol) });

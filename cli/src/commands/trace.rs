@@ -13,13 +13,13 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::args::{Trace, TraceFormat};
 use crate::client::Client;
-use crate::commands::firewall::rule::system_services;
 use crate::commands::past;
 use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{json as json_text, live_trace, trace};
+use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
 use crate::{fleet, manifest};
 
@@ -35,7 +35,7 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
     let mut spec = spec(args, env)?;
     let mut client = env.client()?;
 
-    let pairs = pairs(&client, &from, &with_port_number(&to, &system_services())?).await?;
+    let pairs = pairs(&client, &from, &with_port_number(&to, &Services::of_this_machine())?).await?;
     if args.live && pairs.len() > 1 {
         return Err("--live follows one client and one server; write their names instead of a label".into());
     }
@@ -96,7 +96,7 @@ fn ends(args: &Trace) -> Result<(String, String), String> {
 }
 
 /// Replaces the name of a service by its port, because the node does not have the names of this machine.
-fn with_port_number(to: &str, services: &str) -> Result<String, String> {
+fn with_port_number(to: &str, services: &Services) -> Result<String, String> {
     let is_address = to.split('/').next().is_some_and(|server| server.parse::<IpAddr>().is_ok());
     let named = to
         .rsplit_once(':')
@@ -111,7 +111,7 @@ fn with_port_number(to: &str, services: &str) -> Result<String, String> {
         return Ok(format!("{without_brackets}/{service}"));
     }
 
-    let ports = Vec::from_iter(Ports::parse(&[service.to_owned()], services)?.iter().map(Ports::to_string));
+    let ports = Vec::from_iter(services.resolve(&[service.to_owned()])?.ports.iter().map(Ports::to_string));
     match &ports[..] {
         [port] if port.split('/').next().is_some_and(|number| number.parse::<u16>().is_ok()) => {
             Ok(format!("{server}:{port}"))
@@ -228,7 +228,7 @@ fn server_can_have_the_name_of_a_service() {
         ("fd00::a/vrrp", "fd00::a/vrrp"),
         ("hep/db1-eth0:5432", "hep/db1-eth0:5432"),
     ] {
-        assert_eq!(with_port_number(typed, "").as_deref(), Ok(meant));
+        assert_eq!(with_port_number(typed, &Services::of_rules_file()).as_deref(), Ok(meant));
     }
-    assert!(with_port_number("db1:no-such-service", "").is_err());
+    assert!(with_port_number("db1:no-such-service", &Services::of_rules_file()).is_err());
 }

@@ -5,6 +5,7 @@ use appliance_planner::text::command_line;
 use appliance_resources::host::state::GapKind;
 
 use super::{first_names, service_lines};
+use crate::services::nfs;
 
 /// Services that the text describes. Its command has all of them.
 const SERVICES_MAX: usize = 12;
@@ -28,11 +29,20 @@ pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Op
 
     let host = &after.name;
     let described = first_names(closed.iter().copied().map(describe), SERVICES_MAX);
-    let ports = Vec::from_iter(closed.iter().copied().map(service_lines::name)).join(",");
-    let command = command_line(["allow", &ports, "--to", host]);
-    Some(format!(
-        "the join closes these listening ports of {host}: {described}. To open them for everybody, or with --from for some clients: {command}"
-    ))
+    let mut text = format!("the join closes these listening ports of {host}: {described}");
+
+    let (random, fixed): (Vec<&Service>, Vec<&Service>) =
+        closed.into_iter().partition(|service| nfs::has_random_port(service));
+    if !random.is_empty() {
+        text += &format!(". {}", nfs::FIXED_PORTS);
+    }
+    if !fixed.is_empty() {
+        let ports = Vec::from_iter(fixed.into_iter().map(service_lines::name)).join(",");
+        let which = if random.is_empty() { "them" } else { "the other ports" };
+        let command = command_line(["allow", &ports, "--to", host]);
+        text += &format!(". To open {which} for everybody, or with --from for some clients: {command}");
+    }
+    Some(text)
 }
 
 /// The services that `allow` opens: neither the ports of the cluster, nor those of addresses that the host only forwards.
@@ -84,6 +94,19 @@ mod tests {
         assert!(text.contains("of db1: 53/udp, 5432/tcp (postgres). "), "{text}");
         assert!(text.ends_with("appliance ctl allow 53/udp,5432/tcp --to db1"), "{text}");
         assert_eq!(warning(Some(&after), &after), None);
+    }
+
+    #[test]
+    fn random_port_of_nfs_gets_an_explanation_instead_of_a_rule() {
+        let after = host(json!([
+            {"protocol": 6, "port": 2049},
+            {"protocol": 6, "port": 32765, "process": "rpc.statd"},
+            {"protocol": 6, "port": 43211, "process": "rpc.mountd"},
+        ]));
+
+        let text = warning(None, &after).unwrap();
+        assert!(text.contains("needs a fixed port for mountd"), "{text}");
+        assert!(text.ends_with("allow 2049/tcp,32765/tcp --to db1"), "{text}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ Usage: appliance COMMAND
   status [--all]       Show what is open and to whom, on this host or on all
   protect, unprotect   Close the ports of a host, or open them all again
   import               Take over the rules of ufw, firewalld, iptables or nft
-  allow, deny          Open or close a port
+  allow, deny          Open or close a port; `appliance services` lists names
   block, unblock       Drop everything from an address, on all hosts
   drops, flows, trace  Show denied connections, all of them, or the fate of one
   history, undo        List the changes, or take one back
@@ -44,7 +44,7 @@ const WIDTH_MAX: usize = 110;
 const GROUPS: [(&str, &str); 7] = [
     (
         "Protect hosts",
-        "protect import allow deny block status label unblock unprotect never-block refresh export sync",
+        "protect import allow deny block status services label unblock unprotect never-block refresh export sync",
     ),
     ("See the traffic", "drops flows trace suggest unused dashboard"),
     ("Check and undo", "trial history undo rollback report sever"),
@@ -258,7 +258,7 @@ mod tests {
     fn everyday_help_fits_on_one_screen_and_begins_with_examples() {
         assert!(fits(MAIN));
 
-        let everyday = "protect unprotect import allow deny block unblock status label drops flows trace history undo join sync";
+        let everyday = "protect unprotect import allow deny block unblock status services label drops flows trace history undo join sync";
         for name in everyday.split(' ') {
             let short = help(&[name], Length::Short);
             assert!(fits(&short), "{short}");

@@ -43,7 +43,7 @@ const UFW: [(&str, &str); 15] = [
     ("logging", "drops"),
     ("reload", "status"),
     ("list", "status"),
-    ("app", "allow SERVICE"),
+    ("app", "services"),
     ("default", "protect"),
     ("route", "allow PORT --forward"),
     ("insert", "allow PORT"),

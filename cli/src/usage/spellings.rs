@@ -41,6 +41,13 @@ pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {
     }
 
     match command.as_str() {
+        // These are `app list` and `app info NAME` of ufw.
+        "app" => {
+            if words.get(position + 1).is_some_and(|verb| verb == "list" || verb == "info") {
+                words.remove(position + 1);
+            }
+            words[position] = "services".to_owned();
+        }
         "help" => {
             words.retain(|word| !["help", "all", "--all", "ctl"].contains(&word.as_str()));
             words.push("--help".to_owned());
@@ -147,6 +154,8 @@ mod tests {
         for (typed, meant) in [
             ("rules db1", "status -o wide db1"),
             ("rules --json", "status -o json"),
+            ("app list --json", "services -o json"),
+            ("app info Samba", "services Samba"),
             ("--socket s hosts", "--socket s status --all"),
             ("logs db1 -w", "drops db1 -w"),
             ("--json status db1", "status db1 -o json"),

@@ -3,18 +3,10 @@
 use appliance_planner::text::{command_line, rule_arguments};
 use appliance_resources::command::RuleSpec;
 use appliance_resources::rule::domain;
-use appliance_resources::services::services;
 
 const ACTIONS: [&str; 4] = ["allow", "deny", "reject", "limit"];
 const KEYWORDS: [&str; 11] =
     ["from", "to", "port", "proto", "in", "out", "on", "app", "comment", "log", "log-all"];
-
-/// The usual profiles of applications that are no names of services.
-const PROFILES: [(&str, &str); 3] = [
-    ("80/tcp", "Nginx HTTP,Apache,WWW"),
-    ("443/tcp", "Nginx HTTPS,Apache Secure,WWW Secure"),
-    ("80,443/tcp", "Nginx Full,Apache Full,WWW Full"),
-];
 
 fn reply(arguments: &[impl AsRef<str>]) -> String {
     format!(
@@ -29,11 +21,12 @@ pub(crate) fn translate(words: &[&str]) -> Option<String> {
     loop {
         rest = match rest {
             ["default", action, direction @ ..] => return default(action, direction),
-            ["app", ..] => {
-                let names = Vec::from_iter(services().map(|(name, _)| name)).join(", ");
-                return Some(format!(
-                    "there are no profiles of applications here, but `appliance ctl allow` takes each name in /etc/services, and these: {names}"
-                ));
+            ["app", "update" | "default", ..] => {
+                return Some(
+                    "a rule keeps the ports that its profile had, and no package opens a port by itself. After a profile has changed, take \
+                     its rule back with `allow NAME --remove`, and allow it again"
+                        .to_owned(),
+                );
             }
             ["reload"] => {
                 return Some(
@@ -54,7 +47,7 @@ pub(crate) fn translate(words: &[&str]) -> Option<String> {
     }
     let (action, details) =
         rest.split_first().filter(|(action, details)| ACTIONS.contains(action) && !details.is_empty())?;
-    let is_of_ufw = |word: &&str| KEYWORDS.contains(word) || (word.contains(' ') && profile(word) != *word);
+    let is_of_ufw = |word: &&str| KEYWORDS.contains(word);
     let is_ours =
         rest.len() == words.len() && ACTIONS[..2].contains(action) && !details.iter().any(is_of_ufw);
     if is_ours || details.iter().any(|word| word.starts_with('-')) {
@@ -97,10 +90,10 @@ fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
             "port" | "app" if last == "from" => {
                 return Err("it names a port of the client, which needs a policy in YAML. For a port of the server, write `to any port`".to_owned());
             }
-            "port" | "app" => port = Some(profile(value()?)),
+            "port" | "app" => port = Some(value()?),
             "proto" => protocol = Some(value()?).filter(|name| *name != "any"),
             "comment" => rule.comment = Some(value()?.to_owned()),
-            _ if port.is_none() => port = Some(profile(word)),
+            _ if port.is_none() => port = Some(word),
             _ => return Err(format!("{word:?} is no part of it; see `appliance ctl allow --help`")),
         }
         last = word;
@@ -151,13 +144,6 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
     text
 }
 
-fn profile(name: &str) -> &str {
-    PROFILES
-        .into_iter()
-        .find(|(_, names)| names.split(',').any(|known| known == name))
-        .map_or(name, |(ports, _)| ports)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -182,6 +168,7 @@ mod tests {
                 "allow 22/tcp --from 10.0.0.0/8; protect --ssh-from 10.0.0.0/8",
             ),
             ("allow proto tcp from any to any port 80,443", "allow 80,443/tcp"),
+            ("allow from 10.0.0.0/8 to any app CIFS", "allow CIFS --from 10.0.0.0/8"),
             ("allow in on eth1", "allow any --on eth1"),
             ("allow out 53", "allow 53 --out"),
             ("allow 80 comment web", "allow 80 --comment web"),
@@ -196,6 +183,14 @@ mod tests {
         ] {
             assert_eq!(commands(theirs).as_deref(), Some(ours), "{theirs}");
         }
+    }
+
+    #[test]
+    fn profile_keeps_its_name() {
+        assert_eq!(translate(&["allow", "Nginx Full"]), None);
+
+        let reply = translate(&["delete", "allow", "Nginx Full"]).unwrap();
+        assert!(reply.ends_with("allow 'Nginx Full' --remove"), "{reply}");
     }
 
     #[test]

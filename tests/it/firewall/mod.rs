@@ -13,6 +13,7 @@ mod list_server;
 mod list_urls;
 mod lists;
 mod needed_traffic;
+mod profiles;
 mod protect;
 mod rate_limits;
 mod rules;

@@ -21,7 +21,7 @@ fn first_guesses_work_or_get_the_right_command() {
         ("rules", 0, "allow 443/tcp --to h1"),
         ("hosts", 0, "OPEN TO ANYONE"),
         ("logs", 0, "denied connection in the last"),
-        ("app list", 1, "postgresql"),
+        ("app list", 0, "postgresql"),
         ("--force enable", 1, "Did you mean this? protect"),
         ("--dry-run allow 80/tcp", 0, "Would allow 80/tcp"),
         ("help allow", 0, "--from WHO"),

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{Decision, Filter, Flow, HostTraffic, Key, Outcome, TrafficStatus};
+use appliance_analysis::traffic::{
+    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, TrafficStatus,
+};
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 
+use super::random_ports::{self, HostPort};
 use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::{FlowFlags, Verdict};
@@ -88,7 +91,20 @@ async fn run(
     }
 
     let answer = stored::query(&client, "traffics", spec).await?;
-    let status: TrafficStatus = decode(&answer)?;
+    let mut status: TrafficStatus = decode(&answer)?;
+    let advised = status.traffic.flows.iter().filter(|flow| !flow.text("remedy").is_empty() && !flow.is_scan);
+    let random =
+        random_ports::warn(&mut env.console, &client, advised.filter_map(local_port).collect()).await;
+
+    // A pipe keeps the command for a random port, because its text must not change.
+    if screen.is_some() {
+        for flow in &mut status.traffic.flows {
+            if local_port(flow).is_some_and(|port| random.contains(&port)) {
+                flow.texts.remove("remedy");
+            }
+        }
+    }
+
     match (args.format.output, screen) {
         (OutputFormat::Json, _) => env.console.out(&output::json::render(&answer)),
         (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&answer)),
@@ -98,6 +114,11 @@ async fn run(
     }
     warn_of_unknown(env, &status.unknown);
     Ok(if status.hosts == 0 { ExitStatus::Failure } else { ExitStatus::Success })
+}
+
+/// The port of the host to which an incoming flow goes.
+fn local_port(flow: &Flow) -> Option<HostPort> {
+    (flow.direction == Direction::Incoming).then(|| (flow.host.clone(), flow.key.protocol, flow.key.port))
 }
 
 /// Names the hosts whose data is missing, those with the same reason together.

@@ -3,6 +3,7 @@
 //!
 //! [`status`] only reads. [`list`] reads what the user has downloaded, and [`import`] another firewall.
 //! [`rules_file`] has `export` and `sync`, and [`report`] lists the open ports of all hosts for an audit.
+//! [`services`] lists the names of ports.
 
 mod address_status;
 pub(super) mod block;
@@ -11,13 +12,16 @@ pub(super) mod import;
 pub(super) mod list;
 mod name_check;
 mod older_node;
+mod profile_rules;
 pub(super) mod protect;
 mod queue;
+mod random_ports;
 pub(super) mod remote_source;
 pub(super) mod report;
 pub(super) mod rule;
 pub(super) mod rules_file;
 pub(super) mod send;
+pub(super) mod services;
 pub(super) mod status;
 mod stored;
 mod stray_ports;

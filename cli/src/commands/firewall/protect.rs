@@ -15,15 +15,16 @@ use crate::console::Console;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::preview;
+use crate::services::{Resolved, Services, nfs};
 use crate::{fleet, object, views};
 
-/// `services` has the names of ports in the format of `/etc/services`.
-pub(super) fn spec(args: &Protect, services: &str) -> Result<ProtectSpec, String> {
-    Ok(ProtectSpec {
+pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
+    ProtectSpec {
         hosts: if_given(&args.hosts),
         all: args.all,
         labels: args.labels.iter().cloned().collect(),
-        allow: rule::ports(&args.allow, services)?,
+        allow: rule::port_texts(&args.allow, &allowed.ports),
+        port_comments: allowed.comments,
         ssh_from: if_given(&args.ssh_from),
         ssh_ports: args.ssh_port.clone(),
         outgoing: args.outgoing.clone(),
@@ -32,11 +33,14 @@ pub(super) fn spec(args: &Protect, services: &str) -> Result<ProtectSpec, String
         guests: if_given(&args.guests),
         observe: args.observe,
         with: None,
-    })
+    }
 }
 
 pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut spec = spec(args, &rule::system_services())?;
+    let allowed = Services::of_this_machine().resolve(&args.allow)?;
+    allowed.notes.iter().for_each(|note| env.console.warn(note));
+
+    let mut spec = spec(args, allowed);
     let mut command = Command::new(env, CommandSpec::default())?;
     spec.hosts = hosts(&command.client, &args.hosts, &env.words).await;
     command.spec.protect = Some(spec.clone());
@@ -126,6 +130,12 @@ pub(super) async fn show_preview(
         Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts)),
         None => print(&mut env.console, &exposure.hosts.iter().map(preview::render).collect::<String>()),
     }
+    for warning in
+        exposure.hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
+    {
+        env.console.warn(&warning);
+    }
+
     if asks && env.interactive {
         (env.discard_typed)();
         print(&mut env.console, "Continue? [y/N] ");

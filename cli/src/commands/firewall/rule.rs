@@ -6,18 +6,17 @@ use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, RuleSpec};
 
 use super::send::{Command, if_given};
-use super::{list, name_check, stray_ports};
+use super::{list, name_check, profile_rules, stray_ports};
 use crate::args::firewall::{Allow, Deny, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-
-/// Has the names of services that are not built in.
-const SYSTEM_SERVICES: &str = "/etc/services";
+use crate::services::{self, Resolved, Services};
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     stray_ports::warn(&mut env.console, &env.words, Action::Allow, &args.rule, None);
 
-    let allow = Some(allow_spec(args, &system_services(), env)?);
+    let ports = resolve(Action::Allow, &args.rule, env).await?;
+    let allow = Some(allow_spec(args, ports, env)?);
     let spec = CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() };
     if !args.no_lookup {
         name_check::run(Command::new(env, spec.clone())?).await?;
@@ -28,7 +27,8 @@ pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitSta
 pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     stray_ports::warn(&mut env.console, &env.words, Action::Deny, &args.rule, None);
 
-    let deny = Some(deny_spec(args, &system_services(), env)?);
+    let ports = resolve(Action::Deny, &args.rule, env).await?;
+    let deny = Some(deny_spec(args, ports, env)?);
     Command::new(env, CommandSpec { deny, local: args.rule.local, ..CommandSpec::default() })?
         .run(env, &args.change)
         .await
@@ -36,7 +36,7 @@ pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatu
 
 pub(super) fn allow_spec(
     args: &Allow,
-    services: &str,
+    resolved: Resolved,
     env: &mut Environment,
 ) -> Result<RuleSpec, CommandError> {
     let limit = match args.limit {
@@ -47,21 +47,22 @@ pub(super) fn allow_spec(
         None if args.no_limit => Some(NO_LIMIT.to_owned()),
         None => None,
     };
-    Ok(RuleSpec { limit, ..rule(&args.rule, services, env)? })
+    Ok(RuleSpec { limit, ..rule(&args.rule, resolved, env)? })
 }
 
 pub(super) fn deny_spec(
     args: &Deny,
-    services: &str,
+    resolved: Resolved,
     env: &mut Environment,
 ) -> Result<RuleSpec, CommandError> {
     let reject = (args.reject || args.no_reject).then_some(args.reject);
-    Ok(RuleSpec { reject, ..rule(&args.rule, services, env)? })
+    Ok(RuleSpec { reject, ..rule(&args.rule, resolved, env)? })
 }
 
-fn rule(args: &RuleFlags, services: &str, env: &mut Environment) -> Result<RuleSpec, CommandError> {
+fn rule(args: &RuleFlags, resolved: Resolved, env: &mut Environment) -> Result<RuleSpec, CommandError> {
     Ok(RuleSpec {
-        ports: ports(&args.ports, services)?,
+        ports: port_texts(&args.ports, &resolved.ports),
+        port_comments: resolved.comments,
         from: if_given(&args.from),
         to: if_given(&args.to),
         out: args.out,
@@ -79,13 +80,39 @@ fn rule(args: &RuleFlags, services: &str, env: &mut Environment) -> Result<RuleS
     })
 }
 
-/// Replaces the names of services by their numbers, because the node does not have the names of this machine.
-pub(super) fn ports(arguments: &[String], services: &str) -> Result<Vec<String>, String> {
-    let ports = Ports::parse(arguments, services)?;
-    // An empty argument is an error, and must not look like a command without a port.
-    Ok(if ports.is_empty() { arguments.to_vec() } else { ports.iter().map(Ports::to_string).collect() })
+/// The ports of a command on the command line. Warns where they differ from what a name may promise.
+async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Result<Resolved, CommandError> {
+    let services = Services::of_this_machine();
+    if !args.remove {
+        let resolved = services.resolve(&args.ports)?;
+        resolved.notes.iter().for_each(|note| env.console.warn(note));
+        return Ok(resolved);
+    }
+
+    // The store does not have local rules, and they must work without it.
+    let names = services.other_names(&args.ports);
+    let mut stored = Vec::new();
+    if !names.is_empty() && !args.local {
+        let common = rule(args, Resolved::default(), env)?;
+        let removal = |ports| {
+            let rule = Some(RuleSpec { ports, ..common });
+            match action {
+                Action::Allow => CommandSpec { allow: rule, ..CommandSpec::default() },
+                _ => CommandSpec { deny: rule, ..CommandSpec::default() },
+            }
+        };
+        stored = profile_rules::find(env, &names, removal).await?;
+    }
+
+    let ports_of = |name: &str| {
+        let found = stored.iter().filter(|(comment, _)| *comment == services::key(name));
+        Vec::from_iter(found.map(|(_, ports)| *ports))
+    };
+    Ok(Resolved { ports: services.resolve_with(&args.ports, ports_of)?.ports, ..Resolved::default() })
 }
 
-pub(crate) fn system_services() -> String {
-    std::fs::read_to_string(SYSTEM_SERVICES).unwrap_or_default()
+/// The numbers for the node, which does not have the names of this machine.
+pub(super) fn port_texts(arguments: &[String], ports: &[Ports]) -> Vec<String> {
+    // An empty argument is an error, and must not look like a command without a port.
+    if ports.is_empty() { arguments.to_vec() } else { ports.iter().map(Ports::to_string).collect() }
 }

@@ -1,5 +1,6 @@
 //! `suggest`: prints the rules for the flows that hosts have seen, or tries them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_analysis::traffic::{SuggestedRule, Suggestion};
@@ -10,10 +11,13 @@ use appliance_planner::text::{command_line, quoted_words, rule_arguments, slug};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule_text::RuleText;
-use appliance_resources::{AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, yaml};
+use appliance_resources::{
+    AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Port, yaml,
+};
 use serde_json::json;
 
 use super::flows::warn_of_unknown;
+use super::random_ports::{self, HostPort};
 use super::remote_source::RemoteSource;
 use super::{older_node, stored};
 use crate::args::traffic::Suggest;
@@ -57,6 +61,8 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
         );
     }
 
+    random_ports::warn(&mut env.console, &client, incoming_ports(&suggestion)).await;
+
     if args.commands {
         env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion, &PolicySpec::default())?));
         return Ok(ExitStatus::Success);
@@ -83,6 +89,21 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     let enforcement =
         RemoteSource::calculate(&client, |source| Enforcement::new(source, &to, &policy, now)).await?;
     enforce(args, env, &to, &suggestion, &enforcement).await
+}
+
+/// The single ports that the suggestion opens, on each of its hosts.
+fn incoming_ports(suggestion: &Suggestion) -> BTreeSet<HostPort> {
+    let mut ports = BTreeSet::new();
+    for SuggestedRule { rule, .. } in &suggestion.ingress {
+        for port in &rule.destination.ports {
+            if let (Some(protocol), Port::Range { min, max }) = (rule.protocol, port)
+                && min == max
+            {
+                ports.extend(suggestion.hosts.keys().map(|host| (host.clone(), protocol.number(), *min)));
+            }
+        }
+    }
+    ports
 }
 
 /// Shows the rules as they will be stored, and tries them.

@@ -16,6 +16,7 @@ use crate::commands::firewall::send::if_given;
 use crate::commands::firewall::{block, list, protect, rule, stray_ports};
 use crate::environment::Environment;
 use crate::exit::CommandError;
+use crate::services::Services;
 use crate::usage::ufw;
 use crate::usage::{self, Usage};
 
@@ -32,14 +33,12 @@ const ADDRESSES_MAX: usize = 2 * NETS_MAX;
 /// The bad lines that one run names.
 const ERRORS_MAX: usize = 20;
 
-/// `/etc/services` differs between hosts, so a file has only the built-in names of ports.
-const NO_SERVICES: &str = "";
-
 struct Parser<'a> {
     /// Building it takes much longer than a line.
     commands: clap::Command,
     /// Where the files of lists are.
     folder: &'a Path,
+    services: Services,
 }
 
 /// The name of the file for messages, and its commands.
@@ -49,8 +48,11 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
         return Err(format!("{name} has more than {FILE_BYTES_MAX} bytes; put addresses into lists").into());
     }
     let text = text::decode(&bytes).map_err(|error| format!("{name}: {error}"))?;
-    let mut parser =
-        Parser { commands: FileCommand::command(), folder: path.parent().unwrap_or(Path::new("")) };
+    let mut parser = Parser {
+        commands: FileCommand::command(),
+        folder: path.parent().unwrap_or(Path::new("")),
+        services: Services::of_rules_file(),
+    };
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
     let mut addresses = 0;
     for Line { number, words, hint } in words::split(&text) {
@@ -115,7 +117,7 @@ impl Parser<'_> {
         match command.map_err(|error| describe(&error, words))? {
             FileCommand::Protect(args) => {
                 check_flags(&args.change, &[])?;
-                line.protect = Some(protect::spec(&args, NO_SERVICES)?);
+                line.protect = Some(protect::spec(&args, self.services.resolve(&args.allow)?));
             }
             FileCommand::Unprotect(args) => {
                 check_flags(&args.change, &[])?;
@@ -125,13 +127,13 @@ impl Parser<'_> {
                 check_flags(&args.change, &[("--local", args.rule.local)])?;
                 self.locate(&mut args.rule.list)?;
                 stray_ports::warn(&mut env.console, words, Action::Allow, &args.rule, Some(place));
-                line.allow = Some(rule::allow_spec(&args, NO_SERVICES, env)?);
+                line.allow = Some(rule::allow_spec(&args, self.services.resolve(&args.rule.ports)?, env)?);
             }
             FileCommand::Deny(mut args) => {
                 check_flags(&args.change, &[("--local", args.rule.local), ("--sever", args.sever)])?;
                 self.locate(&mut args.rule.list)?;
                 stray_ports::warn(&mut env.console, words, Action::Deny, &args.rule, Some(place));
-                line.deny = Some(rule::deny_spec(&args, NO_SERVICES, env)?);
+                line.deny = Some(rule::deny_spec(&args, self.services.resolve(&args.rule.ports)?, env)?);
             }
             FileCommand::Block(mut args) => {
                 check_flags(&args.change, &[("--local", args.local), ("--remove", args.remove)])?;

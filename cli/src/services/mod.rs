@@ -1,0 +1,294 @@
+//! The names of services on this machine: the built-in ones, those of `/etc/services`, and the application [`profiles`] of ufw and firewalld.
+//!
+//! The first source that has a name decides, so a package cannot change the ports of a name such as `samba`. A node gets only numbers.
+//! [`nfs`] explains the services whose ports no name can know.
+
+mod firewalld;
+pub(crate) mod nfs;
+mod profiles;
+#[cfg(test)]
+mod tests;
+mod ufw;
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use appliance_planner::ports::Ports;
+use appliance_planner::suggestion::closest;
+use appliance_planner::text::quoted;
+use appliance_resources::protection::comment_text;
+use appliance_resources::services::{protocol_number, services};
+
+pub(crate) use self::profiles::key;
+use self::profiles::{Profile, Profiles};
+
+/// The ports of well-known profiles, for the advice on a machine that lacks their package.
+const USUAL_PROFILES: [(&str, &[&str]); 3] = [
+    ("80/tcp", &["nginx-http", "apache"]),
+    ("443/tcp", &["nginx-https", "apache-secure", "www-secure"]),
+    ("80,443/tcp", &["nginx-full", "apache-full", "www-full"]),
+];
+
+/// The names that a command can use.
+pub(crate) struct Services {
+    /// `/`, except in tests.
+    root: PathBuf,
+    /// The text of `/etc/services`.
+    system: String,
+    /// A command with only numbers reads no profile.
+    profiles: OnceCell<Profiles>,
+    is_for_rules_file: bool,
+}
+
+/// The ports in the arguments of a command.
+#[derive(Debug, Default)]
+pub(crate) struct Resolved {
+    pub(crate) ports: Vec<Ports>,
+    /// For each port that comes from a profile, the name of that profile.
+    pub(crate) comments: BTreeMap<String, String>,
+    /// Where the ports differ from what the names may promise.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Services {
+    pub(crate) fn of_this_machine() -> Services {
+        Services::below("/".into())
+    }
+
+    fn below(root: PathBuf) -> Services {
+        let system = std::fs::read_to_string(root.join("etc/services")).unwrap_or_default();
+        Services { root, system, profiles: OnceCell::new(), is_for_rules_file: false }
+    }
+
+    /// A rules file must mean the same on every host, so it has only the built-in names.
+    pub(crate) fn of_rules_file() -> Services {
+        Services {
+            root: "/".into(),
+            system: String::new(),
+            profiles: OnceCell::new(),
+            is_for_rules_file: true,
+        }
+    }
+
+    /// Replaces the names in the arguments by their ports.
+    pub(crate) fn resolve(&self, arguments: &[String]) -> Result<Resolved, String> {
+        self.resolve_with(arguments, |_| Vec::new())
+    }
+
+    /// The same for a removal. `stored` returns the ports of the rules that a profile has left, which may have changed or gone since.
+    pub(crate) fn resolve_with(
+        &self,
+        arguments: &[String],
+        stored: impl Fn(&str) -> Vec<Ports>,
+    ) -> Result<Resolved, String> {
+        let mut resolved = Resolved::default();
+        let mut fixed_names = Vec::new();
+        for (item, parsed) in Ports::parse_items(arguments, &self.system) {
+            let why = match parsed {
+                Ok(ports) => {
+                    resolved.add(&[ports]);
+                    fixed_names.push((item, ports));
+                    continue;
+                }
+                Err(why) => why,
+            };
+
+            let earlier = stored(item);
+            match self.profile(item, why) {
+                Ok((profile, ports)) => resolved.add_profile(profile, ports, &self.profiles().unread),
+                Err(why) if earlier.is_empty() => return Err(why),
+                Err(_) => {}
+            }
+            resolved.add(&earlier);
+        }
+
+        for (name, ports) in fixed_names {
+            let notes = self.notes_on_fixed_name(name, ports, &resolved.ports);
+            resolved.notes.extend(notes);
+        }
+        Ok(resolved)
+    }
+
+    /// The items in the arguments that only a profile can explain.
+    pub(crate) fn other_names<'a>(&self, arguments: &'a [String]) -> Vec<&'a str> {
+        let items = Ports::parse_items(arguments, &self.system).into_iter();
+        items.filter(|(_, parsed)| parsed.is_err()).map(|(item, _)| item).collect()
+    }
+
+    /// The built-in names and those of the profiles, in alphabetical order. `/etc/services` can have thousands, so they are left out.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let mut names: BTreeSet<&str> = services().map(|(name, _)| name).collect();
+        for profile in &self.profiles().all {
+            if !is_built_in(&profile.name) {
+                names.insert(&profile.name);
+            }
+        }
+
+        let mut names = Vec::from_iter(names);
+        names.sort_by_cached_key(|name| key(name));
+        names
+    }
+
+    /// What defines a name: `built in`, or a file.
+    pub(crate) fn source(&self, name: &str) -> Option<String> {
+        if is_built_in(name) {
+            Some("built in".to_owned())
+        } else if self.other_names(&[name.to_owned()]).is_empty() {
+            Some("/etc/services".to_owned())
+        } else {
+            self.candidates(name).first().map(|profile| profile.file.display().to_string())
+        }
+    }
+
+    /// The files and folders whose profiles are unknown, each with the cause.
+    pub(crate) fn unread(&self) -> &[String] {
+        &self.profiles().unread
+    }
+
+    fn profiles(&self) -> &Profiles {
+        self.profiles.get_or_init(|| {
+            let mut profiles = Profiles::default();
+            ufw::read(&self.root, &mut profiles);
+            firewalld::read(&self.root, &mut profiles);
+            profiles
+        })
+    }
+
+    /// The profiles with this name. Those with exactly this spelling win.
+    fn candidates(&self, name: &str) -> Vec<&Profile> {
+        let mut found = self.profiles().named(name);
+        if found.iter().any(|profile| profile.name == name) {
+            found.retain(|profile| profile.name == name);
+        }
+        found
+    }
+
+    /// The one profile with this name, and its ports. `why` is the error for the name without profiles.
+    fn profile(&self, name: &str, why: String) -> Result<(&Profile, &[Ports]), String> {
+        let candidates = self.candidates(name);
+        let Some((first, others)) = candidates.split_first() else { return Err(self.unknown(name, why)) };
+
+        let ports = first.usable_ports()?;
+        for other in others {
+            let other_ports = other.usable_ports()?;
+            if !missing(ports, other_ports).is_empty() || !missing(other_ports, ports).is_empty() {
+                return Err(format!(
+                    "{name:?} stands for {} in {}, and for {} in {}; write the ports that you mean",
+                    list(ports),
+                    first.file.display(),
+                    list(other_ports),
+                    other.file.display()
+                ));
+            }
+        }
+
+        if self.is_for_rules_file {
+            return Err(format!(
+                "{name:?} is a profile of this machine, but a file must mean the same on every host; write its ports: {}",
+                list(ports)
+            ));
+        }
+        Ok((first, ports))
+    }
+
+    /// Improves the error `why` about an item that is no port and no name.
+    fn unknown(&self, name: &str, why: String) -> String {
+        if let Some((profile, _)) = name.split_once('/')
+            && !self.other_names(&[profile.to_owned()]).is_empty()
+            && !self.candidates(profile).is_empty()
+        {
+            return format!("{name}: a profile has its own protocols, so write only {}", quoted(profile));
+        }
+
+        let key = key(name);
+        let usual = USUAL_PROFILES.iter().find(|(_, names)| names.contains(&key.as_str()));
+        let advice = if let Some((ports, _)) = usual {
+            format!(
+                "{name:?} is no profile of this machine; it usually stands for {ports}, so write these ports"
+            )
+        } else if key == nfs::MOUNTD {
+            format!("{name:?} is no known service. {}", nfs::FIXED_PORTS)
+        } else if let Some(similar) = closest(name, self.names())
+            && !is_built_in(similar)
+            && !self.is_for_rules_file
+        {
+            format!("{name:?} is no port and no known service; did you mean {}?", quoted(similar))
+        } else {
+            why
+        };
+
+        self.unread().iter().fold(advice, |text, unread| format!("{text}\nNote: {unread}"))
+    }
+
+    /// Says what the profiles with a built-in name, or with one of `/etc/services`, have besides all ports of the `command`.
+    fn notes_on_fixed_name(&self, name: &str, ports: Ports, command: &[Ports]) -> Vec<String> {
+        if self.is_for_rules_file || !name.starts_with(char::is_alphabetic) || name.contains('/') {
+            return Vec::new();
+        }
+
+        let mut notes = Vec::new();
+        for profile in self.profiles().named(name) {
+            let more = missing(command, profile.usable_ports().unwrap_or_default());
+            if !more.is_empty() {
+                notes.push(format!(
+                    "{name} stands only for {ports}, but its profile in {} also has {}; add these ports if you need them",
+                    profile.file.display(),
+                    list(&more)
+                ));
+            }
+        }
+
+        // NFS 4 needs only the built-in port, so its users get no note unless a profile suggests NFS 3.
+        if key(name) == nfs::MOUNTD || (key(name) == "nfs" && !notes.is_empty()) {
+            notes.push(nfs::FIXED_PORTS.to_owned());
+        }
+        notes
+    }
+}
+
+impl Resolved {
+    fn add(&mut self, ports: &[Ports]) {
+        for ports in ports {
+            if !self.ports.contains(ports) {
+                self.ports.push(*ports);
+            }
+        }
+    }
+
+    fn add_profile(&mut self, profile: &Profile, ports: &[Ports], unread: &[String]) {
+        self.add(ports);
+        for ports in ports {
+            self.comments.entry(ports.to_string()).or_insert_with(|| comment_text(&profile.name));
+        }
+
+        let mut notes = Vec::from_iter(
+            profile.left_out.iter().map(|part| format!("{} is used without {part}", quoted(&profile.name))),
+        );
+        if [nfs::MOUNTD, "nfs3"].contains(&key(&profile.name).as_str()) {
+            notes.push(nfs::FIXED_PORTS.to_owned());
+        }
+        // A folder that cannot be read may have another version of the profile.
+        notes.extend_from_slice(unread);
+
+        notes.retain(|note| !self.notes.contains(note));
+        self.notes.extend(notes);
+    }
+}
+
+fn is_built_in(name: &str) -> bool {
+    protocol_number(name).is_some() || services().any(|(known, _)| known.eq_ignore_ascii_case(name))
+}
+
+/// Those of the `wanted` ports that `present` lacks.
+fn missing(present: &[Ports], wanted: &[Ports]) -> Vec<Ports> {
+    wanted.iter().copied().filter(|ports| !ports.is_within(present)).collect()
+}
+
+/// Ports as one argument of `allow`.
+pub(crate) fn list(ports: &[Ports]) -> String {
+    // In `53,80/tcp`, the protocol would also count for 53, so the ports without one come last.
+    let mut texts = Vec::from_iter(ports.iter().map(Ports::to_string));
+    texts.sort_by_key(|text| !text.contains('/'));
+    texts.join(",")
+}
