@@ -10,6 +10,13 @@ systemd_runs() { [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; }
 
 has_table() { nft --terse list table inet appliance >/dev/null 2>&1; }
 
+# The settings of the interfaces whose forwarding the node has switched on for NAT, and marked with its tag. They must be switched off
+# before the table is deleted, because only the table limits that forwarding.
+own_forwarding() {
+	[ "$(cat /proc/sys/net/ipv4/ip_forward 2>/dev/null)" = 0 ] || return 0
+	grep -lx 24944 /proc/sys/net/ipv4/conf/*/tag 2>/dev/null | sed 's/tag$/forwarding/'
+}
+
 # The folder of `appliance install --data-dir`, if there is one.
 other_data_dir() {
 	sed -n 's/^Environment=APPLIANCE_DATA_DIR=//p' "${DPKG_ROOT:-}/etc/systemd/system/appliance-firewall.service.d/data-dir.conf" 2>/dev/null || true

@@ -124,13 +124,13 @@ fn topics(command: &str, argument: &str) -> &'static [Topic] {
 
     match (command, argument) {
         ("allow" | "deny", "from" | "to") => &[Hosts, Labels, Lists],
-        ("allow" | "deny", "at") | ("suggest" | "import", "to") | ("trace", "from" | "to" | "ends") => {
+        ("allow" | "deny" | "port-forward" | "masquerade", "at") | ("suggest" | "import", "to") | ("trace", "from" | "to" | "ends") => {
             &[Hosts, Labels]
         }
         ("status" | "drops" | "flows" | "report", "hosts") => &[Hosts, Labels],
         ("protect" | "unprotect", "hosts") | ("trace", "via") => &[Hosts],
         ("protect", "labels") => &[Labels],
-        ("allow" | "deny", "ports") | ("protect", "allow") | ("drops" | "flows", "port") => &[Services],
+        ("allow" | "deny" | "port-forward", "ports") | ("protect", "allow") | ("drops" | "flows", "port") => &[Services],
         ("services", "names") => &[Services],
         (_, "list") => &[Lists],
         _ => &[],

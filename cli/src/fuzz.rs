@@ -42,7 +42,7 @@ pub fn import(bytes: &[u8]) {
     let system = Everywhere(bytes);
     for firewall in ["rules.v4", SCRIPT].into_iter().flat_map(|name| read_file(&system, Path::new(name))) {
         let _ = translate(&firewall, &host);
-        let _ = Switch::new(&firewall, Path::new("/")).add_steps(&firewall, &system, &host.network);
+        let _ = Switch::new(&firewall, &[], Path::new("/")).add_steps(&firewall, &system, &host.network);
     }
 }
 

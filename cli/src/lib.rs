@@ -83,7 +83,7 @@ use console::{Console, logging};
 use environment::{Environment, terminal};
 use exit::{CommandError, ExitStatus};
 use usage::help::{self, Length};
-use usage::{spellings, ufw};
+use usage::spellings;
 
 /// Runs one command and returns the exit code of the process.
 ///
@@ -122,8 +122,8 @@ pub fn is_command(word: &str) -> bool {
     usage::is_command(word)
 }
 
-/// Brings the arguments after `ctl` into the form that the parser knows. For a command in the form of ufw, it prints our command instead,
-/// and returns the exit code.
+/// Brings the arguments after `ctl` into the form that the parser knows. For a command in the form of ufw or firewalld, it prints our
+/// command instead, and returns the exit code.
 pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
     let Some(words) =
         arguments.iter().map(|word| word.to_str().map(str::to_owned)).collect::<Option<Vec<_>>>()
@@ -131,9 +131,7 @@ pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
         return Ok(arguments);
     };
 
-    let from_command: Vec<&str> =
-        words[usage::command_position(&words)..].iter().map(String::as_str).collect();
-    if let Some(reply) = ufw::translate(&from_command) {
+    if let Some(reply) = usage::of_other_firewall(&words) {
         Console::of_process(terminal::screens(None)).err(&format!("{reply}\n"));
         return Err(ExitCode::from(failure_code(None)));
     }

@@ -76,7 +76,10 @@ pub fn enforced_prefixes() -> [Key; 3] {
 /// Whether a key has one of the [`enforced_prefixes`].
 pub fn is_enforced(key: &Key) -> bool {
     key.as_bytes().starts_with(POLICY_PREFIX.as_bytes())
-        || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| matches!(key.kind, Kind::ClusterAccess | Kind::NatPolicy))
+        || key
+            .as_str()
+            .and_then(ResourceKey::parse)
+            .is_some_and(|key| matches!(key.kind, Kind::ClusterAccess | Kind::NatPolicy))
 }
 
 /// The block in a record. Other sets can be large, so they are not decoded.

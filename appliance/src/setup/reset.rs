@@ -65,6 +65,8 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         for saved in folders.into_iter().filter(|folder| folder.exists()) {
             fs::remove_dir_all(&saved).map_err(cannot("remove", &saved))?;
         }
+        appliance_host::forwarding::switch_off_own().map_err(|error| format!("cannot switch off the forwarding for NAT: {error}"))?;
+
         // A table that does not exist cannot be deleted.
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }

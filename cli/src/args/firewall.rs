@@ -433,7 +433,7 @@ pub(crate) struct Refresh {
     pub(crate) change: ChangeFlags,
 }
 
-fn lifetime(text: &str) -> Result<Duration, String> {
+pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
     let lifetime = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))?;
     let is_valid = (Duration::from_secs(1)..=Duration::from_secs(FOR_SECONDS_MAX)).contains(&lifetime);
     is_valid

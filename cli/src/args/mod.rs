@@ -8,6 +8,7 @@ mod datastore;
 pub(crate) mod firewall;
 mod headings;
 mod history;
+pub(crate) mod nat;
 mod read;
 pub(crate) mod rules_file;
 pub(crate) mod traffic;
@@ -139,6 +140,10 @@ pub(crate) enum Command {
     Allow(firewall::Allow),
     /// Close a port of protected hosts, whatever other rules allow
     Deny(firewall::Deny),
+    /// Send the connections to a port of a host to another machine or port
+    PortForward(nat::PortForward),
+    /// Let the machines behind a host reach the internet with its address
+    Masquerade(nat::Masquerade),
     /// Drop all connections from an address or a list, on all hosts and also for SSH
     Block(firewall::Block),
     /// End a block
@@ -540,7 +545,7 @@ impl Command {
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
             Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
             Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_) => true,
-            Command::Sync(_) | Command::Undo(_) => true,
+            Command::PortForward(_) | Command::Masquerade(_) | Command::Sync(_) | Command::Undo(_) => true,
             Command::Import(args) => !args.steps && !args.commands,
             Command::Suggest(args) => args.enforce,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, ValueEnum};
 
 use super::firewall::{Allow, Block, ChangeFlags, Deny, Protect, Unprotect};
+use super::nat::{Masquerade, PortForward};
 use super::trial::TRIAL_FLAGS;
 
 #[derive(Debug, Args)]
@@ -12,7 +13,8 @@ use super::trial::TRIAL_FLAGS;
     appliance export > firewall.rules\n  \
     appliance sync firewall.rules\n\n  \
     # In cron or CI: has somebody changed a rule by hand?\n  appliance sync firewall.rules --check\n\n\
-    Each line is a command: protect, unprotect, allow, deny or block. Rules and blocks that the file lacks are removed. Bans, rules with\n\
+    Each line is a command: protect, unprotect, allow, deny, port-forward, masquerade or block.\n\
+    Rules and blocks that the file lacks are removed. Bans, rules with\n\
     --for, hosts that the file does not name, and policies in YAML stay. A change that narrows SSH needs --confirm or --now.")]
 pub(crate) struct SyncFile {
     /// The rules file, or - for stdin
@@ -42,6 +44,8 @@ pub(crate) enum FileCommand {
     Unprotect(Unprotect),
     Allow(Allow),
     Deny(Deny),
+    PortForward(PortForward),
+    Masquerade(Masquerade),
     Block(Block),
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_analysis::exposure::{Block, Exemption, ExposureStatus, Forwarding, HostExposure};
+use appliance_analysis::exposure::{Block, Exemption, ExposureStatus, Forwarding, HostExposure, ListedNat};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
+use appliance_resources::network::IPV6_FORWARDING;
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED, observes_outgoing};
 
 use super::fact::Fact;
@@ -90,6 +91,7 @@ pub(crate) fn network_facts(host: &HostExposure, limit: impl Fn(usize) -> usize)
     if let Some(forwarding) = &exposure.forwarding {
         facts.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
     }
+    facts.extend(nat_lines(&exposure.nat, limit(RULES_MAX)));
     if !host.followed_names.is_empty() {
         let describe = |(name, addresses): (&String, &BTreeSet<IpAddr>)| match addresses.len() {
             0 => format!("{name} (no address)"),
@@ -163,6 +165,23 @@ fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
     }
     if !forwarding.guest_bridges.is_empty() {
         lines.push(Fact::new("Guest bridges", &first_names(&forwarding.guest_bridges, limit)));
+    }
+    lines
+}
+
+/// One line for each rule, and one for the settings that IPv6 lacks.
+fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
+    let describe = |nat: &ListedNat| match &nat.expires {
+        Some(end) => Fact::new("NAT", &format!("{} (until {end})", nat.rule)),
+        None => Fact::new("NAT", &nat.rule),
+    };
+
+    let mut lines = Vec::from_iter(rules.iter().take(limit).map(describe));
+    if rules.len() > limit {
+        lines.push(Fact::new("NAT", &format!("and {} more; -o wide lists all", rules.len() - limit)));
+    }
+    if rules.iter().any(|nat| nat.lacks_ipv6_forwarding) {
+        lines.push(Fact::new("Not forwarded", &format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}")));
     }
     lines
 }

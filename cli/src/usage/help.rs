@@ -25,9 +25,9 @@ Usage: appliance COMMAND
   import               Take over the rules of ufw, firewalld, iptables or nft
   allow, deny          Open or close a port; `appliance services` lists names
   block, unblock       Drop everything from an address, on all hosts
+  port-forward         Send a port to another machine; see also `masquerade`
   drops, flows, trace  Show denied connections, all of them, or the fate of one
-  history, undo        List the changes, or take one back
-  trial                Confirm or revert a change that could lock you out
+  history, undo, trial List changes, take one back, or confirm one on trial
   token create, join   Add a host: the first prints the line to run on it
   label                Name hosts for rules: appliance label web1 role=web
   disarm, arm          Open this host for some minutes, or close it again
@@ -41,11 +41,12 @@ const WIDTH: usize = 80;
 const WIDTH_MAX: usize = 110;
 
 /// Each heading with its commands.
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     (
         "Protect hosts",
         "protect import allow deny block status services label unblock unprotect never-block refresh export sync",
     ),
+    ("NAT", "port-forward masquerade"),
     ("See the traffic", "drops flows trace suggest unused dashboard"),
     ("Check and undo", "trial history undo rollback report sever"),
     ("Cluster", "cluster token join leave member leader node snapshot recover"),

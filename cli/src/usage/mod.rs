@@ -1,10 +1,12 @@
 //! Turns clap's errors into calicoctl's: one line on standard error, without the usage text.
 //!
 //! [`help`] writes the help. [`spellings`] accepts the forms that people try first, and [`ufw`] answers a command of ufw with our form of it.
+//! [`nat`] does the same for the ways to ask for NAT.
 
 pub(crate) mod help;
+mod nat;
 pub(crate) mod spellings;
-pub(crate) mod ufw;
+mod ufw;
 
 use std::ffi::OsString;
 
@@ -118,11 +120,22 @@ pub(crate) fn is_command(word: &str) -> bool {
         .strip_prefix("--")
         .is_some_and(|name| ctl.get_arguments().any(|own| own.get_long() == Some(name)));
 
+    if nat::can_begin(word) {
+        return true;
+    }
     if word.starts_with('-') {
         return is_own_flag || LEADING_WITH_VALUE.contains(&flag) || ["--force", "--dry-run"].contains(&flag);
     }
     UFW.iter().chain(&spellings::ALIASES).any(|(theirs, _)| *theirs == word)
         || closest(word, ctl.get_subcommands().map(clap::Command::get_name)).is_some()
+}
+
+/// The reply to a command line in the form of another firewall. `words` are those after `ctl`.
+pub(crate) fn of_other_firewall(words: &[String]) -> Option<String> {
+    let position = command_position(words);
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+
+    nat::translate(&words, position).or_else(|| ufw::translate(&words[position..]))
 }
 
 /// The number of words before the command.

@@ -15,8 +15,8 @@ pub(super) const ALIASES: [(&str, &str); 4] =
 const OWN_TRIALS: [(&str, &str); 3] = [("protect", "2m"), ("import", "2m"), ("suggest", "5m")];
 
 /// The commands in which the word after `--dry-run` cannot be an argument.
-const TAKES_NO_HOST_NAMES: [&str; 10] =
-    ["allow", "deny", "block", "unblock", "never-block", "import", "sync", "undo", "rollback", "sever"];
+const TAKES_NO_HOST_NAMES: [&str; 12] =
+    ["allow", "deny", "port-forward", "masquerade", "block", "unblock", "never-block", "import", "sync", "undo", "rollback", "sever"];
 
 /// `words` are those after `ctl`.
 pub(crate) fn rewrite(mut words: Vec<String>) -> Vec<String> {

@@ -16,7 +16,7 @@ fn reply(arguments: &[impl AsRef<str>]) -> String {
 }
 
 /// `None` if the words, which begin with the command, are not in the form of ufw.
-pub(crate) fn translate(words: &[&str]) -> Option<String> {
+pub(super) fn translate(words: &[&str]) -> Option<String> {
     let (mut rule, mut rest) = (RuleSpec::default(), words);
     loop {
         rest = match rest {

@@ -7,13 +7,16 @@ use super::screen::{Mark, Screen, Tone};
 use super::words::left;
 
 /// How each result of the node begins, and how it reads after a change and after a dry run.
-const RESULTS: [(&str, &str, &str); 14] = [
+const RESULTS: [(&str, &str, &str); 17] = [
     ("Imported:", "Imported", "Would import"),
     ("Protected:", "Protected", "Would protect"),
     ("Observed:", "Observing", "Would observe"),
     ("Not protected any more:", "Opened all ports of", "Would open all ports of"),
     ("Allowed:", "Allowed", "Would allow"),
     ("Denied:", "Denied", "Would deny"),
+    ("Forwarded:", "Forwarded", "Would forward"),
+    ("Masqueraded:", "Masquerading", "Would masquerade"),
+    ("Replaced:", "Replaced the rule", "Would replace the rule"),
     ("Removed:", "Removed the rule", "Would remove the rule"),
     ("Blocked:", "Blocked", "Would block"),
     ("Unblocked:", "Unblocked", "Would unblock"),
@@ -25,8 +28,8 @@ const RESULTS: [(&str, &str, &str); 14] = [
 ];
 
 /// The beginnings of the results for the rules of an import.
-const IMPORTED_RULES: [&str; 6] =
-    ["Allowed:", "Denied:", "Blocked:", "Already allowed:", "Already denied:", "Ordered rules:"];
+const IMPORTED_RULES: [&str; 10] =
+    ["Allowed:", "Denied:", "Blocked:", "Forwarded:", "Masqueraded:", "Already allowed:", "Already denied:", "Already forwarded:", "Already masqueraded:", "Ordered rules:"];
 
 /// Whether a change is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -74,7 +74,11 @@ pub fn set(index: u32, state: Forwarding) -> io::Result<()> {
         nested.into_iter().rev().for_each(|open| request.end(open));
     };
     match Socket::open(None)?.ask(SET_LINK, NLM_F_ACK, body, |_| {}) {
-        Err(error) if [Some(Errno::NODEV), Some(Errno::AFNOSUPPORT)].contains(&Errno::from_io_error(&error)) => Ok(()),
+        Err(error)
+            if [Some(Errno::NODEV), Some(Errno::AFNOSUPPORT)].contains(&Errno::from_io_error(&error)) =>
+        {
+            Ok(())
+        }
         result => result.map(drop),
     }
 }

@@ -6,8 +6,8 @@ use std::io;
 use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
-use crate::nf_tables::{NfTables, OWN_TABLE};
 use crate::nf_tables::other_tables::OtherFilters;
+use crate::nf_tables::{NfTables, OWN_TABLE};
 use crate::routes::Routes;
 
 /// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.

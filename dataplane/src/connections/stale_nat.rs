@@ -20,7 +20,10 @@ pub(crate) fn delete(earlier: &[Nat], now: &[Nat]) -> io::Result<()> {
 
     let mut stale = Vec::new();
     conntrack.list(|connection, _| {
-        if connection.protocol == UDP && stale.len() < DELETED_MAX && is_stale(&connection, &network, earlier, now) {
+        if connection.protocol == UDP
+            && stale.len() < DELETED_MAX
+            && is_stale(&connection, &network, earlier, now)
+        {
             stale.push(connection);
         }
     })?;
@@ -32,7 +35,8 @@ pub(crate) fn delete(earlier: &[Nat], now: &[Nat]) -> io::Result<()> {
 fn is_stale(flow: &Connection, network: &HostNetwork, earlier: &[Nat], now: &[Nat]) -> bool {
     let client = flow.client.ip();
     let server = flow.server.ip();
-    let arriving = if network.is_own(client) { None } else { network.arriving(client, server).first().copied() };
+    let arriving =
+        if network.is_own(client) { None } else { network.arriving(client, server).first().copied() };
 
     if network.is_own(server) {
         let forward_in = |all| nat::forward_for(all, arriving, client, UDP, flow.server.port());
@@ -42,11 +46,14 @@ fn is_stale(flow: &Connection, network: &HostNetwork, earlier: &[Nat], now: &[Na
             _ if server.is_loopback() => false,
             (None, None) => false,
             (Some(_), None) => is_translated,
-            (Some(old), Some(new)) => (old.address, old.port, old.masquerades) != (new.address, new.port, new.masquerades),
+            (Some(old), Some(new)) => {
+                (old.address, old.port, old.masquerades) != (new.address, new.port, new.masquerades)
+            }
             // After a restart, the node does not know the earlier NAT, and most entries are right.
             (None, Some(new)) => {
                 let target = flow.final_server;
-                let has_address = new.address.map_or(network.is_own(target.ip()), |address| address == target.ip());
+                let has_address =
+                    new.address.map_or(network.is_own(target.ip()), |address| address == target.ip());
                 !has_address || target.port() != new.port.unwrap_or(flow.server.port())
             }
         };
@@ -54,7 +61,9 @@ fn is_stale(flow: &Connection, network: &HostNetwork, earlier: &[Nat], now: &[Na
 
     let Some(arriving) = arriving else { return false };
     let leaving = network.leaving(Some(arriving), client, server);
-    let masquerades = |all: &[Nat]| leaving.iter().any(|name| all.iter().any(|nat| nat.masquerades(arriving, name, client)));
+    let masquerades = |all: &[Nat]| {
+        leaving.iter().any(|name| all.iter().any(|nat| nat.masquerades(arriving, name, client)))
+    };
 
     let is_masqueraded = flow.final_client.ip() != client;
     if masquerades(now) { !is_masqueraded } else { is_masqueraded && masquerades(earlier) }

@@ -132,7 +132,8 @@ fn hook(fields: &Map<String, Value>) -> ActualHook {
     let is_ours = text("policy") == Some("accept");
     match (point, priority) {
         (Some(point), Some(priority)) if is_ours && !fields.contains_key("dev") => {
-            Hook::of_type(text("type").unwrap_or_default(), point, priority).map_or(ActualHook::Unknown, ActualHook::Known)
+            Hook::of_type(text("type").unwrap_or_default(), point, priority)
+                .map_or(ActualHook::Unknown, ActualHook::Known)
         }
         _ => ActualHook::Unknown,
     }

@@ -263,7 +263,9 @@ impl Hook {
 
     /// A hook in a listing. `None` for a type that this program never creates.
     pub(crate) fn of_type(kind: &str, point: HookPoint, priority: i32) -> Option<Hook> {
-        [Hook::filter(point, priority), Hook::nat(point, priority)].into_iter().find(|hook| hook.kind() == kind)
+        [Hook::filter(point, priority), Hook::nat(point, priority)]
+            .into_iter()
+            .find(|hook| hook.kind() == kind)
     }
 
     /// The type as nft names it.

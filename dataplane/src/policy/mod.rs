@@ -198,7 +198,9 @@ impl Calculator {
             }
             Kind::Node if change.key.name != self.node => Changed::Nothing,
             Kind::FelixConfiguration if is_for_other_node(&change.key.name, &self.node) => Changed::Nothing,
-            Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess | Kind::NatPolicy => Changed::Structure,
+            Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess | Kind::NatPolicy => {
+                Changed::Structure
+            }
             _ => Changed::Nothing,
         };
         // Refusals are in the report, and the report is made together with the structure.

@@ -103,7 +103,8 @@ impl NodePolicyInputs<'_> {
     }
 
     fn add_nat(&self, structure: &mut Structure) {
-        let usable = self.inputs.of_kind(Kind::NatPolicy).filter(|(key, _)| self.inputs.problem(key).is_none());
+        let usable =
+            self.inputs.of_kind(Kind::NatPolicy).filter(|(key, _)| self.inputs.problem(key).is_none());
         let own = self.inputs.of_kind(Kind::Node).find(|(key, _)| key.name == self.node);
         let labels = own.map(|(_, node)| node.meta().labels.clone()).unwrap_or_default();
         structure.nat = NatPolicies::new(usable.map(|(_, object)| object)).of_host(self.node, &labels);

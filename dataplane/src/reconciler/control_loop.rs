@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_host::interfaces::Interfaces;
-use appliance_resources::nat::Nat;
 use appliance_resources::ResourceKey;
+use appliance_resources::nat::Nat;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use futures_util::FutureExt;
 use time::OffsetDateTime;
@@ -28,12 +28,12 @@ use crate::reconciler::drift::{Drift, PAUSE_MAX};
 use crate::reconciler::enforcer::{ChangedBy, Enforcer};
 use crate::reconciler::live_trace::LiveTrace;
 use crate::reconciler::local_rules::LocalRules;
+use crate::reconciler::nat::NatHost;
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
 use crate::report::{Report, Reporter, format_time};
 use crate::rule_renderer::{Cache, RenderOptions, refresh, render_again, samples};
-use crate::reconciler::nat::NatHost;
 use crate::saved_ruleset::{Notes, RulesetWriter};
 use crate::traffic::RuleNames;
 
@@ -365,7 +365,9 @@ impl<N: Nft> ControlLoop<N> {
         let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return Ok(()) };
 
         let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
-        switched.map_err(|error| NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}")))?;
+        switched.map_err(|error| {
+            NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}"))
+        })?;
 
         let in_force = self.trials.rendered().map_or(&wanted.rendered, |(structure, _)| structure);
         host.forget_old_translations(&in_force.nat, now().into());

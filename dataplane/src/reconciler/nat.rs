@@ -88,7 +88,9 @@ impl NatHost {
 
         let earlier = std::mem::replace(&mut self.compared, in_force().cloned().collect());
         if let Err(error) = connections::stale_nat::delete(&earlier, &self.compared) {
-            warn!("UDP clients keep their old translation until they pause, because conntrack cannot be changed: {error}");
+            warn!(
+                "UDP clients keep their old translation until they pause, because conntrack cannot be changed: {error}"
+            );
         }
     }
 }
@@ -97,7 +99,9 @@ impl NatHost {
 fn uses(nat: &Nat, name: &str) -> bool {
     let is_on_path = match &nat.action {
         NatAction::Forward(_) => true,
-        NatAction::Masquerade(out_on) => [&nat.on, out_on].iter().any(|patterns| interface::admits(patterns, Some(name))),
+        NatAction::Masquerade(out_on) => {
+            [&nat.on, out_on].iter().any(|patterns| interface::admits(patterns, Some(name)))
+        }
     };
 
     is_on_path && nat.needs_forwarding(Family::V4)

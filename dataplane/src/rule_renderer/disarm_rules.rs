@@ -20,8 +20,11 @@ pub(super) fn add_set(ruleset: &mut Ruleset) {
 
 /// The chains that get the rule: each base chain except those of NAT, or in its place the chain that `selecting` names for it.
 pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec<String> {
-    let base_chains =
-        ruleset.chains.iter().filter(|(name, chain)| chain.hook.is_some() && !name.starts_with(nat::PREFIX)).map(|(name, _)| name.as_str());
+    let base_chains = ruleset
+        .chains
+        .iter()
+        .filter(|(name, chain)| chain.hook.is_some() && !name.starts_with(nat::PREFIX))
+        .map(|(name, _)| name.as_str());
     base_chains.map(|name| selecting.get(name).copied().unwrap_or(name).to_owned()).collect()
 }
 

@@ -64,8 +64,8 @@ use crate::rule_renderer::policy_chains::RuleChain;
 
 pub use cache::Cache;
 pub use index::PartSizes;
-pub use nat::Guard;
 pub(crate) use names::staged_label;
+pub use nat::Guard;
 
 /// The input of `render` besides `Desired`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -105,13 +105,15 @@ fn kept_ports(table: &Table<'_>) -> Option<Rule> {
     }
 
     let ports = ports.into_iter().map(|port| PortRange { min: port, max: port }).collect();
-    let exprs = vec![protocol(TCP), Expr::Port { side: Side::Destination, op: Op::Eq, ports }, Expr::accept()];
+    let exprs =
+        vec![protocol(TCP), Expr::Port { side: Side::Destination, op: Op::Eq, ports }, Expr::accept()];
     Some(Rule::new("SSH and the cluster", exprs))
 }
 
 /// The rules for the forwards that have some of these ports. Adds the chains to which the rules lead.
 fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusive<u16>) -> Vec<Rule> {
-    let has_all = |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
+    let has_all =
+        |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
     if forwards.iter().filter(|(_, forward)| !has_all(forward)).count() <= FORWARDS_PER_CHAIN {
         return forwards.iter().flat_map(|(nat, forward)| translations(nat, forward)).collect();
     }
@@ -120,7 +122,9 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
     let mut branches = Vec::new();
     for first in (0..BRANCHES).map(|branch| u32::from(*ports.start()) + branch * width) {
         let part = first as u16..=(first + width - 1) as u16;
-        let overlaps = |(_, forward): &&Forward<'_>| forward.ports.start() <= part.end() && part.start() <= forward.ports.end();
+        let overlaps = |(_, forward): &&Forward<'_>| {
+            forward.ports.start() <= part.end() && part.start() <= forward.ports.end()
+        };
         let within = Vec::from_iter(forwards.iter().filter(overlaps).copied());
         if !within.is_empty() {
             branches.push((part, within));
@@ -182,8 +186,11 @@ fn masqueraded_paths(nat: &Nat) -> Vec<(&str, Vec<Expr>)> {
     let mut paths = Vec::new();
     for pattern in out_on {
         // The host's own packets have no arriving interface.
-        let interfaces = vec![Expr::interfaces(Side::Source, ANY), Expr::interfaces(Side::Destination, pattern)];
-        paths.extend(clients(nat).into_iter().map(|client| (nat.name.as_str(), [interfaces.clone(), client].concat())));
+        let interfaces =
+            vec![Expr::interfaces(Side::Source, ANY), Expr::interfaces(Side::Destination, pattern)];
+        paths.extend(
+            clients(nat).into_iter().map(|client| (nat.name.as_str(), [interfaces.clone(), client].concat())),
+        );
     }
     paths
 }
@@ -194,7 +201,9 @@ fn translate_sources(
     to_targets: &[Vec<Expr>],
     masqueraded: &[(&str, Vec<Expr>)],
 ) {
-    let mut rules = Vec::from_iter(to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))));
+    let mut rules = Vec::from_iter(
+        to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))),
+    );
     rules.extend(masqueraded.iter().map(|(name, matches)| with(name, matches, Expr::Masquerade)));
     add_chain(table, "nat-postrouting", Some(Hook::nat(HookPoint::Postrouting, SOURCE_PRIORITY)), rules);
     if to_targets.is_empty() {
@@ -210,7 +219,11 @@ fn translate_sources(
         let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
         let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
 
-        for (number, client) in forward.protocols.iter().flat_map(|number| clients(nat).into_iter().map(move |client| (number, client))) {
+        for (number, client) in forward
+            .protocols
+            .iter()
+            .flat_map(|number| clients(nat).into_iter().map(move |client| (number, client)))
+        {
             let matches = [client, vec![to_target.clone(), protocol(*number), ports.clone()]].concat();
             rules.push(with(&nat.name, &matches, Expr::Masquerade));
         }
@@ -224,13 +237,18 @@ fn check_forwarded(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded:
 
     if let Some(guard) = &table.options.guard {
         let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
-        rules.push(accept("known connections", &[Expr::CtState(vec![CtState::Established, CtState::Related])]));
+        rules.push(accept(
+            "known connections",
+            &[Expr::CtState(vec![CtState::Established, CtState::Related])],
+        ));
         rules.push(accept("the node has switched on only IPv4", &[Expr::NfProto(Family::V6)]));
         rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
 
         // NAT ignores an invalid packet, which would leave with its private source.
         let is_new = [Expr::CtState(vec![CtState::New])];
-        rules.extend(masqueraded.iter().map(|(name, matches)| accept(name, &[&is_new, &matches[..]].concat())));
+        rules.extend(
+            masqueraded.iter().map(|(name, matches)| accept(name, &[&is_new, &matches[..]].concat())),
+        );
 
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
         rules.extend(guard.forwarding.iter().map(|name| accept("forwards without NAT too", &from(name))));
@@ -242,7 +260,8 @@ fn check_forwarded(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded:
 
 /// The alternatives for the clients of a NAT, during its time.
 fn clients(nat: &Nat) -> Vec<Vec<Expr>> {
-    let mut interfaces = Vec::from_iter(nat.on.iter().map(|pattern| Some(Expr::interfaces(Side::Source, pattern))));
+    let mut interfaces =
+        Vec::from_iter(nat.on.iter().map(|pattern| Some(Expr::interfaces(Side::Source, pattern))));
     if interfaces.is_empty() {
         interfaces.push(None);
     }
@@ -256,7 +275,8 @@ fn clients(nat: &Nat) -> Vec<Vec<Expr>> {
         }
         matches.extend(lifetime.iter().flatten().cloned());
 
-        alternatives.extend(interfaces.iter().map(|interface| interface.iter().chain(&matches).cloned().collect()));
+        alternatives
+            .extend(interfaces.iter().map(|interface| interface.iter().chain(&matches).cloned().collect()));
     }
     alternatives
 }
@@ -281,5 +301,9 @@ fn protocol(protocol: u8) -> Expr {
 }
 
 fn destination_ports(ports: &RangeInclusive<u16>) -> Expr {
-    Expr::Port { side: Side::Destination, op: Op::Eq, ports: vec![PortRange { min: *ports.start(), max: *ports.end() }] }
+    Expr::Port {
+        side: Side::Destination,
+        op: Op::Eq,
+        ports: vec![PortRange { min: *ports.start(), max: *ports.end() }],
+    }
 }

@@ -90,7 +90,8 @@ pub fn rule(policy: &Reference, command: Option<&str>) -> String {
 pub fn command_in_name(name: &str) -> Option<String> {
     let (slug, hash) = name.trim_start_matches(admission::PREFIX).rsplit_once('-')?;
     let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let has_verb = ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));
+    let has_verb =
+        ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));
 
     (is_hash && has_verb).then(|| slug.replace('-', " "))
 }

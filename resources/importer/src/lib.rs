@@ -3,7 +3,7 @@
 //! ```text
 //!   iptables-save, ufw ──► read ──► model: tables and chains ──► translate ──► Import: protect, rules, differences
 //!   nftables, firewalld                       │
-//!                                             └──► switch: the steps that end it, and the files with its NAT rules
+//!                                             └──► switch: the steps that end it, and the files with its other NAT rules
 //! ```
 
 mod model;
@@ -18,4 +18,4 @@ pub use self::read::system::{FILE_BYTES_MAX, System};
 pub use self::read::{read_file, read_live};
 pub use self::switch::Switch;
 pub use self::translate::host::Host;
-pub use self::translate::{Import, translate};
+pub use self::translate::{ConvertedNat, Import, convertible_nat, translate};

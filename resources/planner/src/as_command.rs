@@ -11,7 +11,9 @@ use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::nat::admission;
-use appliance_resources::protection::{self, COMMAND, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text};
+use appliance_resources::protection::{
+    self, COMMAND, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text,
+};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{
     AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule,
@@ -120,7 +122,10 @@ impl Line {
             },
             AnyResource::NatPolicy(_) => {
                 let rule = NatRule::of(object)?;
-                line(Subject::Rule(rule.arguments()), [rule.options(), rule_flags(object, RuleOption::Plain)].concat())
+                line(
+                    Subject::Rule(rule.arguments()),
+                    [rule.options(), rule_flags(object, RuleOption::Plain)].concat(),
+                )
             }
             _ if is_shared(object) => line(Subject::Shared, Vec::new()),
             _ => {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::{
-    BatchSpec, BlockSpec, CommandSpec, NatSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec,
-    SyncLine, SyncSpec, UnblockSpec,
+    BatchSpec, BlockSpec, CommandSpec, NatSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec,
+    RuleSpec, SyncLine, SyncSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::protection::{COMMENT_MAX, Outgoing, check_label, comment_text};
@@ -120,8 +120,12 @@ impl Request {
             unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
             allow.as_ref().map(|spec| defaults.rules(Action::Allow, spec)),
             deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
-            port_forward.as_ref().map(|spec| Ok(Request::Nat(defaults.port_forwards(spec)?, HostFacts::default()))),
-            masquerade.as_ref().map(|spec| Ok(Request::Nat(defaults.masquerade(spec)?, HostFacts::default()))),
+            port_forward
+                .as_ref()
+                .map(|spec| Ok(Request::Nat(defaults.port_forwards(spec)?, HostFacts::default()))),
+            masquerade
+                .as_ref()
+                .map(|spec| Ok(Request::Nat(defaults.masquerade(spec)?, HostFacts::default()))),
             block.as_ref().map(|spec| defaults.block(spec)),
             unblock.as_ref().map(parse_unblock),
             never_block.as_ref().map(parse_never_block),
@@ -263,7 +267,9 @@ impl Defaults<'_> {
             }
         }
         let forwards = spec.port_forward.iter().map(|nat| self.port_forwards(nat));
-        batch.nat = forwards.chain(spec.masquerade.iter().map(|nat| self.masquerade(nat))).collect::<Result<_, _>>()?;
+        batch.nat = forwards
+            .chain(spec.masquerade.iter().map(|nat| self.masquerade(nat)))
+            .collect::<Result<_, _>>()?;
         if batch.nat.iter().any(|nat| nat.removes) {
             return Err("with excludes remove".to_owned());
         }
@@ -362,13 +368,19 @@ impl Defaults<'_> {
     }
 
     fn port_forwards(self, spec: &NatSpec) -> Result<NatRules, String> {
-        let rules = nat::parse::port_forwards(spec, &ports(&spec.ports)?, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
+        let rules = nat::parse::port_forwards(
+            spec,
+            &ports(&spec.ports)?,
+            &self.translating_hosts(spec)?,
+            self.end(spec.for_seconds, 1)?,
+        )?;
 
         nat_rules(spec, rules)
     }
 
     fn masquerade(self, spec: &NatSpec) -> Result<NatRules, String> {
-        let rule = nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
+        let rule =
+            nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
 
         nat_rules(spec, vec![rule])
     }
@@ -379,7 +391,10 @@ impl Defaults<'_> {
         };
 
         if !at.nets.is_empty() || !at.sites.is_empty() {
-            return Err("--at takes only hosts, labels and `all`. A forward applies at all addresses of its hosts".to_owned());
+            return Err(
+                "--at takes only hosts, labels and `all`. A forward applies at all addresses of its hosts"
+                    .to_owned(),
+            );
         }
         Ok(if at.all || at.is_anywhere() { Peers { all: true, ..Peers::default() } } else { at })
     }
@@ -443,7 +458,9 @@ fn nat_rules(spec: &NatSpec, rules: Vec<nat::rule::NatRule>) -> Result<NatRules,
 
 fn check_comment(comment: Option<&str>) -> Result<(), String> {
     if comment.is_some_and(|comment| comment_text(comment) != comment) {
-        return Err(format!("--comment must be one line of at most {COMMENT_MAX} characters, without control characters"));
+        return Err(format!(
+            "--comment must be one line of at most {COMMENT_MAX} characters, without control characters"
+        ));
     }
     Ok(())
 }
@@ -476,8 +493,18 @@ fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
 }
 
 fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), String> {
-    let SyncLine { number: line, protect, unprotect, allow, deny, port_forward, masquerade, block } = spec.clone();
-    let spec = CommandSpec { protect, unprotect, allow, deny, port_forward, masquerade, block, ..CommandSpec::default() };
+    let SyncLine { number: line, protect, unprotect, allow, deny, port_forward, masquerade, block } =
+        spec.clone();
+    let spec = CommandSpec {
+        protect,
+        unprotect,
+        allow,
+        deny,
+        port_forward,
+        masquerade,
+        block,
+        ..CommandSpec::default()
+    };
     let request = Request::parse(&spec, Defaults { host: None, now })
         .map_err(|why| why.replace(NO_SOCKET, "a line must mean the same on every host"))?;
     if request.end().is_some() {

@@ -57,9 +57,13 @@ pub fn nat_arguments(verb: &str, rule: &NatSpec) -> Vec<String> {
     let mut words = vec![verb.to_owned()];
     words.extend((!rule.ports.is_empty()).then(|| rule.ports.join(",")));
 
-    for (flag, values) in
-        [("--to", &rule.to), ("--on", &rule.on), ("--out-on", &rule.out_on), ("--from", &rule.from), ("--at", &rule.at)]
-    {
+    for (flag, values) in [
+        ("--to", &rule.to),
+        ("--on", &rule.on),
+        ("--out-on", &rule.out_on),
+        ("--from", &rule.from),
+        ("--at", &rule.at),
+    ] {
         words.extend(values.iter().flat_map(|values| [flag.to_owned(), values.join(",")]));
     }
     words.extend(rule.masquerade.then(|| "--masquerade".to_owned()));

@@ -19,7 +19,8 @@ pub const NAT_SOURCES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 200;
 
 /// The IPv6 addresses that can be masqueraded. All others are routed without NAT.
-pub const PRIVATE_IPV6: IpNet = IpNet::new_assert(IpAddr::V6(std::net::Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0)), 7);
+pub const PRIVATE_IPV6: IpNet =
+    IpNet::new_assert(IpAddr::V6(std::net::Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0)), 7);
 
 kind! {
     /// Forwards a port, or masquerades connections, and allows exactly that traffic on a protected host. The commands port-forward
@@ -47,10 +48,16 @@ impl Definition for NatPolicy {
         if spec.selector.trim().is_empty() {
             checker.required("spec.selector", "name the hosts that translate, or write all()");
         } else {
-            checker.selector_without_global("spec.selector", &spec.selector, "must select hosts by their labels");
+            checker.selector_without_global(
+                "spec.selector",
+                &spec.selector,
+                "must select hosts by their labels",
+            );
         }
         if let Some(end) = self.metadata.annotations.get(EXPIRES) {
-            checker.text(&format!("metadata.annotations[{EXPIRES}]"), end, |text| text.parse::<Time>().map(drop));
+            checker.text(&format!("metadata.annotations[{EXPIRES}]"), end, |text| {
+                text.parse::<Time>().map(drop)
+            });
         }
 
         checker.unique_texts("spec.from", &spec.from, is_exact_net);
@@ -129,7 +136,10 @@ impl PortForwardSpec {
 
         let Some(address) = &self.to_address else {
             if self.to_port.is_none() || self.masquerade {
-                checker.required("spec.portForward.toAddress", "a forward to the host itself needs toPort, and no masquerade");
+                checker.required(
+                    "spec.portForward.toAddress",
+                    "a forward to the host itself needs toPort, and no masquerade",
+                );
             }
             return;
         };
@@ -142,12 +152,18 @@ impl PortForwardSpec {
 impl MasqueradeSpec {
     fn check(&self, checker: &mut Checker, spec: &NatPolicySpec) {
         if self.out_on.is_empty() {
-            checker.required("spec.masquerade.outOn", "name the interfaces at which the connections leave, or write *");
+            checker.required(
+                "spec.masquerade.outOn",
+                "name the interfaces at which the connections leave, or write *",
+            );
         }
         check_interfaces(checker, "spec.masquerade.outOn", &self.out_on);
 
         if spec.from.is_empty() && spec.on.is_empty() {
-            checker.required("spec.on", "name the clients with from or on, because everybody could use the host as a relay");
+            checker.required(
+                "spec.on",
+                "name the clients with from or on, because everybody could use the host as a relay",
+            );
         }
         for (index, net) in spec.sources().into_iter().enumerate() {
             if let Err(why) = check_masqueraded(net) {
@@ -163,8 +179,14 @@ pub fn check_target(address: IpAddr, sources: &[IpNet]) -> Result<(), String> {
     let is_broadcast = address == std::net::Ipv4Addr::BROADCAST;
 
     if address.is_loopback() {
-        Err("cannot be reached from the network; for a port of the host itself, leave the address out".to_owned())
-    } else if address.is_unspecified() || address.is_multicast() || is_broadcast || is_link_local || address != address.to_canonical() {
+        Err("cannot be reached from the network; for a port of the host itself, leave the address out"
+            .to_owned())
+    } else if address.is_unspecified()
+        || address.is_multicast()
+        || is_broadcast
+        || is_link_local
+        || address != address.to_canonical()
+    {
         Err("must be the routed address of one machine".to_owned())
     } else if sources.iter().any(|net| net.addr().is_ipv4() != address.is_ipv4()) {
         Err("must have the IP version of all clients, because NAT cannot change the version".to_owned())
@@ -178,12 +200,16 @@ pub fn check_masqueraded(net: IpNet) -> Result<(), String> {
     if net.addr().is_ipv4() || PRIVATE_IPV6.contains(&net) {
         return Ok(());
     }
-    Err(format!("only private IPv6 addresses ({PRIVATE_IPV6}) are masqueraded, because public ones need no NAT"))
+    Err(format!(
+        "only private IPv6 addresses ({PRIVATE_IPV6}) are masqueraded, because public ones need no NAT"
+    ))
 }
 
 fn check_interfaces(checker: &mut Checker, path: &str, patterns: &[String]) {
     checker.at_most(path, patterns.len(), PATTERNS_MAX, "use a prefix such as wg*");
-    checker.unique_texts(path, patterns, |pattern| if pattern == ANY { Ok(()) } else { name::interface_pattern(pattern) });
+    checker.unique_texts(path, patterns, |pattern| {
+        if pattern == ANY { Ok(()) } else { name::interface_pattern(pattern) }
+    });
 }
 
 fn nat_name(text: &str) -> Result<(), String> {

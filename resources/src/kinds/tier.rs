@@ -2,12 +2,12 @@
 
 use serde_json::{Map, Value};
 
-use crate::protection::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use super::{
     Definition,
     definition::{Cell, KindInfo, NAME, Writers, always},
     kind,
 };
+use crate::protection::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use crate::{
     number,
     schema::{object, string_enum},

@@ -11,8 +11,8 @@ use crate::packet::TCP;
 use crate::protection::{FORWARD_TIER, PROTECTED};
 use crate::rule::options::RuleOptions;
 use crate::{
-    Action, AnyResource, EntityRule, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Port, Protocol,
-    ProtocolName, ResourceKey, Rule,
+    Action, AnyResource, EntityRule, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Port,
+    Protocol, ProtocolName, ResourceKey, Rule,
 };
 
 /// The beginning of the name of such a policy. The name of the NatPolicy follows.
@@ -66,12 +66,19 @@ fn rules(nat: &Nat, family: Family) -> Vec<Rule> {
 
     match &nat.action {
         NatAction::Masquerade(out_on) => {
-            vec![Rule { destination: EntityRule { interfaces: out_on.clone(), ..EntityRule::default() }, ..rule }]
+            vec![Rule {
+                destination: EntityRule { interfaces: out_on.clone(), ..EntityRule::default() },
+                ..rule
+            }]
         }
         NatAction::Forward(forward) => {
             let ports = vec![Port::Range { min: *forward.ports.start(), max: *forward.ports.end() }];
             let with_protocol = |number: &u8| Rule {
-                protocol: Some(Protocol::Name(if *number == TCP { ProtocolName::Tcp } else { ProtocolName::Udp })),
+                protocol: Some(Protocol::Name(if *number == TCP {
+                    ProtocolName::Tcp
+                } else {
+                    ProtocolName::Udp
+                })),
                 destination: EntityRule { ports: ports.clone(), ..EntityRule::default() },
                 ..rule.clone()
             };

@@ -97,7 +97,11 @@ impl Nat {
 
     /// The clients of one IP version. Empty if the NAT is not for that version.
     pub fn clients(&self, family: Family) -> Vec<IpNet> {
-        if self.forward().and_then(|forward| forward.address).is_some_and(|to| Family::of_address(to) != family) {
+        if self
+            .forward()
+            .and_then(|forward| forward.address)
+            .is_some_and(|to| Family::of_address(to) != family)
+        {
             return Vec::new();
         }
 
@@ -169,7 +173,9 @@ impl PortForward {
     pub fn shares_port_with(&self, other: &PortForward) -> bool {
         let first = *self.ports.start().max(other.ports.start());
 
-        self.protocols.iter().any(|protocol| self.has_port(*protocol, first) && other.has_port(*protocol, first))
+        self.protocols
+            .iter()
+            .any(|protocol| self.has_port(*protocol, first) && other.has_port(*protocol, first))
     }
 
     /// The target as `--to` takes it: `10.0.0.5`, `[fd00::5]:80` or `:8080`.

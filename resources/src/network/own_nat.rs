@@ -33,7 +33,8 @@ impl HostNetwork {
     pub fn forwards_packet(&self, packet: &Packet) -> bool {
         let source = packet.source.ip();
 
-        self.forwards(source) || (source.is_ipv4() && (self.forward_of(packet).is_some() || self.is_masqueraded(packet)))
+        self.forwards(source)
+            || (source.is_ipv4() && (self.forward_of(packet).is_some() || self.is_masqueraded(packet)))
     }
 
     /// The source that our NAT gives to a packet. `None` if the source stays.
@@ -43,7 +44,8 @@ impl HostNetwork {
     pub fn translated_source(&self, packet: &Packet) -> Option<IpAddr> {
         let leaving = packet.path.interface(InterfaceSide::Leaving)?;
         let arriving = packet.path.interface(InterfaceSide::Arriving);
-        let hides_client = |forward: &PortForward| forward.masquerades || arriving.is_none_or(|name| name == leaving);
+        let hides_client =
+            |forward: &PortForward| forward.masquerades || arriving.is_none_or(|name| name == leaving);
         if !self.forward_of(packet).is_some_and(hides_client) && !self.is_masqueraded(packet) {
             return None;
         }
@@ -55,7 +57,9 @@ impl HostNetwork {
     /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs
     /// IPv6 only if that interface has a private IPv6 address.
     pub fn lacks_ipv6_forwarding(&self, nat: &Nat) -> bool {
-        let has_client = |(name, net): (&str, ipnet::IpNet)| net.addr().is_ipv6() && nat.has_client(Some(name), net.addr());
+        let has_client = |(name, net): (&str, ipnet::IpNet)| {
+            net.addr().is_ipv6() && nat.has_client(Some(name), net.addr())
+        };
         let is_meant = nat.forward().is_some() || !nat.from.is_empty() || self.links().any(has_client);
 
         !self.forwards_ipv6 && nat.needs_forwarding(Family::V6) && is_meant
@@ -67,7 +71,13 @@ impl HostNetwork {
             return None;
         }
 
-        nat::forward_for(&self.own_nat, arriving, packet.source.ip(), packet.protocol, packet.destination.port())
+        nat::forward_for(
+            &self.own_nat,
+            arriving,
+            packet.source.ip(),
+            packet.protocol,
+            packet.destination.port(),
+        )
     }
 
     fn is_masqueraded(&self, packet: &Packet) -> bool {
@@ -89,12 +99,14 @@ impl HostNetwork {
         }
 
         let kept = kept.iter().filter(|port| forward.has_port(TCP, **port));
-        let unless = Vec::from_iter(
-            kept.map(|port| vec![NatCondition::Protocols(vec![TCP]), NatCondition::Ports(vec![(*port, *port)])]),
-        );
+        let unless =
+            Vec::from_iter(kept.map(|port| {
+                vec![NatCondition::Protocols(vec![TCP]), NatCondition::Ports(vec![(*port, *port)])]
+            }));
 
         let remote = forward.address.filter(|to| !self.is_own(*to));
-        let interface = remote.map(|to| self.leaving(None, to, to).first().copied().unwrap_or(ANY).to_owned());
+        let interface =
+            remote.map(|to| self.leaving(None, to, to).first().copied().unwrap_or(ANY).to_owned());
         let target = Some(NatTarget { address: forward.address, port: forward.port, interface });
 
         let rule = NatRule { table: OWN_NAT_TABLE.to_owned(), conditions, unless, target };

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
-use crate::host::other_firewalls::{DOCKER, LIBVIRT};
 use super::host::{HostNetwork, Interface};
 use super::resolvers::RESOLVERS_MAX;
 use super::routing::{Route, RouteKind, Routing};
 use crate::address::Family;
+use crate::host::other_firewalls::{DOCKER, LIBVIRT};
 use crate::{REPORTED_ADDRESSES_MAX, is_visible_to_others};
 
 /// Upper limit for the interfaces of a host. Those with an address are preferred.
@@ -65,7 +65,11 @@ impl HostNetwork {
             forwards_ipv6: self.forwards_ipv6,
             nat: self.nat.clone(),
             own_nat: Vec::new(),
-            forward_filters: [DOCKER, LIBVIRT].map(str::to_owned).into_iter().filter(|name| self.forward_filters.contains(name)).collect(),
+            forward_filters: [DOCKER, LIBVIRT]
+                .map(str::to_owned)
+                .into_iter()
+                .filter(|name| self.forward_filters.contains(name))
+                .collect(),
             lacks_queue: self.lacks_queue,
             other_firewalls: self
                 .other_firewalls

@@ -105,7 +105,8 @@ impl Known {
 
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
-        let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy]);
+        let (reader, kinds) =
+            (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy]);
         let (revision, keys) =
             registry.bans().changed_others(reader, &kinds, self.revision, &self.objects)?;
         for key in keys {

@@ -228,14 +228,22 @@ async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHo
     let (name, reader) = (api.options.node_name.clone(), api.registry.reader().clone());
     let read = move || {
         let network = own_network::read(&reader, &name).ok()?.summary();
-        let listening = if needs_listeners || !network.nat.is_empty() { listeners::ports().ok()? } else { BTreeSet::new() };
+        let listening = if needs_listeners || !network.nat.is_empty() {
+            listeners::ports().ok()?
+        } else {
+            BTreeSet::new()
+        };
         Some(Box::new(OwnHost { name, network, listening }))
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }
 
 /// Asks these hosts for their SSH ports, which no forward may take. A viewer, who can only compare a file, gets the stored ports.
-async fn facts_for_nat(api: &Api, call: &Call<'_>, mut hosts: BTreeSet<String>) -> Result<HostFacts, ApiError> {
+async fn facts_for_nat(
+    api: &Api,
+    call: &Call<'_>,
+    mut hosts: BTreeSet<String>,
+) -> Result<HostFacts, ApiError> {
     let members = api.cluster().records.members_local()?;
     hosts.retain(|host| members.iter().any(|member| member.name == *host));
 

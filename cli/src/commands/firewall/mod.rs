@@ -1,5 +1,5 @@
-//! The commands that need no manifest. [`protect`], [`rule`] and [`block`] turn their arguments into a Command, and [`send`] lets the
-//! node plan and write it. For a node that is too old for that, [`older_node`] runs the same planner here, on a [`remote_source`].
+//! The commands that need no manifest. [`protect`], [`rule`], [`nat`] and [`block`] turn their arguments into a Command, and [`send`]
+//! lets the node plan and write it. For a node that is too old for that, [`older_node`] runs the same planner here, on a [`remote_source`].
 //!
 //! [`status`] only reads. [`list`] reads what the user has downloaded, and [`import`] another firewall.
 //! [`rules_file`] has `export` and `sync`, and [`report`] lists the open ports of all hosts for an audit.
@@ -11,6 +11,7 @@ pub(super) mod flows;
 pub(super) mod import;
 pub(super) mod list;
 mod name_check;
+pub(super) mod nat;
 mod older_node;
 mod profile_rules;
 pub(super) mod protect;

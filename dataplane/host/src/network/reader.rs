@@ -1,8 +1,8 @@
 //! Reads the network of this host. It lists the interfaces and the routes again only after the kernel has announced a change.
 
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
 use std::io;
+use std::os::fd::OwnedFd;
 
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::{HostNetwork, Interface};
@@ -50,7 +50,8 @@ impl NetworkReader {
         if self.is_outdated {
             self.read_interfaces()?;
             self.network.routing = routing::read(&self.network, &self.names)?;
-            self.network.forwards_ipv4 = self.names.values().any(|name| forwarding::of(name) == Forwarding::On);
+            self.network.forwards_ipv4 =
+                self.names.values().any(|name| forwarding::of(name) == Forwarding::On);
             self.network.forwards_ipv6 = forwarding::is_on_for_ipv6();
             self.is_outdated = false;
         }

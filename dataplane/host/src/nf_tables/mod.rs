@@ -3,7 +3,7 @@
 
 mod nat_expressions;
 mod nat_rules;
-mod other_tables;
+pub(crate) mod other_tables;
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -135,7 +135,11 @@ fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
         4 => HookPoint::Postrouting,
         _ => return None,
     };
-    Hook::of_type(&text(chain.attribute(CHAIN_TYPE)?), point, be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed())
+    Hook::of_type(
+        &text(chain.attribute(CHAIN_TYPE)?),
+        point,
+        be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed(),
+    )
 }
 
 /// A rule and the name of its chain.

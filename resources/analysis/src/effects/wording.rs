@@ -185,7 +185,8 @@ impl Wording<'_> {
     /// A policy by its command, if it has one.
     fn quoted(&self, policy: &ResourceKey) -> String {
         let of_nat = || {
-            let object = self.object(policy).filter(|object| object.meta().name.starts_with(admission::PREFIX))?;
+            let object =
+                self.object(policy).filter(|object| object.meta().name.starts_with(admission::PREFIX))?;
             object.meta().annotations.get(COMMAND).cloned()
         };
 

@@ -178,7 +178,12 @@ impl ClusterPolicy {
             return BTreeSet::new();
         }
 
-        self.settings(node).failsafe_inbound.iter().filter(|open| open.protocol == TCP).map(|open| open.port).collect()
+        self.settings(node)
+            .failsafe_inbound
+            .iter()
+            .filter(|open| open.protocol == TCP)
+            .map(|open| open.port)
+            .collect()
     }
 
     /// The settings of a host.
@@ -218,8 +223,10 @@ fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
 
 /// Whether the prepared form of a policy can depend on this object.
 fn affects_other_policies(key: &ResourceKey) -> bool {
-    let is_unrelated =
-        matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest | Kind::ClusterAccess | Kind::NatPolicy);
+    let is_unrelated = matches!(
+        key.kind,
+        Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest | Kind::ClusterAccess | Kind::NatPolicy
+    );
     !is_unrelated && !POLICY_KINDS.contains(&key.kind)
 }
 

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_planner::as_command;
-use appliance_resources::nat::Nat;
-use appliance_resources::{Kind, ResourceKey};
 use appliance_resources::blocks;
 use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
+use appliance_resources::nat::Nat;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{PROTECTED, SSH_PORT};
-use appliance_resources::{EnforcementState, Kind};
+use appliance_resources::{EnforcementState, Kind, ResourceKey};
 use serde::{Deserialize, Serialize};
 
 use super::exemptions::Exemptions;

@@ -14,8 +14,8 @@ use appliance_resources::rule::domain;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::tracer::Tracer;
 use super::service::Service;
+use crate::tracer::Tracer;
 
 /// Upper limit for the listening ports of a host, and for the published ones. One rule can publish thousands.
 const SERVICES_MAX: usize = 250;

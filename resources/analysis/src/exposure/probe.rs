@@ -181,7 +181,8 @@ impl<'a> Probe<'a> {
             packets.extend(self.all_translated.receive(interface, message, client, destination).packets);
         }
         packets.retain(|packet| {
-            matches!(packet.path, Path::In { .. }) || (network.forwards_packet(packet) && !is_link_local(client))
+            matches!(packet.path, Path::In { .. })
+                || (network.forwards_packet(packet) && !is_link_local(client))
         });
         packets
     }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use appliance_resources::address::Family;
 use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::domain;
@@ -248,7 +249,8 @@ fn publishes_at(network: &HostNetwork, address: IpAddr) -> bool {
 fn connects(network: &HostNetwork, source: IpAddr, destination: IpAddr) -> bool {
     let arriving = network.arriving(source, destination);
     let leaving = network.leaving(arriving.first().copied(), source, destination);
-    let forwards = network.forwards(source) || network.own_nat.iter().any(|nat| nat.needs_forwarding(Family::of_address(source)));
+    let forwards = network.forwards(source)
+        || network.own_nat.iter().any(|nat| nat.needs_forwarding(Family::of_address(source)));
 
     forwards && !arriving.is_empty() && !leaving.is_empty() && arriving != leaving
 }

@@ -34,7 +34,8 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
             from == to && network.interfaces.get(from).is_some_and(|interface| interface.kind == "bridge");
         if !network.forwards_packet(packet) && !is_bridged {
             let family = Family::of_address(source);
-            let exception = if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
+            let exception =
+                if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
             notes.push(format!(
                 "{node} does not forward {family}{exception}, so the packet is lost whatever the policy says"
             ));

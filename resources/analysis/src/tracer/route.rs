@@ -241,7 +241,8 @@ impl<'t, 'q> Search<'t, 'q> {
         let is_local = self.is_own(node, destination.ip()) && !destination.ip().is_loopback();
 
         let protocol = self.question.message.protocol;
-        Arrival { interface: Some(LOOPBACK), protocol, source: self.source_at(node), destination, is_local }.translate(own)
+        Arrival { interface: Some(LOOPBACK), protocol, source: self.source_at(node), destination, is_local }
+            .translate(own)
     }
 
     /// The ways through a host to the destination `last`. `target` is that of the rule that has translated it.
@@ -286,7 +287,8 @@ impl<'t, 'q> Search<'t, 'q> {
 
     /// The source of the packet at the next host. A question with an address asks about packets that have it.
     fn source_at(&self, node: &str) -> IpAddr {
-        let translated = |hop: &Hop<'_>| self.tracer.network(hop.node)?.translated_source(&hop.evaluation.request.packet);
+        let translated =
+            |hop: &Hop<'_>| self.tracer.network(hop.node)?.translated_source(&hop.evaluation.request.packet);
         if let Some(source) = self.hops.iter().rev().find_map(translated) {
             return source;
         }

@@ -95,7 +95,8 @@ impl Tracer {
         let (from, to, mut notes) = (sender.node, receiver.node, Vec::new());
         let source = receiver.evaluation.request.packet.source.ip();
         let is_translated = |hop: &Hop<'_>| {
-            self.network(hop.node).is_some_and(|network| network.translated_source(&hop.evaluation.request.packet).is_some())
+            self.network(hop.node)
+                .is_some_and(|network| network.translated_source(&hop.evaluation.request.packet).is_some())
         };
         if route.hops.iter().any(is_translated) {
             return notes;

@@ -91,13 +91,20 @@ impl Topology {
     }
 
     pub(super) fn add_own_nat(&mut self, policy: &ClusterPolicy) {
-        let with_nat = |member: &Member| Some((member.name.clone(), self.with_own_nat(&member.name, &member.network, policy)?));
+        let with_nat = |member: &Member| {
+            Some((member.name.clone(), self.with_own_nat(&member.name, &member.network, policy)?))
+        };
 
         self.translating = self.members.values().filter_map(with_nat).collect();
     }
 
     /// `None` if the host has no NAT of ours.
-    pub(super) fn with_own_nat(&self, node: &str, network: &HostNetwork, policy: &ClusterPolicy) -> Option<HostNetwork> {
+    pub(super) fn with_own_nat(
+        &self,
+        node: &str,
+        network: &HostNetwork,
+        policy: &ClusterPolicy,
+    ) -> Option<HostNetwork> {
         let nat = policy.nat_of(node);
         if nat.is_empty() {
             return None;

@@ -149,6 +149,8 @@ pub(crate) enum Target {
     Jump(String),
     Goto(String),
     Translate(Translation),
+    /// Masquerading without options.
+    Masquerade,
     /// SNAT, a mark or the like. It decides nothing, and must go on after the switch.
     Modify,
     Unknown,

@@ -221,6 +221,7 @@ impl<'a> Parser<'a> {
                 self.value(&["--to-ports", "--to-port", "--to"]).unwrap_or_default()
             ))?,
             "CT" if self.flag(&["--notrack"]).is_some() => Target::Unknown,
+            "MASQUERADE" if self.flag(&["--to-ports", "--random", "--random-fully"]).is_none() => Target::Masquerade,
             _ if is_among(name, MODIFYING) => Target::Modify,
             _ => Target::Jump(name.to_owned()),
         })

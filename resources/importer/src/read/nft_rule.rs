@@ -48,6 +48,7 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
         }
         "vmap" => return verdict_map(&expression("key")?, &expression("data")?, matcher),
         "counter" | "log" | "mangle" => Rule::default(),
+        "masquerade" if content.is_null() => then(Target::Masquerade),
         "snat" | "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
         "limit" => when(vec![rate(content, true)?]),
         "meter" => meter(&content["key"], &content["stmt"], family)?,

@@ -1,18 +1,21 @@
-//! The rules that we do not replace: NAT, marks and the like. They become scripts that load on their own.
+//! The rules that we do not replace: SNAT, marks and the like. They become scripts that load on their own.
 
 use std::collections::BTreeSet;
 
 use appliance_resources::host::other_firewalls::owner_of;
 
-use crate::model::firewall::{Rule, Table, Target};
+use crate::model::firewall::{Origin, Rule, Table, Target};
 use crate::read::nft_script::by_names;
 
 /// The end of the name of a saved table of nftables.
 pub(super) const SUFFIX: &str = "_kept";
 
+/// The NAT rules that have become commands.
+type Converted<'a> = BTreeSet<&'a Origin>;
+
 /// The input for `iptables-restore --noflush`. Empty if the table has no such rules.
-pub(super) fn of_iptables(table: &Table) -> String {
-    let chains = modifying_chains(&[table]);
+pub(super) fn of_iptables(table: &Table, converted: &Converted<'_>) -> String {
+    let chains = modifying_chains(&[table], converted);
     if chains.is_empty() {
         return String::new();
     }
@@ -21,7 +24,7 @@ pub(super) fn of_iptables(table: &Table) -> String {
         if chain.base.is_none() {
             declarations += &format!(":{name} - [0:0]\n");
         }
-        for rule in chain.rules.iter().filter(|rule| rule.owner.is_none()) {
+        for rule in chain.rules.iter().filter(|rule| rule.owner.is_none() && !converted.contains(&*rule.origin)) {
             let is_kept = match &rule.target {
                 Target::Jump(to) | Target::Goto(to)
                     if table.chains.contains_key(to) || owner_of(to).is_some() =>
@@ -42,8 +45,8 @@ pub(super) fn of_iptables(table: &Table) -> String {
 }
 
 /// A table for `nft -f`, from the parts of one table for both IP versions. Empty if it has no such rules.
-pub(super) fn of_nft(parts: &[&Table], listing: &str) -> String {
-    let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts));
+pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted<'_>) -> String {
+    let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts, converted));
     let is_below_ip = parts[0].chains.is_empty();
     if modifying.is_empty() && !is_below_ip {
         return String::new();
@@ -51,6 +54,7 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str) -> String {
     let rules = || parts.iter().flat_map(|table| table.rules());
     let ends = |rule: &&Rule| {
         rule.owner.is_some()
+            || converted.contains(&*rule.origin)
             || (matches!(rule.target, Target::Deny { .. }) && !rule.origin.text.contains("vmap"))
     };
     let omitted: BTreeSet<u64> = rules().filter(ends).filter_map(|rule| rule.handle).collect();
@@ -83,7 +87,7 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str) -> String {
 }
 
 /// The chains from which a packet can reach such a rule.
-fn modifying_chains<'a>(parts: &[&'a Table]) -> BTreeSet<&'a str> {
+fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted<'_>) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     loop {
         let count = found.len();
@@ -92,7 +96,7 @@ fn modifying_chains<'a>(parts: &[&'a Table]) -> BTreeSet<&'a str> {
                 let is_nat = table.name.rsplit(' ').next() == Some("nat")
                     || chain.base.is_some_and(|base| base.is_nat);
                 let modifies = |rule: &Rule| match &rule.target {
-                    Target::Modify | Target::Translate(_) => true,
+                    Target::Modify | Target::Masquerade | Target::Translate(_) => !converted.contains(&*rule.origin),
                     Target::Jump(to) | Target::Goto(to) if table.chains.contains_key(to) => {
                         found.contains(to.as_str())
                     }

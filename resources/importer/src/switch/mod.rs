@@ -6,7 +6,7 @@
 mod denials;
 mod kept;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use appliance_planner::text::quoted;
@@ -15,6 +15,7 @@ use appliance_resources::network::HostNetwork;
 
 use crate::model::firewall::{Backend, Firewall, Rule, Table};
 use crate::read::system::{Input, System};
+use crate::translate::ConvertedNat;
 
 const UNIT: &str = "appliance-nat.service";
 
@@ -40,18 +41,19 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// The files with the NAT rules, without steps.
-    pub fn new(firewall: &Firewall, folder: &Path) -> Switch {
+    /// The files with the NAT rules, without steps. They lack the rules that commands have replaced.
+    pub fn new(firewall: &Firewall, converted: &[ConvertedNat], folder: &Path) -> Switch {
+        let converted = &BTreeSet::from_iter(converted.iter().map(|nat| &nat.origin));
         let mut switch = Switch { folder: folder.to_owned(), ..Switch::default() };
         for parts in firewall.tables.chunk_by(|one, next| one.backend == next.backend) {
             let (program, text) = match &parts[0].backend {
                 Backend::Iptables(program) => {
-                    (program.as_str(), parts.iter().map(kept::of_iptables).collect())
+                    (program.as_str(), parts.iter().map(|table| kept::of_iptables(table, converted)).collect())
                 }
                 Backend::Nft(listing) if is_replaced(firewall, &parts[0]) || is_kept(firewall, &parts[0]) => {
-                    ("nft", kept::of_nft(&Vec::from_iter(parts), listing))
+                    ("nft", kept::of_nft(&Vec::from_iter(parts), listing, converted))
                 }
-                Backend::Shared(listing) => ("nft", kept::of_nft(&Vec::from_iter(parts), listing)),
+                Backend::Shared(listing) => ("nft", kept::of_nft(&Vec::from_iter(parts), listing, converted)),
                 Backend::Nft(_) => continue,
             };
             if !text.is_empty() {

@@ -13,6 +13,7 @@ use appliance_resources::rule::interface::PATTERNS_MAX;
 use super::decision::{Decision, Decisions, Direction, Verdict};
 use super::host::Findings;
 use super::lists::{Addresses, Lists, is_negation};
+use super::nat::Conversion;
 use super::services;
 use super::walk::Route;
 use crate::model::addresses::multicast;
@@ -48,6 +49,7 @@ impl Commands {
         &mut self,
         decisions: Vec<Decision>,
         route: &Route<'_>,
+        nat: &Conversion,
         findings: &mut Findings,
     ) -> Vec<Decision> {
         let Route { family, direction, .. } = *route;
@@ -66,6 +68,8 @@ impl Commands {
             }
             if is_command { taken.push(decision) } else { ordered.push(decision) }
         }
+        taken.retain(|decision| decision.verdict != Verdict::ALLOW || !nat.admits(direction, family, &decision.packets));
+
         let mut extended = self.clone();
         taken.iter().rev().for_each(|decision| extended.add(decision, family, direction));
         if extended.all.len() > COMMANDS_MAX {

@@ -43,6 +43,7 @@ pub(super) enum Verdict {
     Throttle(Limit),
     Return(Option<Limit>),
     Translate(Translation),
+    Masquerade,
     Unknown,
 }
 

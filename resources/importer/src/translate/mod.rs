@@ -4,7 +4,8 @@
 //! 2. [`published`] adds those for DNAT, and [`differences`] makes the intended changes.
 //! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing. It lets
 //!    [`narrow`] reduce the end of a zone to the packets that a later rule would allow.
-//! 4. [`commands`] takes what needs no order, and the rest is [`ordered`].
+//! 4. [`nat`] converts the NAT rules that our commands can express.
+//! 5. [`commands`] takes what needs no order, and the rest is [`ordered`].
 
 mod blocks;
 mod commands;
@@ -15,6 +16,7 @@ pub(crate) mod host;
 mod lists;
 mod merge;
 mod narrow;
+mod nat;
 mod ordered;
 mod published;
 mod services;
@@ -29,6 +31,8 @@ use self::commands::Commands;
 use self::decision::{Decision, Direction, Verdict};
 use self::host::{Findings, Host};
 use self::lists::Lists;
+pub use self::nat::ConvertedNat;
+use self::nat::{Conversion, Filter};
 use self::published::Published;
 use self::walk::Route;
 use crate::model::firewall::Firewall;
@@ -45,6 +49,8 @@ pub struct Import {
     pub protect: ProtectSpec,
     /// The rules.
     pub batch: BatchSpec,
+    /// The NAT rules that the batch replaces.
+    pub nat: Vec<ConvertedNat>,
     /// Where the result differs from the other firewall, as sentences.
     pub differences: Vec<String>,
     /// Whether the other firewall denies the connections to the host that no rule names.
@@ -53,7 +59,17 @@ pub struct Import {
 
 /// Fails if a rule is not understood and can change a verdict.
 pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
-    let (mut findings, mut filters_incoming) = (Findings::default(), false);
+    translate_with(firewall, host, refuse_unknown)
+}
+
+/// The NAT rules that an import converts, whichever unknown rules it has skipped.
+pub fn convertible_nat(firewall: &Firewall, host: &Host) -> Vec<ConvertedNat> {
+    translate_with(firewall, host, |_| Ok(())).map(|import| import.nat).unwrap_or_default()
+}
+
+fn translate_with(firewall: &Firewall, host: &Host, check: fn(&Findings) -> Result<(), String>) -> Result<Import, String> {
+    let mut findings = Findings::default();
+    let mut filters_incoming = false;
     let mut all: [[Vec<Decision>; 2]; 3] = Default::default();
     for family in Family::ALL {
         let route = |direction| Route::of_all(host, family, direction);
@@ -73,12 +89,13 @@ pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
             all[direction as usize][family as usize] = [first, decisions].concat();
         }
     }
-    refuse_unknown(&findings)?;
+    check(&findings)?;
     differences::note_owners(firewall, &mut findings);
-    let (protect, batch) = express(all, firewall, host, &mut findings)?;
+    let (protect, batch, nat) = express(all, firewall, host, &mut findings)?;
     Ok(Import {
         protect,
         batch,
+        nat,
         differences: findings.notes.into_iter().chain(differences::general(firewall, host)).collect(),
         filters_incoming,
     })
@@ -89,7 +106,7 @@ fn express(
     firewall: &Firewall,
     host: &Host,
     findings: &mut Findings,
-) -> Result<(ProtectSpec, BatchSpec), String> {
+) -> Result<(ProtectSpec, BatchSpec, Vec<ConvertedNat>), String> {
     let [incoming, _, forwarded] = &mut all;
     let mut batch = BatchSpec {
         to: host.to.clone(),
@@ -99,19 +116,32 @@ fn express(
     let mut protect = ProtectSpec::default();
     let failsafe = ssh::choose_clients(incoming, host, &mut protect, findings);
 
-    let (mut commands, mut lists) = (Commands::default(), Lists::new(host.to.clone()));
-    for (direction, mut both) in DIRECTIONS.into_iter().zip(all) {
+    let mut filters: [[Filter; 2]; 3] = Default::default();
+    for (direction, both) in DIRECTIONS.into_iter().zip(all) {
         let is_closed = direction == Direction::Incoming
             || both.iter().any(|decisions| decisions.last().is_some_and(Decision::denies));
-        let (usual, state) = if is_closed { (Verdict::DROP, "closed") } else { (Verdict::ALLOW, "open") };
-        for (family, decisions) in Family::ALL.into_iter().zip(&mut both) {
+        let usual = if is_closed { Verdict::DROP } else { Verdict::ALLOW };
+
+        for (family, decisions) in Family::ALL.into_iter().zip(both) {
             let route = Route::of_all(host, family, direction);
-            let mut needed = simplify::simplify(std::mem::take(decisions), &route, usual, findings)?;
+            let mut decisions = simplify::simplify(decisions, &route, usual, findings)?;
             if let (Direction::Incoming, Some(clients)) = (direction, &failsafe) {
-                clients.remove_rules(&mut needed, family);
+                clients.remove_rules(&mut decisions, family);
             }
-            *decisions = commands.take(needed, &route, findings);
+            filters[direction as usize][family as usize] = Filter { decisions, is_closed };
         }
+    }
+    let nat = Conversion::new(firewall, host, &filters, findings)?;
+
+    let mut commands = Commands::default();
+    let mut lists = Lists::new(host.to.clone());
+    for (direction, mut both) in DIRECTIONS.into_iter().zip(filters) {
+        let state = if both[0].is_closed { "closed" } else { "open" };
+        let both = Family::ALL.map(|family| {
+            let needed = std::mem::take(&mut both[family as usize].decisions);
+            commands.take(needed, &Route::of_all(host, family, direction), &nat, findings)
+        });
+
         let rules = ordered::rules(&both, direction, &mut lists);
         match direction {
             Direction::Incoming => batch.ingress = rules,
@@ -121,7 +151,11 @@ fn express(
     }
     commands.write(&firewall.service_names, &mut lists, &mut batch);
     batch.lists = lists.into_specs();
-    Ok((protect, batch))
+    for converted in &nat.converted {
+        batch.port_forward.extend_from_slice(&converted.port_forwards);
+        batch.masquerade.extend_from_slice(&converted.masquerades);
+    }
+    Ok((protect, batch, nat.converted))
 }
 
 fn refuse_unknown(findings: &Findings) -> Result<(), String> {

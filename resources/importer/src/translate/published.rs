@@ -70,10 +70,12 @@ impl Published {
         let mut denials = Decisions::default();
         for decision in hooks::decide(firewall, &route, findings)? {
             if decision.allows() && is_forwarded {
-                let ports = services::names(&decision.packets).unwrap_or_default().join(",");
-                findings.note(format!(
-                    "{ports} is published, and stays open at the addresses of this host. Ports that you publish later need `allow`."
-                ));
+                if nat.owner().is_some() {
+                    let ports = services::names(&decision.packets).unwrap_or_default().join(",");
+                    findings.note(format!(
+                        "{ports} is published, and stays open at the addresses of this host. Ports that you publish later need `allow`."
+                    ));
+                }
                 if !is_at_host {
                     findings.note(direct_access(nat));
                 }
@@ -106,7 +108,7 @@ pub(super) fn direct_access(nat: &Decision) -> String {
 }
 
 /// The packets that none of the earlier decisions has.
-fn remainder(
+pub(super) fn remainder(
     packets: &Packets,
     earlier: &Decisions,
     findings: &mut Findings,

@@ -158,7 +158,10 @@ impl<'a> Walk<'a> {
             kind,
         };
         let name = match &rule.target {
-            Target::Continue | Target::Modify => return Ok(Vec::new()),
+            Target::Masquerade if self.base.is_nat => return Ok(vec![decide(Verdict::Masquerade)]),
+            // This can be SNAT, after which a packet meets no further rule.
+            Target::Modify if self.base.is_nat && self.base.hook == Hook::Postrouting => return Ok(vec![decide(Verdict::Unknown)]),
+            Target::Continue | Target::Modify | Target::Masquerade => return Ok(Vec::new()),
             Target::Accept => return Ok(vec![decide(Verdict::ALLOW)]),
             Target::Return => return Ok(vec![decide(Verdict::Return(None))]),
             Target::Deny { rejects } if !self.base.is_nat => {

@@ -1,7 +1,7 @@
 //! Prints the result of an import and the steps of a switch.
 
 use appliance_importer::{Import, Switch};
-use appliance_planner::text::{quoted_words, rule_arguments};
+use appliance_planner::text::{nat_arguments, quoted_words, rule_arguments};
 use appliance_resources::Rule;
 use appliance_resources::command::ProtectSpec;
 use appliance_resources::name_list::first_names;
@@ -31,6 +31,8 @@ pub(crate) fn import(import: &Import) -> Vec<String> {
         lines.extend(rules.iter().map(|rule| format!("ordered {direction}: {}", ordered(rule))));
     }
     lines.extend(batch.allow.iter().map(|rule| quoted_words(rule_arguments("allow", rule))));
+    lines.extend(batch.port_forward.iter().map(|rule| quoted_words(nat_arguments("port-forward", rule))));
+    lines.extend(batch.masquerade.iter().map(|rule| quoted_words(nat_arguments("masquerade", rule))));
 
     if !import.filters_incoming {
         lines.push("the other firewall does not filter incoming connections".to_owned());

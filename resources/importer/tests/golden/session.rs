@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use appliance_importer::{Firewall, Host, Import, Switch, read_file, read_live, translate};
+use appliance_importer::{Firewall, Host, Import, Switch, convertible_nat, read_file, read_live, translate};
 use appliance_planner::request::{Defaults, Request};
 use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::expiry::Time;
@@ -89,7 +89,8 @@ impl ImporterSession<'_> {
     /// Only the firewall that is in force has steps. That of a file has only its NAT rules.
     fn switch(&mut self, arguments: &str, body: &str) -> Result<Vec<String>, String> {
         let firewall = self.read(arguments, body)?;
-        let mut switch = Switch::new(&firewall, Path::new(SAVE_TO));
+        let converted = convertible_nat(&firewall, &self.host(arguments));
+        let mut switch = Switch::new(&firewall, &converted, Path::new(SAVE_TO));
         if flag(arguments, "-f").is_none() {
             switch.add_steps(&firewall, &self.system, &self.host(arguments).network)?;
         }

@@ -33,7 +33,12 @@ struct Check<'a> {
     plan: &'a mut Plan,
 }
 
-pub(super) fn compare(rules: &[NatRule], fleet: &Fleet<'_>, facts: &HostFacts, plan: &mut Plan) -> Result<(), PlanError> {
+pub(super) fn compare(
+    rules: &[NatRule],
+    fleet: &Fleet<'_>,
+    facts: &HostFacts,
+    plan: &mut Plan,
+) -> Result<(), PlanError> {
     let Some(first) = rules.first() else { return Ok(()) };
     let hosts = hosts(first, fleet)?;
     if let ([], Some(labels)) = (&hosts[..], first.at.values().first()) {
@@ -64,14 +69,21 @@ pub(super) fn compare(rules: &[NatRule], fleet: &Fleet<'_>, facts: &HostFacts, p
 pub(super) fn hosts<'a>(rule: &NatRule, fleet: &'a Fleet<'_>) -> Result<Vec<&'a Host>, PlanError> {
     let all = || fleet.hosts.iter().filter(|host| host.is_of_protect());
     if let Some(name) = rule.at.names.iter().find(|name| all().all(|host| host.name != **name)) {
-        return Err(format!("--at {name:?} is no host of this cluster; `appliance ctl status --all` lists the hosts").into());
+        return Err(format!(
+            "--at {name:?} is no host of this cluster; `appliance ctl status --all` lists the hosts"
+        )
+        .into());
     }
 
     let selector: Selector = rule.selector().parse().map_err(|error| format!("--at: {error}"))?;
     Ok(all().filter(|host| selector.matches(host.labels())).collect())
 }
 
-pub(super) fn refuse_lock_out(forward: &PortForward, hosts: &[&Host], facts: &HostFacts) -> Result<(), String> {
+pub(super) fn refuse_lock_out(
+    forward: &PortForward,
+    hosts: &[&Host],
+    facts: &HostFacts,
+) -> Result<(), String> {
     let refuse = |port: u16, owner: String| {
         Err(format!(
             "nothing was changed, because the forward of {} would take the port {port} from {owner}. Forward other ports, such as 2222/tcp \
@@ -95,7 +107,9 @@ pub(super) fn refuse_lock_out(forward: &PortForward, hosts: &[&Host], facts: &Ho
 /// The stored ports of a host that is not protected are only a guess, so what the host has found replaces them.
 fn ssh_ports(host: &Host, facts: &HostFacts) -> BTreeSet<u16> {
     let search = facts.ssh.get(&host.name);
-    let mut ports = BTreeSet::from_iter(search.iter().flat_map(|search| search.found.iter().copied().chain(search.session)));
+    let mut ports = BTreeSet::from_iter(
+        search.iter().flat_map(|search| search.found.iter().copied().chain(search.session)),
+    );
 
     if !host.is_open || ports.is_empty() {
         ports.extend(&host.ssh.ports);
@@ -107,27 +121,42 @@ fn ssh_ports(host: &Host, facts: &HostFacts) -> BTreeSet<u16> {
 fn warn_of_policy(nat: &Nat, host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
     let name = &host.name;
     let leads_to_ssh = |forward: &PortForward| {
-        forward.address.is_none() && forward.protocols.contains(&TCP) && forward.port.is_some_and(|port| host.ssh.ports.contains(&port))
+        forward.address.is_none()
+            && forward.protocols.contains(&TCP)
+            && forward.port.is_some_and(|port| host.ssh.ports.contains(&port))
     };
     if host.ssh.is_restricted() && nat.forward().is_some_and(leads_to_ssh) {
-        let message = format!("the clients of this forward reach SSH of {name} in spite of --ssh-from and --ssh-on");
+        let message =
+            format!("the clients of this forward reach SSH of {name} in spite of --ssh-from and --ssh-on");
         plan.warn(WarningReason::OpensMore, message);
     }
 
     let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
-    let in_yaml = first_names(in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint.metadata.name)), NAMED_MAX);
+    let in_yaml = first_names(
+        in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint.metadata.name)),
+        NAMED_MAX,
+    );
     if !in_yaml.is_empty() {
-        let message = format!("the policies in YAML must allow these connections at the interface of {in_yaml}");
+        let message =
+            format!("the policies in YAML must allow these connections at the interface of {in_yaml}");
         plan.warn(WarningReason::NotEnforced, message);
     }
 }
 
 /// Names the other forwards of a host that have some of the same connections, and says which one applies.
-fn warn_of_other_forwards(rules: &[NatRule], host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) -> Result<(), PlanError> {
+fn warn_of_other_forwards(
+    rules: &[NatRule],
+    host: &Host,
+    fleet: &Fleet<'_>,
+    plan: &mut Plan,
+) -> Result<(), PlanError> {
     for object in in_force(fleet.source, Kind::NatPolicy, "")? {
         let is_in_plan = |step: &Step| step.key == object.key() && step.operation != Operation::Read;
-        let Some(other) = NatRule::of(&object).filter(|other| other.nat.is_in_force(fleet.now)) else { continue };
-        let has_host = other.selector().parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
+        let Some(other) = NatRule::of(&object).filter(|other| other.nat.is_in_force(fleet.now)) else {
+            continue;
+        };
+        let has_host =
+            other.selector().parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
         if !has_host || plan.steps.iter().any(is_in_plan) {
             continue;
         }
@@ -136,10 +165,16 @@ fn warn_of_other_forwards(rules: &[NatRule], host: &Host, fleet: &Fleet<'_>, pla
             let precedence = |rule: &NatRule| Nat { name: rule.key().name, ..rule.nat.clone() }.precedence();
             let command = other.command();
             if precedence(&other) < precedence(rule) {
-                plan.warn(WarningReason::Overridden, format!("the rule `{command}` keeps the connections that both rules have"));
+                plan.warn(
+                    WarningReason::Overridden,
+                    format!("the rule `{command}` keeps the connections that both rules have"),
+                );
             } else {
                 let time = if rule.nat.end.is_some() { " until it ends" } else { "" };
-                plan.warn(WarningReason::Replaced, format!("this rule takes connections from the rule `{command}`{time}"));
+                plan.warn(
+                    WarningReason::Replaced,
+                    format!("this rule takes connections from the rule `{command}`{time}"),
+                );
             }
         }
     }
@@ -151,7 +186,9 @@ fn compete(one: &Nat, other: &Nat) -> bool {
     let (Some(first), Some(second)) = (one.forward(), other.forward()) else { return false };
     let share_client = |family: Family| {
         let others = other.clients(family);
-        one.clients(family).iter().any(|net| others.iter().any(|other| net.contains(other) || other.contains(net)))
+        one.clients(family)
+            .iter()
+            .any(|net| others.iter().any(|other| net.contains(other) || other.contains(net)))
     };
 
     first.shares_port_with(second)
@@ -175,10 +212,14 @@ impl Check<'_> {
         }
 
         if self.nat.needs_forwarding(Family::V4) && !self.network.forwards_ipv4 {
-            self.say(format!("Forwarding: {host} switches it on for IPv4, but only for the connections of NAT"));
+            self.say(format!(
+                "Forwarding: {host} switches it on for IPv4, but only for the connections of NAT"
+            ));
         }
         if self.network.lacks_ipv6_forwarding(self.nat) {
-            let message = format!("{host} does not forward IPv6, so this rule has no effect for IPv6 until you set {IPV6_FORWARDING}");
+            let message = format!(
+                "{host} does not forward IPv6, so this rule has no effect for IPv6 until you set {IPV6_FORWARDING}"
+            );
             self.plan.warn(WarningReason::NotEnforced, message);
         }
         self.other_filters();
@@ -191,13 +232,22 @@ impl Check<'_> {
         }
 
         for pattern in patterns {
-            let mut matching = network.interfaces.iter().filter(|(name, _)| interface::matches(pattern, name)).peekable();
+            let mut matching =
+                network.interfaces.iter().filter(|(name, _)| interface::matches(pattern, name)).peekable();
             if matching.peek().is_none() {
-                let names = first_names(network.links().map(|(name, _)| name).collect::<BTreeSet<_>>(), 2 * NAMED_MAX);
+                let names = first_names(
+                    network.links().map(|(name, _)| name).collect::<BTreeSet<_>>(),
+                    2 * NAMED_MAX,
+                );
                 let message = format!("{} has no interface {pattern} yet; it has {names}", self.host);
                 self.plan.warn(WarningReason::NoMatch, message);
-            } else if let Some(upper) = matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>() {
-                let message = format!("{pattern} of {} is a port of {}, where its packets arrive; name that", self.host, upper[0]);
+            } else if let Some(upper) =
+                matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>()
+            {
+                let message = format!(
+                    "{pattern} of {} is a port of {}, where its packets arrive; name that",
+                    self.host, upper[0]
+                );
                 self.plan.warn(WarningReason::NoMatch, message);
             }
         }
@@ -218,8 +268,14 @@ impl Check<'_> {
                 rule.table
             );
             self.plan.warn(WarningReason::ClosesMore, message);
-        } else if listening.into_iter().flatten().any(|(protocol, port)| forward.has_port(*protocol, *port) && forward.port != Some(*port)) {
-            let message = format!("a service of {host} listens on {ports}, and the clients of this rule no longer reach it");
+        } else if listening
+            .into_iter()
+            .flatten()
+            .any(|(protocol, port)| forward.has_port(*protocol, *port) && forward.port != Some(*port))
+        {
+            let message = format!(
+                "a service of {host} listens on {ports}, and the clients of this rule no longer reach it"
+            );
             self.plan.warn(WarningReason::ClosesMore, message);
         }
     }
@@ -235,7 +291,8 @@ impl Check<'_> {
             return self.plan.warn(WarningReason::NoMatch, format!("{host} has no route to {target}"));
         };
         if self.network.is_group(target) {
-            let message = format!("{target} is the broadcast address of {leaving}, and {host} does not forward to it");
+            let message =
+                format!("{target} is the broadcast address of {leaving}, and {host} does not forward to it");
             return self.plan.warn(WarningReason::NoMatch, message);
         }
 
@@ -266,8 +323,13 @@ impl Check<'_> {
         let target = self.nat.forward().and_then(|forward| forward.address);
         let leaving = target.and_then(|target| self.network.leaving(None, target, target).first().copied());
         if self.network.forward_filters.contains(DOCKER) {
-            let mut commands = vec!["iptables -I DOCKER-USER -m conntrack --ctstate DNAT,SNAT -j ACCEPT".to_owned()];
-            commands.extend(target.is_none().then(|| format!("iptables -I DOCKER-USER {} -j ACCEPT", self.clients_for_iptables())));
+            let mut commands =
+                vec!["iptables -I DOCKER-USER -m conntrack --ctstate DNAT,SNAT -j ACCEPT".to_owned()];
+            commands.extend(
+                target
+                    .is_none()
+                    .then(|| format!("iptables -I DOCKER-USER {} -j ACCEPT", self.clients_for_iptables())),
+            );
             let message = format!(
                 "Docker on {host} drops the forwarded packets that are not for its containers, unless DOCKER-USER accepts them. Run there, \
                  also after each boot: {}",
@@ -289,7 +351,10 @@ impl Check<'_> {
     fn clients_for_iptables(&self) -> String {
         match self.nat.on.first() {
             Some(pattern) => format!("-i {}", quoted(&pattern.replace('*', "+"))),
-            None => format!("-s {}", Vec::from_iter(self.nat.clients(Family::V4).iter().map(ToString::to_string)).join(",")),
+            None => format!(
+                "-s {}",
+                Vec::from_iter(self.nat.clients(Family::V4).iter().map(ToString::to_string)).join(",")
+            ),
         }
     }
 

@@ -44,7 +44,8 @@ pub struct HostFacts {
 impl NatRules {
     /// The named hosts that the caller should ask for their SSH ports.
     pub fn hosts_to_ask(&self) -> BTreeSet<String> {
-        let has_tcp = |rule: &&NatRule| rule.nat.forward().is_some_and(|forward| forward.protocols.contains(&TCP));
+        let has_tcp =
+            |rule: &&NatRule| rule.nat.forward().is_some_and(|forward| forward.protocols.contains(&TCP));
         let added = self.rules.iter().filter(|rule| !self.removes && has_tcp(rule));
 
         added.flat_map(|rule| rule.at.names.iter().cloned()).collect()
@@ -94,7 +95,12 @@ impl NatRules {
     }
 
     /// Says what else the hosts need for these rules.
-    pub(crate) fn compare(&self, fleet: &Fleet<'_>, facts: &HostFacts, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn compare(
+        &self,
+        fleet: &Fleet<'_>,
+        facts: &HostFacts,
+        plan: &mut Plan,
+    ) -> Result<(), PlanError> {
         check::compare(&self.rules, fleet, facts, plan)
     }
 }
@@ -149,7 +155,10 @@ fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), Pl
         others.sort();
         others.dedup();
         for other in others {
-            plan.warn(WarningReason::OtherRuleRemains, format!("the rule {other} stays; repeat that command with --remove"));
+            plan.warn(
+                WarningReason::OtherRuleRemains,
+                format!("the rule {other} stays; repeat that command with --remove"),
+            );
         }
     }
     Ok(())

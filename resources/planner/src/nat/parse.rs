@@ -31,12 +31,23 @@ struct Target {
 }
 
 /// One rule for each port and target.
-pub(crate) fn port_forwards(spec: &NatSpec, ports: &[Ports], at: &Peers, end: Option<Time>) -> Result<Vec<NatRule>, String> {
+pub(crate) fn port_forwards(
+    spec: &NatSpec,
+    ports: &[Ports],
+    at: &Peers,
+    end: Option<Time>,
+) -> Result<Vec<NatRule>, String> {
     if spec.out_on.is_some() {
-        return Err("--out-on is only for masquerade, because the route to the target decides where a forward leaves".to_owned());
+        return Err(
+            "--out-on is only for masquerade, because the route to the target decides where a forward leaves"
+                .to_owned(),
+        );
     }
     if ports.is_empty() {
-        return Err("name the port of this host and its target, such as: port-forward 8080/tcp --to 10.0.0.5:80".to_owned());
+        return Err(
+            "name the port of this host and its target, such as: port-forward 8080/tcp --to 10.0.0.5:80"
+                .to_owned(),
+        );
     }
     let sources = sources(spec)?;
     let on = arriving(spec)?;
@@ -47,7 +58,13 @@ pub(crate) fn port_forwards(spec: &NatSpec, ports: &[Ports], at: &Peers, end: Op
         let from = clients_of(target, &sources, targets.len())?;
         for ports in ports {
             for forward in forwards(*ports, target, spec)? {
-                let nat = Nat { name: String::new(), from: from.clone(), on: on.clone(), end, action: NatAction::Forward(forward) };
+                let nat = Nat {
+                    name: String::new(),
+                    from: from.clone(),
+                    on: on.clone(),
+                    end,
+                    action: NatAction::Forward(forward),
+                };
                 rules.push(NatRule { at: at.clone(), nat });
             }
         }
@@ -57,12 +74,17 @@ pub(crate) fn port_forwards(spec: &NatSpec, ports: &[Ports], at: &Peers, end: Op
 
 pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Result<NatRule, String> {
     if !spec.ports.is_empty() || spec.to.is_some() || spec.masquerade {
-        return Err("masquerade has no ports and no target; to close some of its connections, use `deny --forward`".to_owned());
+        return Err(
+            "masquerade has no ports and no target; to close some of its connections, use `deny --forward`"
+                .to_owned(),
+        );
     }
 
     let from = sources(spec)?;
     for net in &from {
-        check_masqueraded(*net).map_err(|why| format!("--from {net}: {why}; allow it with `allow any --forward --from {net}`"))?;
+        check_masqueraded(*net).map_err(|why| {
+            format!("--from {net}: {why}; allow it with `allow any --forward --from {net}`")
+        })?;
     }
     let on = arriving(spec)?;
     if from.is_empty() && on.is_empty() {
@@ -89,10 +111,15 @@ fn sources(spec: &NatSpec) -> Result<Vec<IpNet>, String> {
     let from = Peers::parse("--from", spec.from.as_deref().unwrap_or_default())?;
 
     if from != (Peers { nets: from.nets.clone(), ..Peers::default() }) {
-        return Err("for NAT, --from takes only addresses and networks, and no hosts, labels, lists or DNS names".to_owned());
+        return Err(
+            "for NAT, --from takes only addresses and networks, and no hosts, labels, lists or DNS names"
+                .to_owned(),
+        );
     }
     if from.nets.len() > NAT_SOURCES_MAX {
-        return Err(format!("--from has more than {NAT_SOURCES_MAX} networks; use wider networks, or repeat the command for the others"));
+        return Err(format!(
+            "--from has more than {NAT_SOURCES_MAX} networks; use wider networks, or repeat the command for the others"
+        ));
     }
     Ok(from.nets.into_iter().collect())
 }
@@ -117,9 +144,14 @@ fn targets(spec: &NatSpec) -> Result<Vec<Target>, String> {
     let mut targets: Vec<Target> = Vec::new();
     for text in values.iter().flat_map(|value| value.split(',')).map(str::trim) {
         let target = target(text).ok_or_else(|| format!("--to {text:?} is no target; {TARGET_FORMS}"))?;
-        let differs = |other: &Target| target.address.zip(other.address).is_some_and(|(one, other)| one.is_ipv4() != other.is_ipv4());
+        let differs = |other: &Target| {
+            target.address.zip(other.address).is_some_and(|(one, other)| one.is_ipv4() != other.is_ipv4())
+        };
         if !targets.iter().all(differs) {
-            return Err("--to takes one target for each IP version, because a forward does not balance the load".to_owned());
+            return Err(
+                "--to takes one target for each IP version, because a forward does not balance the load"
+                    .to_owned(),
+            );
         }
         targets.push(target);
     }
@@ -149,7 +181,11 @@ fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortFor
         Ports::Range { first, last, protocol: Some(name @ (ProtocolName::Tcp | ProtocolName::Udp)) } => {
             (first..=last, vec![name.number()])
         }
-        _ => return Err(format!("{ports} cannot be forwarded; name ports of TCP or UDP, such as 8080/tcp or 2456-2457/udp")),
+        _ => {
+            return Err(format!(
+                "{ports} cannot be forwarded; name ports of TCP or UDP, such as 8080/tcp or 2456-2457/udp"
+            ));
+        }
     };
     if spec.masquerade && target.address.is_none() && !spec.remove {
         return Err("--masquerade is only for a target on another machine".to_owned());
@@ -169,12 +205,14 @@ fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortFor
         Some(same) if *same == own => Ok(vec![forward(own, None)]),
         None => Ok(vec![forward(own, None)]),
         Some(single) if single.len() == 1 => Ok(vec![forward(own, Some(*single.start()))]),
-        Some(other) if other.len() != own.len() => {
-            Err(format!("--to has {} ports, and {ports} has {}; give --to one port, or as many", other.len(), own.len()))
-        }
-        Some(_) if own.len() > SHIFTED_PORTS_MAX => {
-            Err(format!("a range that moves to other ports can have at most {SHIFTED_PORTS_MAX} ports; keep the ports, or divide it"))
-        }
+        Some(other) if other.len() != own.len() => Err(format!(
+            "--to has {} ports, and {ports} has {}; give --to one port, or as many",
+            other.len(),
+            own.len()
+        )),
+        Some(_) if own.len() > SHIFTED_PORTS_MAX => Err(format!(
+            "a range that moves to other ports can have at most {SHIFTED_PORTS_MAX} ports; keep the ports, or divide it"
+        )),
         Some(other) => Ok(own.zip(other.clone()).map(|(port, to)| forward(port..=port, Some(to))).collect()),
     }
 }

@@ -58,7 +58,9 @@ impl NatRule {
     /// The other objects that end with this command: a forward to this host has both IP versions, and a permanent rule ends a timed one.
     pub(crate) fn replaced_keys(&self) -> Vec<ResourceKey> {
         let is_timed = self.nat.end.is_some();
-        let competes = |target: &Target| *target == self.target() || [*target, self.target()].contains(&Target::ThisHost);
+        let competes = |target: &Target| {
+            *target == self.target() || [*target, self.target()].contains(&Target::ThisHost)
+        };
 
         let mut keys = Vec::new();
         for target in self.targets().iter().copied().filter(competes) {
@@ -73,7 +75,10 @@ impl NatRule {
 
     /// All objects with the same ports, clients and hosts.
     pub(super) fn all_keys(&self) -> Vec<ResourceKey> {
-        self.targets().iter().flat_map(|target| [false, true].map(|is_timed| self.key_for(*target, is_timed))).collect()
+        self.targets()
+            .iter()
+            .flat_map(|target| [false, true].map(|is_timed| self.key_for(*target, is_timed)))
+            .collect()
     }
 
     /// Whether this removal is for a stored rule. Without `--to`, it is for each target.
@@ -116,7 +121,9 @@ impl NatRule {
     /// The arguments with which `--remove` takes the rule back.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let mut arguments = self.identity();
-        if let Some(forward) = self.nat.forward().filter(|forward| forward.address.is_some() || forward.port.is_some()) {
+        if let Some(forward) =
+            self.nat.forward().filter(|forward| forward.address.is_some() || forward.port.is_some())
+        {
             arguments.splice(2..2, ["--to".to_owned(), forward.target_text()]);
         }
         arguments
@@ -148,7 +155,10 @@ impl NatRule {
             }
             NatAction::Masquerade(out_on) => {
                 let verb = if is_changed { "Masqueraded" } else { "Already masqueraded" };
-                format!("{verb}: connections from {clients} that leave {hosts} on {}{end}", interfaces_text(out_on))
+                format!(
+                    "{verb}: connections from {clients} that leave {hosts} on {}{end}",
+                    interfaces_text(out_on)
+                )
             }
         }
     }
@@ -175,7 +185,9 @@ impl NatRule {
         };
 
         match &self.nat.action {
-            NatAction::Masquerade(out_on) => spec.masquerade = Some(MasqueradeSpec { out_on: out_on.clone() }),
+            NatAction::Masquerade(out_on) => {
+                spec.masquerade = Some(MasqueradeSpec { out_on: out_on.clone() })
+            }
             NatAction::Forward(forward) => {
                 spec.port_forward = Some(PortForwardSpec {
                     protocol: protocol_name(forward).map(str::to_uppercase),
@@ -234,7 +246,11 @@ impl NatRule {
     }
 
     fn targets(&self) -> &'static [Target] {
-        if self.target() == Target::None { &[Target::None] } else { &[Target::Ipv4, Target::Ipv6, Target::ThisHost] }
+        if self.target() == Target::None {
+            &[Target::None]
+        } else {
+            &[Target::Ipv4, Target::Ipv6, Target::ThisHost]
+        }
     }
 
     fn sources(&self) -> String {

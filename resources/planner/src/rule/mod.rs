@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER};
+use appliance_resources::protection::{
+    COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER,
+};
 use appliance_resources::rule::domain;
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,

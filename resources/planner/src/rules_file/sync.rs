@@ -292,11 +292,16 @@ impl<'a> Planner<'a> {
 
                 let differs = |key: &ResourceKey| named.get(key).filter(|first| first.value != object);
                 if let Some(first) = differs(&key).or(rule.replaced_keys().iter().find_map(differs)) {
-                    let why = format!("line {} has the same ports and clients with another target or comment", first.line);
+                    let why = format!(
+                        "line {} has the same ports and clients with another target or comment",
+                        first.line
+                    );
                     return Err(at_line(*line, &why).into());
                 }
                 if planned.put(object.clone(), stored) {
-                    planned.stated_rules.extend(admission::key(&key).map(|policy| StatedRule::Added { policy, sets_option: false }));
+                    planned.stated_rules.extend(
+                        admission::key(&key).map(|policy| StatedRule::Added { policy, sets_option: false }),
+                    );
                 }
                 named.insert(key, Numbered { line: *line, value: object });
             }

@@ -6,7 +6,7 @@ mod text;
 use std::collections::BTreeSet;
 use std::fs;
 
-use appliance_importer::{Firewall, Host, Switch, read_file, read_live, translate};
+use appliance_importer::{ConvertedNat, Firewall, Host, Switch, convertible_nat, read_file, read_live, translate};
 use appliance_planner::peers::label;
 use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::host::state::Protection;
@@ -49,25 +49,26 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     let client = env.client()?;
     let network =
         (env.offline.network)().map_err(|error| format!("cannot read the network of this host: {error}"))?;
-    let exit = if args.steps {
-        ExitStatus::Success
+    let (exit, converted) = if args.steps {
+        (ExitStatus::Success, imported_nat(env, &client, &firewall, &network).await?)
     } else {
         import(args, env, &client, &firewall, &network).await?
     };
     if matches!(exit, ExitStatus::Success) && !args.commands {
-        let text = next_steps(args, &client, &firewall, &network).await?;
+        let text = next_steps(args, &client, &firewall, &converted, &network).await?;
         say(args, env, &text);
     }
     Ok(exit)
 }
 
+/// Also returns the NAT rules that it has converted.
 async fn import(
     args: &Import,
     env: &mut Environment,
     client: &Client,
     firewall: &Firewall,
     network: &HostNetwork,
-) -> Result<ExitStatus, CommandError> {
+) -> Result<(ExitStatus, Vec<ConvertedNat>), CommandError> {
     let nodes = stored::list(client, Kind::Node).await?;
     let to = match &args.to {
         Some(to) => to.clone(),
@@ -108,7 +109,7 @@ async fn import(
     }
     if args.commands {
         env.console.out(&text::rules_file(&import, &hosts)?);
-        return Ok(ExitStatus::Success);
+        return Ok((ExitStatus::Success, import.nat));
     }
     let description = text::render(&import, &hosts);
     let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
@@ -135,9 +136,36 @@ async fn import(
     protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
     let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
     let result = protect::run(command, env, &args.change, needs_trial).await;
-    result.map_err(|CommandError(why)| {
+    result.map(|exit| (exit, import.nat)).map_err(|CommandError(why)| {
         why.replace(TOO_LARGE, "that is too large for a trial, so check the result, and add --now").into()
     })
+}
+
+/// The NAT rules whose commands this host has. The others must be saved, for example after an import with an earlier version.
+async fn imported_nat(
+    env: &mut Environment,
+    client: &Client,
+    firewall: &Firewall,
+    network: &HostNetwork,
+) -> Result<Vec<ConvertedNat>, CommandError> {
+    let status = status::ask(client, json!({})).await?;
+    let Some(own) = status.hosts.first().filter(|own| !own.exposure.nat.is_empty()) else { return Ok(Vec::new()) };
+
+    let host = Host { to: own.name.clone(), network: network.clone(), ..Host::default() };
+    let mut imported = Vec::new();
+    for converted in convertible_nat(firewall, &host) {
+        let forwards = converted.port_forwards.iter().map(|rule| CommandSpec { port_forward: Some(rule.clone()), ..CommandSpec::default() });
+        let masquerades = converted.masquerades.iter().map(|rule| CommandSpec { masquerade: Some(rule.clone()), ..CommandSpec::default() });
+
+        let mut is_stored = true;
+        for spec in Vec::from_iter(forwards.chain(masquerades)) {
+            is_stored &= Command::new(env, spec)?.preview().await.is_ok_and(|planned| planned.changed == Some(false));
+        }
+        if is_stored {
+            imported.push(converted);
+        }
+    }
+    Ok(imported)
 }
 
 /// The hosts that `--to` names.
@@ -190,23 +218,24 @@ async fn found_ssh_ports(client: &Client, plain: &ProtectSpec) -> Result<BTreeSe
     Ok(if ports.is_empty() { [SSH_PORT].into() } else { ports })
 }
 
-/// Saves the NAT rules. Steps are only for a host that is protected, because they would open any other.
+/// Saves the NAT rules that are not converted. Steps are only for a host that is protected, because they would open any other.
 async fn next_steps(
     args: &Import,
     client: &Client,
     firewall: &Firewall,
+    converted: &[ConvertedNat],
     network: &HostNetwork,
 ) -> Result<String, CommandError> {
     let is_live = args.filename.is_none() && client.is_local();
     // The rules of a file must not replace those that this host loads at boot.
     let folder = if is_live { args.save_to.clone() } else { args.save_to.join("from-file") };
     let folder = std::path::absolute(folder).map_err(|error| format!("--save-to: {error}"))?;
-    let mut switch = Switch::new(firewall, &folder);
+    let mut switch = Switch::new(firewall, converted, &folder);
     if args.change.is_dry_run() {
         let nat = if switch.nat.is_empty() {
             String::new()
         } else {
-            format!("saves the NAT rules in {}, and ", folder.display())
+            format!("saves the other NAT rules in {}, and ", folder.display())
         };
         return Ok(format!(
             "\nWithout --dry-run, the import {nat}says how to switch the other firewall off.\n"

@@ -1,8 +1,8 @@
 //! The result of an import, in the form of commands.
 
 use appliance_importer::Import;
-use appliance_planner::text::{quoted_words, rule_arguments};
-use appliance_resources::command::{ListSpec, ProtectSpec, RuleSpec};
+use appliance_planner::text::{nat_arguments, quoted_words, rule_arguments};
+use appliance_resources::command::{BatchSpec, ListSpec, ProtectSpec, RuleSpec};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
@@ -23,6 +23,7 @@ pub(super) fn render(Import { protect, batch, differences, .. }: &Import, hosts:
     }
     commands.extend(batch.deny.iter().map(|rule| quoted_words(rule_arguments("deny", rule))));
     commands.extend(batch.allow.iter().map(|rule| quoted_words(rule_arguments("allow", rule))));
+    commands.extend(nat_commands(batch));
     let lists: Vec<String> =
         batch.lists.iter().map(|list| format!("{}: {} entries", list.name, list.addresses.len())).collect();
     let incoming =
@@ -66,7 +67,14 @@ pub(super) fn rules_file(
             rules.iter().map(|rule| quoted_words(rule_arguments(verb, &without_lists(rule, &batch.lists)))),
         );
     }
+    lines.extend(nat_commands(batch));
     Ok(lines.iter().map(|line| printable(line) + "\n").collect())
+}
+
+fn nat_commands(batch: &BatchSpec) -> impl Iterator<Item = String> {
+    let forwards = batch.port_forward.iter().map(|rule| nat_arguments("port-forward", rule));
+
+    forwards.chain(batch.masquerade.iter().map(|rule| nat_arguments("masquerade", rule))).map(quoted_words)
 }
 
 fn without_lists(rule: &RuleSpec, lists: &[ListSpec]) -> RuleSpec {

@@ -13,11 +13,10 @@ use super::words::{self, Line};
 use crate::args::firewall::{ChangeFlags, ListFlags};
 use crate::args::rules_file::FileCommand;
 use crate::commands::firewall::send::if_given;
-use crate::commands::firewall::{block, list, protect, rule, stray_ports};
+use crate::commands::firewall::{block, list, nat, protect, rule, stray_ports};
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::services::Services;
-use crate::usage::ufw;
 use crate::usage::{self, Usage};
 
 /// Upper limit for a file.
@@ -108,7 +107,7 @@ impl Parser<'_> {
         place: &str,
         env: &mut Environment,
     ) -> Result<SyncLine, CommandError> {
-        if let Some(reply) = ufw::translate(&Vec::from_iter(words.iter().map(String::as_str))) {
+        if let Some(reply) = usage::of_other_firewall(words) {
             return Err(one_line(&reply).into());
         }
         let matches = self.commands.try_get_matches_from_mut(words);
@@ -134,6 +133,14 @@ impl Parser<'_> {
                 self.locate(&mut args.rule.list)?;
                 stray_ports::warn(&mut env.console, words, Action::Deny, &args.rule, Some(place));
                 line.deny = Some(rule::deny_spec(&args, self.services.resolve(&args.rule.ports)?, env)?);
+            }
+            FileCommand::PortForward(args) => {
+                check_flags(&args.change, &[])?;
+                line.port_forward = Some(nat::port_forward_spec(&args, &self.services.resolve(&args.ports)?));
+            }
+            FileCommand::Masquerade(args) => {
+                check_flags(&args.change, &[])?;
+                line.masquerade = Some(nat::masquerade_spec(&args));
             }
             FileCommand::Block(mut args) => {
                 check_flags(&args.change, &[("--local", args.local), ("--remove", args.remove)])?;
@@ -181,7 +188,7 @@ fn describe(error: &clap::Error, words: &[String]) -> String {
     match (error.kind(), usage::describe("a rules file", error)) {
         (ErrorKind::InvalidSubcommand, _) | (_, Usage::Help) => {
             format!(
-                "{:?} is no command of a rules file; it has protect, unprotect, allow, deny and block",
+                "{:?} is no command of a rules file; it has protect, unprotect, allow, deny, port-forward, masquerade and block",
                 words[0]
             )
         }

@@ -1,0 +1,280 @@
+//! Decides whether the flags of `port-forward` and `masquerade` can name the packets of a NAT rule, and writes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::command::NatSpec;
+use appliance_resources::is_visible_to_others;
+use appliance_resources::kinds::nat_policy::{NAT_SOURCES_MAX, PRIVATE_IPV6, check_target};
+use appliance_resources::nat::PortForward;
+use appliance_resources::packet::{TCP, UDP};
+use appliance_resources::protection::{Bridge, comment_text};
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::rule::interface::PATTERNS_MAX;
+
+use super::Allowed;
+use super::rules::{NatRule, Piece};
+use crate::model::firewall::Firewall;
+use crate::model::interfaces;
+use crate::model::packets::{Field, PING, Packets};
+use crate::translate::host::Host;
+use crate::translate::lists::is_negation;
+use crate::translate::services;
+
+/// No forward can take the usual ports of the cluster.
+const CLUSTER_PORTS: [u16; 2] = [2380, 6443];
+
+/// Packets that one command can name.
+pub(super) struct Part {
+    pub(super) family: Family,
+    pub(super) packets: Packets,
+    pub(super) action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Action {
+    Forward { address: Option<IpAddr>, port: Option<u16>, masquerades: bool },
+    Masquerade,
+}
+
+/// `None` if the commands would mean something else than the rule.
+pub(super) fn of_forward(
+    rule: &NatRule,
+    masquerading: &[NatRule],
+    host: &Host,
+    allowed: &[Allowed; 2],
+    notes: &mut BTreeSet<String>,
+) -> Option<Vec<Part>> {
+    if rule.is_doubtful {
+        return None;
+    }
+    let masqueraded = || masquerading.iter().flat_map(|rule| &rule.pieces);
+
+    let mut parts = Vec::new();
+    for piece in &rule.pieces {
+        let family = piece.family;
+        let (address, port) = target(piece)?;
+        if !is_at_host(piece, masqueraded(), host) {
+            return None;
+        }
+
+        for packets in allowed[family as usize].parts_of(piece) {
+            if packets[Field::Destination] != piece.packets[Field::Destination] || !can_forward(&packets, host) {
+                return None;
+            }
+            let packets = with_named_interfaces(packets, host, notes)?;
+            if !has_interfaces(&packets) {
+                continue;
+            }
+
+            let translated = Piece { family, packets: packets.clone(), to: piece.to }.translated(host);
+            let masquerades = translated.is_some_and(|after| {
+                masqueraded().any(|piece| piece.family == family && piece.packets.covers(&after.packets))
+            });
+            parts.push(Part { family, packets, action: Action::Forward { address, port, masquerades } });
+        }
+    }
+
+    notes.insert(
+        "A port forward applies at the addresses of the host, and not to connections that only pass through it. It also works for \
+         clients in the network of its target."
+            .to_owned(),
+    );
+    parts.iter().all(has_few_sources).then_some(parts)
+}
+
+/// `published` has the connections of DNAT rules that rely on the masquerading of the other firewall.
+pub(super) fn of_masquerading(
+    rule: &NatRule,
+    firewall: &Firewall,
+    host: &Host,
+    allowed: &[Allowed; 2],
+    published: &[Piece],
+    notes: &mut BTreeSet<String>,
+) -> Option<Vec<Part>> {
+    if rule.is_doubtful {
+        return None;
+    }
+
+    let mut parts = Vec::new();
+    for piece in &rule.pieces {
+        let family = piece.family;
+        let to_targets = Vec::from_iter(published.iter().filter(|other| other.family == family));
+        let targets = Ranges::union(to_targets.iter().map(|other| &other.packets[Field::Destination]));
+
+        for packets in allowed[family as usize].parts_of(piece) {
+            if packets[Field::Protocol] == Ranges::of([PING]) {
+                notes.insert("Pings are masqueraded only for the clients whose other connections are forwarded too.".to_owned());
+            } else if !targets.covers(&packets[Field::Destination]) && !is_from_containers(&packets, firewall) {
+                let packets = with_named_interfaces(with_private_sources(packets, family, host, notes)?, host, notes)?;
+                if has_interfaces(&packets) {
+                    parts.push(Part { family, packets, action: Action::Masquerade });
+                }
+            }
+        }
+
+        let is_in_parts = |packets: Packets| parts.iter().any(|part| part.family == family && part.packets.covers(&packets));
+        if !to_targets.iter().filter_map(|other| other.packets.and(&piece.packets)).all(is_in_parts) {
+            return None;
+        }
+    }
+
+    let names_only_path = |part: &Part| {
+        let all = Packets::all(part.family);
+        let unnamed = [Field::Protocol, Field::Port, Field::SourcePort, Field::Destination];
+        unnamed.into_iter().all(|field| part.packets[field] == all[field])
+    };
+    if !host.network.forwards_ipv4 {
+        notes.insert("This host does not forward IPv4 now, and `masquerade` switches that on for its connections.".to_owned());
+    }
+    parts.iter().all(|part| names_only_path(part) && has_few_sources(part)).then_some(parts)
+}
+
+/// The parts that differ only in their clients or their IP version become one command.
+pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec> {
+    let mut clients: BTreeMap<_, [Ranges; 2]> = BTreeMap::new();
+    for Part { family, packets, action } in parts {
+        let ports = if *action == Action::Masquerade { None } else { services::names(packets) };
+        let names = |field| (packets[field] != Ranges::all()).then(|| interfaces::patterns(&packets[field]));
+
+        let key = (*action, ports.unwrap_or_default(), names(Field::Arriving), names(Field::Leaving));
+        let sources = &mut clients.entry(key).or_default()[*family as usize];
+        *sources = Ranges::union([&*sources, &packets[Field::Source]]);
+    }
+
+    let mut specs = Vec::new();
+    for ((action, ports, on, out_on), sources) in clients {
+        let nets = Vec::from_iter(Family::ALL.iter().flat_map(|family| family.nets(&sources[*family as usize])));
+        let needs_from = sources != default_clients(action) || (action == Action::Masquerade && on.is_none());
+        let comment = rule.comment.as_deref().map(comment_text);
+        let mut spec = NatSpec { ports, on, comment, at: Some(vec![host.to.clone()]), ..NatSpec::default() };
+
+        if let Action::Forward { address, port, masquerades } = action {
+            let forward = PortForward { protocols: Vec::new(), ports: 0..=0, address, port, masquerades };
+            spec.to = Some(vec![forward.target_text()]);
+            spec.masquerade = masquerades;
+        } else {
+            spec.out_on = Some(out_on.unwrap_or_else(|| vec!["any".to_owned()]));
+        }
+
+        for nets in nets.chunks(NAT_SOURCES_MAX) {
+            let from = needs_from.then(|| nets.iter().map(net_text).collect());
+            specs.push(NatSpec { from, ..spec.clone() });
+        }
+    }
+    specs
+}
+
+/// The clients of a command without `--from`.
+fn default_clients(action: Action) -> [Ranges; 2] {
+    Family::ALL.map(|family| match action {
+        Action::Forward { address: Some(to), .. } if Family::of_address(to) != family => Ranges::default(),
+        Action::Masquerade if family == Family::V6 => Ranges::new(family.range(&PRIVATE_IPV6)),
+        _ => family.addresses(),
+    })
+}
+
+/// The address and the port for `--to`.
+fn target(piece: &Piece) -> Option<(Option<IpAddr>, Option<u16>)> {
+    let to = piece.to?;
+    let address = to.address.map(|number| piece.family.address(number));
+    let port = match to.ports {
+        // With a range as the target, the kernel keeps a port that is within it.
+        Some(range) if Ranges::new([range]).covers(&piece.packets[Field::Port]) => None,
+        Some((first, last)) if first == last => Some(u16::try_from(first).ok()?),
+        Some(_) => return None,
+        None => None,
+    };
+
+    let is_valid = address.map_or(port.is_some(), |address| check_target(address, &[]).is_ok());
+    is_valid.then_some((address, port))
+}
+
+/// Whether the rule is for the addresses of the host, and for all of them that its clients use.
+fn is_at_host<'a>(piece: &Piece, mut masqueraded: impl Iterator<Item = &'a Piece>, host: &Host) -> bool {
+    let Piece { family, packets, .. } = piece;
+    let arriving = &packets[Field::Arriving];
+
+    if packets[Field::Destination] != family.addresses() {
+        let links = host.network.links().filter(|(name, _)| arriving.overlaps(&interfaces::matching(name)));
+        let own = links.map(|(_, net)| net.addr()).filter(is_visible_to_others).filter_map(|own| family.number(own));
+        return !host.includes_other_hosts && Ranges::of(own) == packets[Field::Destination];
+    }
+
+    // A rule for inner clients without a destination intercepts their connections to the internet, for example for a proxy.
+    let has_only_inner_clients = |inner: &Piece| {
+        let is_inner_interface = !arriving.overlaps(&inner.packets[Field::Leaving]);
+        let is_inner_network = inner.packets[Field::Source] != family.addresses()
+            && inner.packets[Field::Source].covers(&packets[Field::Source]);
+        inner.family == *family && (is_inner_interface || is_inner_network)
+    };
+    let uplinks = host.network.routing.uplinks(*family);
+    let has_uplink = uplinks.iter().any(|name| arriving.overlaps(&interfaces::matching(name)));
+
+    let is_for_outside = has_uplink && packets[Field::Source] == family.addresses();
+    is_for_outside || !masqueraded.any(has_only_inner_clients)
+}
+
+fn can_forward(packets: &Packets, host: &Host) -> bool {
+    let kept = Ranges::of(host.ssh_ports.iter().chain(&CLUSTER_PORTS).copied());
+    let takes_kept_port = packets[Field::Protocol].has(TCP) && packets[Field::Port].overlaps(&kept);
+
+    Ranges::of([TCP, UDP]).covers(&packets[Field::Protocol])
+        && packets[Field::SourcePort] == Packets::all(Family::V4)[Field::SourcePort]
+        && !takes_kept_port
+}
+
+/// A set of addresses would lose its name, and a negation would become a long list.
+fn has_few_sources(part: &Part) -> bool {
+    let sources = &part.packets[Field::Source];
+
+    !is_negation(part.family, sources) && part.family.nets(sources).len() <= NAT_SOURCES_MAX
+}
+
+/// Docker masquerades the connections of its containers itself.
+fn is_from_containers(packets: &Packets, firewall: &Firewall) -> bool {
+    let is_of_docker = |name: &String| ["docker0", "br-*"].contains(&name.as_str()) || (name.starts_with("br-") && Bridge::of(name).is_some());
+
+    firewall.has_chain("DOCKER") && interfaces::patterns(&packets[Field::Arriving]).iter().all(is_of_docker)
+}
+
+/// We masquerade only private IPv6 addresses. `None` if the rule names public ones.
+fn with_private_sources(packets: Packets, family: Family, host: &Host, notes: &mut BTreeSet<String>) -> Option<Packets> {
+    let private = &default_clients(Action::Masquerade)[family as usize];
+    if private.covers(&packets[Field::Source]) {
+        return Some(packets);
+    }
+    if packets[Field::Source] != family.addresses() {
+        return None;
+    }
+
+    if host.may_use_ipv6() {
+        notes.insert("Of IPv6, only private addresses (fc00::/7) are masqueraded. Public ones are forwarded without NAT.".to_owned());
+    }
+    Some(packets.with(Field::Source, private.clone()))
+}
+
+/// A command cannot exclude interfaces, so it names those of the host. `None` if it cannot do that either.
+fn with_named_interfaces(mut packets: Packets, host: &Host, notes: &mut BTreeSet<String>) -> Option<Packets> {
+    for field in [Field::Arriving, Field::Leaving] {
+        if interfaces::widened(&packets[field]) != packets[field] {
+            if host.includes_other_hosts {
+                return None;
+            }
+            notes.insert("NAT for all interfaces except some is imported for those that have an address now.".to_owned());
+
+            let present = Vec::from_iter(host.network.links().map(|(name, _)| interfaces::matching(name)));
+            packets[field] = interfaces::ignore_loopback(&Ranges::union(&present)).and(&packets[field]);
+        }
+
+        if interfaces::patterns(&packets[field]).len() > PATTERNS_MAX {
+            return None;
+        }
+    }
+    Some(packets)
+}
+
+fn has_interfaces(packets: &Packets) -> bool {
+    !packets[Field::Arriving].is_empty() && !packets[Field::Leaving].is_empty()
+}

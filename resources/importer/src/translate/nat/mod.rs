@@ -1,0 +1,139 @@
+//! Turns DNAT, redirects and masquerading into `port-forward` and `masquerade`, where these mean the same.
+//!
+//! [`rules`] finds the packets that each NAT rule translates. Our commands also allow their connections, so they get only the packets
+//! that the imported filter allows anyway, and [`commands`] writes them. A rule is converted as a whole or not at all, because the
+//! other rules are saved to a file.
+
+mod commands;
+mod rules;
+
+use std::collections::BTreeSet;
+
+use appliance_resources::address::Family;
+use appliance_resources::command::NatSpec;
+
+use self::commands::{Action, Part};
+use self::rules::{NatRule, Piece};
+use super::decision::{Decision, Decisions, Direction, Verdict};
+use super::host::{Findings, Host};
+use crate::model::firewall::{Firewall, Origin};
+use crate::model::packets::Packets;
+
+/// Each command is an object, and one revision has at most 10,000. The other rules are saved.
+const RULES_MAX: usize = 2_000;
+
+/// A NAT rule of the other firewall, and the commands that replace it.
+#[derive(Clone, Debug)]
+pub struct ConvertedNat {
+    pub(crate) origin: Origin,
+    /// Its port forwards.
+    pub port_forwards: Vec<NatSpec>,
+    /// Its masquerading.
+    pub masquerades: Vec<NatSpec>,
+}
+
+/// The imported filter for one direction and IP version.
+#[derive(Default)]
+pub(super) struct Filter {
+    /// What differs from the default.
+    pub(super) decisions: Vec<Decision>,
+    pub(super) is_closed: bool,
+}
+
+/// The result for all NAT rules.
+#[derive(Default)]
+pub(super) struct Conversion {
+    pub(super) converted: Vec<ConvertedNat>,
+    /// For each direction and IP version: the packets that the commands allow.
+    admitted: [[Decisions; 2]; 3],
+}
+
+impl Conversion {
+    pub(super) fn new(
+        firewall: &Firewall,
+        host: &Host,
+        filters: &[[Filter; 2]; 3],
+        findings: &mut Findings,
+    ) -> Result<Conversion, String> {
+        let mut conversion = Conversion::default();
+        let masquerading = rules::masquerading(firewall, host)?;
+        let forwards = rules::forwards(firewall, host)?;
+        if masquerading.len() + forwards.len() > RULES_MAX {
+            return Ok(conversion);
+        }
+
+        // The forwarded connections whose masquerading no port forward takes over.
+        let mut left_to_masquerading = Vec::new();
+        let incoming = filters[Direction::Incoming as usize].each_ref().map(Allowed::new);
+        for rule in &forwards {
+            let mut notes = BTreeSet::new();
+            let parts = commands::of_forward(rule, &masquerading, host, &incoming, &mut notes);
+
+            let hides_clients = |part: &Part| matches!(part.action, Action::Forward { masquerades: true, .. });
+            if !parts.as_ref().is_some_and(|parts| parts.iter().all(hides_clients)) {
+                left_to_masquerading.extend(rule.pieces.iter().filter_map(|piece| piece.translated(host)));
+            }
+            conversion.add(rule, parts, Direction::Incoming, host, notes, findings);
+        }
+
+        let forwarded = filters[Direction::Forwarded as usize].each_ref().map(Allowed::new);
+        for rule in &masquerading {
+            let mut notes = BTreeSet::new();
+            let parts = commands::of_masquerading(rule, firewall, host, &forwarded, &left_to_masquerading, &mut notes);
+
+            conversion.add(rule, parts, Direction::Forwarded, host, notes, findings);
+        }
+        Ok(conversion)
+    }
+
+    /// Whether a NAT command allows these packets, so that they need no `allow`.
+    pub(super) fn admits(&self, direction: Direction, family: Family, packets: &Packets) -> bool {
+        self.admitted[direction as usize][family as usize].covers(packets)
+    }
+
+    fn add(
+        &mut self,
+        rule: &NatRule,
+        parts: Option<Vec<Part>>,
+        direction: Direction,
+        host: &Host,
+        mut notes: BTreeSet<String>,
+        findings: &mut Findings,
+    ) {
+        let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return };
+
+        let specs = commands::specs(&parts, rule, host);
+        let origin = Origin::clone(&rule.origin);
+        self.converted.push(match direction {
+            Direction::Incoming => ConvertedNat { origin, port_forwards: specs, masquerades: Vec::new() },
+            _ => ConvertedNat { origin, port_forwards: Vec::new(), masquerades: specs },
+        });
+
+        for Part { family, packets, .. } in parts {
+            self.admitted[direction as usize][family as usize].push(Decision::new(packets, Verdict::ALLOW));
+        }
+        findings.notes.append(&mut notes);
+    }
+}
+
+/// A filter with an index.
+struct Allowed {
+    decisions: Decisions,
+    is_closed: bool,
+}
+
+impl Allowed {
+    fn new(filter: &Filter) -> Allowed {
+        Allowed { decisions: Decisions::from_iter(filter.decisions.clone()), is_closed: filter.is_closed }
+    }
+
+    /// The parts of a piece that a command can allow without changing a verdict. Denials, ordered rules and limits all come before it.
+    fn parts_of(&self, piece: &Piece) -> Vec<Packets> {
+        let allowing = || self.decisions.overlapping(&piece.packets).filter(|decision| decision.allows());
+        if !self.is_closed || Decisions::from_iter(allowing().cloned()).covers(&piece.packets) {
+            return vec![piece.packets.clone()];
+        }
+
+        allowing().filter_map(|decision| decision.packets.and(&piece.packets)).collect()
+    }
+}

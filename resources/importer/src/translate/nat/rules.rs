@@ -1,0 +1,104 @@
+//! The NAT rules that a person has written, each with the packets that it really translates.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use appliance_resources::address::{Family, Ranges};
+
+use crate::model::firewall::{Firewall, Hook, Origin, Translation};
+use crate::model::interfaces;
+use crate::model::packets::{Field, Packets};
+use crate::translate::decision::{Decisions, Direction, Verdict};
+use crate::translate::hooks;
+use crate::translate::host::{Findings, Host};
+use crate::translate::published::remainder;
+use crate::translate::walk::{Route, Walk};
+
+pub(super) struct NatRule {
+    pub(super) origin: Rc<Origin>,
+    pub(super) comment: Option<Rc<str>>,
+    /// A rule has several if it is for both IP versions, or if several jumps lead to it.
+    pub(super) pieces: Vec<Piece>,
+    /// Whether an unknown match in it or before it hides which packets it translates.
+    pub(super) is_doubtful: bool,
+}
+
+/// Packets that no earlier NAT rule takes.
+pub(super) struct Piece {
+    pub(super) family: Family,
+    pub(super) packets: Packets,
+    /// `None` for masquerading.
+    pub(super) to: Option<Translation>,
+}
+
+impl Piece {
+    /// The packets after DNAT, as they leave for another machine. `None` if the target is the host itself.
+    pub(super) fn translated(&self, host: &Host) -> Option<Piece> {
+        let Translation { address, ports } = self.to?;
+        let target = self.family.address(address?);
+        if host.network.is_own(target) {
+            return None;
+        }
+
+        // A file can come from a host with other routes. Then only the rules for all interfaces apply.
+        let leaving = host.network.leaving(None, target, target).first().map(|name| interfaces::matching(name));
+        let mut packets = self.packets.with(Field::Destination, Ranges::of(address));
+        packets[Field::Leaving] = leaving.unwrap_or_else(|| Ranges::of([0_u8]));
+        if ports.is_some() {
+            packets[Field::Port] = Ranges::new(ports);
+        }
+        Some(Piece { family: self.family, packets, to: None })
+    }
+}
+
+/// The rules with DNAT or a redirect for arriving packets.
+pub(super) fn forwards(firewall: &Firewall, host: &Host) -> Result<Vec<NatRule>, String> {
+    find(firewall, host, Direction::Incoming, Hook::Prerouting)
+}
+
+/// The rules that masquerade forwarded packets.
+pub(super) fn masquerading(firewall: &Firewall, host: &Host) -> Result<Vec<NatRule>, String> {
+    find(firewall, host, Direction::Forwarded, Hook::Postrouting)
+}
+
+fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> Result<Vec<NatRule>, String> {
+    // The translation of the filter has reported all that is worth a note.
+    let findings = &mut Findings::default();
+    let mut rules: Vec<NatRule> = Vec::new();
+    let mut positions = BTreeMap::new();
+
+    for family in Family::ALL {
+        let route = Route::of_all(host, family, direction);
+        let mut earlier = Decisions::default();
+
+        for (table, chain, base) in hooks::base_chains(firewall, &route, hook).into_iter().filter(|(.., base)| base.is_nat) {
+            // Programs such as Docker translate in the same way for their own guests, whichever rule comes first.
+            let mut decisions = Walk::new(&route, table, base, findings).chain(chain, 0)?;
+            decisions.retain(|decision| decision.owner().is_none() || decision.verdict != Verdict::Masquerade);
+
+            for decision in decisions {
+                let to = if let Verdict::Translate(to) = decision.verdict { Some(to) } else { None };
+                let translates = if hook == Hook::Prerouting { to.is_some() } else { decision.verdict == Verdict::Masquerade };
+
+                if translates && decision.owner().is_none() {
+                    let position = *positions.entry(decision.origin.clone()).or_insert(rules.len());
+                    if position == rules.len() {
+                        let origin = decision.origin.clone();
+                        rules.push(NatRule { origin, comment: decision.comment.clone(), pieces: Vec::new(), is_doubtful: false });
+                    }
+
+                    let rule = &mut rules[position];
+                    let parts = remainder(&decision.packets, &earlier, findings)?;
+                    rule.pieces.extend(parts.into_iter().map(|packets| Piece { family, packets, to }));
+                    rule.is_doubtful |= decision.doubt.is_some() || earlier.overlapping(&decision.packets).any(|one| one.doubt.is_some());
+                }
+
+                // It does not matter which of two rules masquerades a packet.
+                if decision.verdict != Verdict::Masquerade {
+                    earlier.push(decision);
+                }
+            }
+        }
+    }
+    Ok(rules)
+}
