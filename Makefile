@@ -59,6 +59,7 @@ test: export FUZZ_SEEDS = $(CURDIR)/target/fuzz/seeds
 test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
+	$(ROOT) tests/scriptlets
 
 test-all: test test-long test-web test-ansible test-interop test-older-releases test-fuzz
 
@@ -146,7 +147,7 @@ check:
 	cargo fmt --all --check
 	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py tests/it/docs/*.py tests/demo/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py tests/demo/*.py
-	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
 	perl -c tests/demo/bin/serve
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
