@@ -8,7 +8,32 @@ permissions:
   contents: read
 
 jobs:
+  # A tag can name a commit that no branch has tested. The job is that of push.yml, without its cache.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95-bookworm
+      # The tests create network namespaces and loop devices. A new device appears only in the /dev of the host.
+      options: --privileged --init --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The tests of an upgrade build an earlier release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: .github/prepare
+      - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs
+          path: |
+            target/test.log
+            target/test-logs
+
   packages:
+    needs: test
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
