@@ -60,6 +60,8 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
 	$(ROOT) tests/scriptlets
+	@tests/setup ansible
+	$(ROOT) tests/ansible/run edge target/debug/appliance
 
 test-all: test test-long test-web test-ansible test-interop test-older-releases test-fuzz
 

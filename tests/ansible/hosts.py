@@ -42,6 +42,8 @@ nocolor = true
 gathering = explicit
 [ssh_connection]
 ssh_args = -F /dev/null -o UserKnownHostsFile=/dev/null -o ControlMaster=auto -o ControlPersist=600s
+# In the default folder, two runs of the tests would use the connections of each other.
+control_path_dir = {WORK}/connections
 pipelining = true
 # Dropbear has no SFTP server.
 transfer_method = piped
@@ -109,6 +111,7 @@ class Play:
 
 def start_controller() -> None:
     """Makes the bridge, the key and the settings, and installs the collection as the manual does."""
+    assert shutil.which("appliance") is None, "the hosts share /usr with this machine, on which appliance must not be installed"
     WORK.mkdir()
     os.chdir(WORK)
     run("ip", "link", "add", "br0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
@@ -119,13 +122,16 @@ def start_controller() -> None:
     for name in [name for name in os.environ if name.startswith(("ANSIBLE_", "SSH_", "APPLIANCE_"))]:
         del os.environ[name]
     os.environ["ANSIBLE_HOME"] = str(WORK / "home")
+    print(run("ansible-playbook", "--version").splitlines()[0])
     run("ansible-galaxy", "collection", "install", "--offline", ROOT / "images/ansible")
 
 
-def build_package(binary: Path, package: str) -> None:
-    """Packs the binary with the real scripts. images/package would need a release build."""
+def build_files(binary: Path) -> None:
+    """Writes `appliance`, and `appliance.deb` with the real scripts. images/package would need a release build."""
+    # Without symbols, each copy of a debug build has less than half of the size.
+    run("strip", "-o", "appliance", binary)
     root, debian = WORK / "package", ROOT / "images/debian"
-    run(binary, "install", "--root", root, "--prefix", "/usr")
+    run(WORK / "appliance", "install", "--root", root, "--prefix", "/usr")
     (root / "DEBIAN").mkdir()
     (root / "DEBIAN").chmod(0o755)
     for script in ("postinst", "prerm", "postrm"):
@@ -135,7 +141,7 @@ def build_package(binary: Path, package: str) -> None:
     control = (debian / "control").read_text().replace("@ARCH@", run("dpkg", "--print-architecture").strip())
     (root / "DEBIAN/control").write_text(re.sub(r"@[A-Z]+@", "1", control))
     (root / "DEBIAN/conffiles").write_text("/etc/appliance/config.yaml\n")
-    run("dpkg-deb", "--root-owner-group", "-Znone", "--build", root, package)
+    run("dpkg-deb", "--root-owner-group", "-Znone", "--build", root, "appliance.deb")
     shutil.rmtree(root)
 
 

@@ -8,10 +8,22 @@ import re
 import shutil
 import sys
 import threading
-import time
 from pathlib import Path
 
-from hosts import CONTROLLER, ROOT, STRANGER, WORK, Host, Play, build_package, eventually, play, run, start_controller
+from hosts import CONTROLLER, ROOT, Host, Play, build_files, eventually, play, run, start_controller
+from steps import (
+    SETTINGS,
+    WITH_PROTECTION,
+    WITH_SOURCES,
+    WITHOUT_FILE,
+    WITHOUT_INSTALLATION,
+    check_closed,
+    check_open,
+    from_manual,
+    restrictions,
+    run_steps,
+    trial_phases,
+)
 
 RULES = f"""\
 protect web1 web2 --label role=web --ssh-from {CONTROLLER}
@@ -21,29 +33,7 @@ allow postgresql --from role=web --to role=db
 allow 9100/tcp --to db1 -f lists/monitors.txt --list monitors
 """
 
-# Slower heartbeats keep the leader in office on a busy machine.
-SETTINGS = {"heartbeat-interval": "300ms"}
-
-# The variables of the manual's playbook that the first steps replace.
-WITHOUT_FILE = ("-e", "appliance_rules_file=")
 WITH_LIST = ("-e", json.dumps({"appliance_rules_lists": ["lists/monitors.txt"]}))
-WITHOUT_INSTALLATION = ("-e", json.dumps({"appliance_package": "", "appliance_binary": "", "appliance_settings": {}}))
-WITH_SOURCES = ("-e", json.dumps({"appliance_package": "{{ package | default('') }}"}))
-
-
-def from_manual(name: str) -> str:
-    """Returns the block of the manual whose first line names this file."""
-    block = re.search(rf"^```\w*\n(# {re.escape(name)}\n.*?)^```", (ROOT / "docs/team/ansible.md").read_text(), re.MULTILINE | re.DOTALL)
-    assert block, f"the manual lacks {name}"
-    return block[1]
-
-
-def check_open(host: Host, port: int, source: str = STRANGER) -> None:
-    eventually(f"port {port} of {host.name} is open", lambda: host.accepts(port, source))
-
-
-def check_closed(host: Host, port: int) -> None:
-    eventually(f"port {port} of {host.name} is closed", lambda: not host.accepts(port))
 
 
 class Steps:
@@ -51,9 +41,7 @@ class Steps:
 
     def __init__(self, binary: Path) -> None:
         start_controller()
-        # Without symbols, each copy of a debug build has less than half of the size.
-        run("strip", "-o", "appliance", binary)
-        build_package(WORK / "appliance", "appliance.deb")
+        build_files(binary)
         self.web1, self.web2, self.db1 = self.hosts = [Host("web1", 1), Host("web2", 2), Host("db1", 4)]
         self.db1.path("/etc/appliance").mkdir()
         self.db1.path("/etc/appliance/config.yaml").write_text(json.dumps(SETTINGS))
@@ -74,9 +62,6 @@ class Steps:
         """The tasks of the installation take half of the time, so only some steps have them."""
         return play("site.yml", *(WITH_SOURCES if installs else WITHOUT_INSTALLATION), *WITH_LIST, *arguments, fails=fails)
 
-    def trial_phases(self) -> list[str]:
-        return sorted(trial["status"]["phase"] for trial in json.loads(self.db1.ctl("get", "trials", "-o", "json"))["items"])
-
     def check_mode_installs_nothing(self) -> None:
         changed = self.site("--check", "--diff", installs=True).changed
         assert changed["web1"] and changed["web2"] and not changed["db1"], changed
@@ -84,19 +69,19 @@ class Steps:
             assert not host.path("/etc/appliance").exists() and not host.path("/var/cache/appliance").exists()
 
     def first_run_installs_joins_and_protects(self) -> None:
-        first = self.site(*WITHOUT_FILE, "-vvv", installs=True)
+        first = self.site(*WITHOUT_FILE, *WITH_PROTECTION, "-vvv", installs=True)
         assert all(first.changed[host.name] for host in self.hosts), first.changed
         assert "Join with the token" in first.output and "at1." not in first.output, "the output has a token"
         assert self.web1.path("/usr/bin/appliance").exists() and self.web2.path("/usr/local/bin/appliance").exists()
         assert len(json.loads(self.db1.ctl("cluster", "status", "-o", "json"))["members"]) == 3
-        assert self.trial_phases() == ["Confirmed"]
+        assert trial_phases(self.db1) == ["Confirmed"]
         for host in self.hosts:
             check_closed(host, 443)
             check_open(host, 22)
 
     def rules_file_narrows_ssh_on_trial(self) -> None:
         assert self.site().changed["web1"]
-        assert self.trial_phases() == ["Confirmed", "Confirmed"]
+        assert trial_phases(self.db1) == ["Confirmed", "Confirmed"]
         for host in self.hosts:
             check_closed(host, 22)
             check_open(host, 22, CONTROLLER)
@@ -109,7 +94,7 @@ class Steps:
     def second_run_changes_nothing(self) -> None:
         assert self.site(installs=True).changed == {"web1": 0, "web2": 0, "db1": 0}
         # Without the file, the role must not take back what the file has set.
-        assert self.site(*WITHOUT_FILE).changed == {"web1": 0, "web2": 0, "db1": 0}
+        assert self.site(*WITHOUT_FILE, *WITH_PROTECTION).changed == {"web1": 0, "web2": 0, "db1": 0}
 
     def rule_added_by_hand_is_found_and_removed(self) -> None:
         rules = self.db1.ctl("export")
@@ -118,10 +103,10 @@ class Steps:
         drifted = self.db1.ctl("export")
         checked = self.site("--check", "--diff")
         assert checked.changed == {"web1": 1, "web2": 0, "db1": 0} and "\n- allow 5432/tcp --to db1\n" in checked.output
-        assert self.db1.ctl("export") == drifted and len(self.trial_phases()) == 2
+        assert self.db1.ctl("export") == drifted and len(trial_phases(self.db1)) == 2
         self.site("-e", "appliance_trial_seconds=0")
         check_closed(self.db1, 5432)
-        assert self.db1.ctl("export") == rules and len(self.trial_phases()) == 2
+        assert self.db1.ctl("export") == rules and len(trial_phases(self.db1)) == 2
 
     def lockout_fails_and_keeps_the_access(self) -> None:
         rules = self.db1.ctl("export")
@@ -129,11 +114,11 @@ class Steps:
         Path("firewall.rules").write_text(RULES.replace(f"role=db --ssh-from {CONTROLLER}", "role=db --ssh-from 192.0.2.0/24"))
         assert "cannot check the access to db1" in self.site("--limit", "web1", fails=True).output
         assert "db1 accepted no new connection" in self.site(fails=True).output
-        assert self.trial_phases() == ["Aborted", "Confirmed", "Confirmed"]
+        assert trial_phases(self.db1) == ["Aborted", "Confirmed", "Confirmed"]
         # Nobody can abort this trial. On a slow machine, it ends before Ansible connects, and the message differs.
         Path("firewall.rules").write_text(RULES.replace(CONTROLLER, "192.0.2.0/24"))
         assert "The change was not kept" in self.site("-e", "appliance_trial_seconds=10", fails=True).output
-        assert self.trial_phases().count("Confirmed") == 2 and "Open" not in self.trial_phases()
+        assert trial_phases(self.db1).count("Confirmed") == 2 and "Open" not in trial_phases(self.db1)
         assert self.db1.ctl("export") == rules
         for host in self.hosts:
             check_open(host, 22, CONTROLLER)
@@ -143,7 +128,7 @@ class Steps:
         line = "allow 8080/tcp --from 10.0.0.200 --to web1 --comment"
         assert f"\n+ {line}" in played.output and re.search(r"\[WARNING\]: .*role=none", played.output)
         assert re.search(rf"{line}.*-costs \$HOME", self.db1.ctl("export"))
-        assert self.trial_phases().count("Confirmed") == 3
+        assert trial_phases(self.db1).count("Confirmed") == 3
         check_open(self.web1, 8080)
         check_closed(self.web2, 8080)
         check_closed(self.db1, 8080)
@@ -164,12 +149,14 @@ class Steps:
         self.hosts += [web3, mon1]
         for name in ("inventory.ini", "firewall.rules"):
             Path(name).write_text(from_manual(name))
-        # mon1 is new and comes first, but must join the others. Only the new hosts get the package.
+        # mon1 is new and comes first, but must join the others, and cannot apply the rules. Only the new hosts get the package.
         Path("host_vars").mkdir()
         for host in (web3, mon1):
-            Path(f"host_vars/{host.name}.json").write_text(json.dumps({"package": "appliance.deb", "appliance_settings": SETTINGS}))
+            variables = {"package": "appliance.deb", "appliance_settings": SETTINGS, "appliance_restricted": host is mon1}
+            Path(f"host_vars/{host.name}.json").write_text(json.dumps(variables))
         assert next(line for line in from_manual("inventory.ini").splitlines() if "ansible_host" in line).startswith("mon1")
         play("site.yml", *WITH_SOURCES)
+        assert [name for name, restricted in restrictions(self.db1).items() if restricted] == ["mon1"]
         check_open(web3, 443)
         check_closed(mon1, 443)
         check_closed(self.web1, 8080)
@@ -179,20 +166,10 @@ class Steps:
         assert "orders of the shop" in mon1.ctl("report", "db1")
 
 
-def print_logs(hosts: list[Host]) -> None:
-    for host in hosts:
-        if (log := host.path("/run/node.log")).exists():
-            print(f"--- the end of the log of {host.name}", *log.read_text().splitlines()[-30:], sep="\n")
-    # With -vvv, the tasks that succeed have thousands of lines.
-    for part in re.split(r"\n(?=TASK|PLAY)", (WORK / "last-play.log").read_text()):
-        if re.search(r"^(fatal|changed|PLAY RECAP|\[ERROR)", part, re.MULTILINE):
-            print(*(line[:1000] for line in part.splitlines() if not line.startswith("<")), sep="\n")
-
-
 def main() -> None:
-    assert shutil.which("appliance") is None, "the hosts share /usr with this machine, on which appliance must not be installed"
     steps = Steps(Path(sys.argv[1]))
-    for step in (
+    run_steps(
+        steps.hosts,
         steps.check_mode_installs_nothing,
         steps.first_run_installs_joins_and_protects,
         steps.rules_file_narrows_ssh_on_trial,
@@ -202,15 +179,7 @@ def main() -> None:
         steps.modules_add_and_remove_rules,
         steps.modules_wait_for_a_quorum,
         steps.manual_sets_up_five_hosts,
-    ):
-        start = time.monotonic()
-        try:
-            step()
-        except Exception:
-            print_logs(steps.hosts)
-            print(f"FAILED {step.__name__}")
-            raise
-        print(f"ok {step.__name__} ({time.monotonic() - start:.0f} s)")
+    )
 
 
 if __name__ == "__main__":

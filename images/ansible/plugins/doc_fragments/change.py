@@ -25,6 +25,6 @@ attributes:
     description: Shows the lines that the change adds and removes.
     support: full
 notes:
-  - The result has the fields C(changed), C(difference), C(revision), C(trial) and C(output) of C(appliance ctl --json).
-    Each warning becomes a warning of Ansible, and C(warning_reasons) lists their reasons, such as C(NarrowsSsh).
+  - Each warning of the command becomes a warning of Ansible.
+  - A restricted host cannot change the rules, so use C(delegate_to) with an unrestricted member there.
 """

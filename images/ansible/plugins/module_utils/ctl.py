@@ -64,6 +64,18 @@ class Ctl:
                 self.module.fail_json(msg="the cluster has no quorum; `appliance ctl cluster status` names the missing members")
             time.sleep(POLL_SECONDS)
 
+    def local_status(self) -> Any:
+        """Returns the output of `cluster status`, also without a quorum. The result is None if the node does not run."""
+        _, output, _ = self._run(["cluster", "status", "-o", "json"])
+        return json.loads(output) if output else None
+
+    def has_rules(self) -> bool:
+        """Returns whether `export` prints a command."""
+        status, output, errors = self._run(["export"])
+        if status != 0:
+            self.module.fail_json(msg=errors.strip(), rc=status)
+        return any(line and not line.startswith("#") for line in output.splitlines())
+
     def read(self, *arguments: str) -> Any:
         """Returns the output of a command that has `-o json`. It repeats a read that failed, because the cause may be an election."""
         status, output, errors = self._run([*arguments, "-o", "json"])

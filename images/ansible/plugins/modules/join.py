@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.ctl import Ctl
+from ..module_utils.ctl import Ctl, find_program, own_member
 
 DOCUMENTATION = """
 module: join
@@ -12,6 +14,7 @@ short_description: Make this host a member of a cluster
 description:
   - Runs C(appliance ctl join) for the role C(appliance.firewall.node).
   - The join is refused if the node has other members or rules of its own.
+  - The token decides whether the host is restricted.
 author: The appliance project
 options:
   address:
@@ -19,9 +22,21 @@ options:
     type: str
     required: true
   token:
-    description: The join token. The command reads it from standard input, where other users cannot see it.
+    description:
+      - The join token. The command reads it from standard input, where other users cannot see it.
+      - In check mode, the token can be empty, because the task that creates it does not run.
     type: str
     required: true
+attributes:
+  check_mode:
+    description: Reports whether the host would join, and fails if the node has rules of its own or belongs to another cluster.
+    support: partial
+    details:
+      - The module does not contact the address, and does not look for objects in YAML.
+      - Without a token, or on a restricted host, it assumes that a host with other members is in the right cluster.
+  diff_mode:
+    description: The module shows no difference.
+    support: none
 """
 
 EXAMPLES = """
@@ -31,14 +46,66 @@ EXAMPLES = """
     token: "{{ join_token }}"
 """
 
+RETURN = """
+output:
+  description: The text that the command has printed.
+  type: str
+  returned: unless in check mode
+warning_reasons:
+  description: The reasons of the warnings, such as C(ClosesMore) if the rules of the cluster close a listening port.
+  type: list
+  elements: str
+  returned: unless in check mode
+"""
+
+# The public id in a token.
+TOKEN_ID = re.compile(r"\bat1\.(\w+)\.\w+\.\w{64}")
+
+
+def would_join(module: AnsibleModule) -> bool:
+    """Predicts the join from the state of this node, because the command has no dry run."""
+    token = TOKEN_ID.search(module.params["token"])
+    if token is None and module.params["token"].strip():
+        module.fail_json(msg="`token` is not a join token; create one with `appliance ctl token create` on a member")
+
+    # An earlier task would have installed the program.
+    if find_program(module) is None:
+        return True
+
+    # A node can also join while it is stopped, or after its cluster has removed it.
+    ctl = Ctl(module)
+    status = ctl.local_status()
+    if status is None or own_member(status)["role"] == "removed":
+        return True
+
+    own = own_member(status)
+    if all(member is own or member["role"] == "removed" for member in status["members"]):
+        if ctl.has_rules():
+            module.fail_json(
+                msg="the join would delete the protection and the rules of this host; save them with `appliance ctl export`, "
+                "and join with `appliance ctl join --discard`"
+            )
+        return True
+
+    # A restricted host may not list the tokens.
+    if token and not own.get("restricted") and token[1] not in [known["id"] for known in ctl.read("token", "list")["items"]]:
+        module.fail_json(
+            msg=f"{own['name']} is a member of cluster {status['cluster']}, which has other members and does not know this token; "
+            "to move the host to another cluster, run `appliance ctl leave` first"
+        )
+    return False
+
 
 def main() -> None:
     module = AnsibleModule(
         argument_spec={
             "address": {"type": "str", "required": True},
             "token": {"type": "str", "required": True, "no_log": True},
-        }
+        },
+        supports_check_mode=True,
     )
+    if module.check_mode:
+        module.exit_json(changed=would_join(module))
     module.exit_json(**Ctl(module).write(["join", "--", module.params["address"]], stdin=module.params["token"]))
 
 

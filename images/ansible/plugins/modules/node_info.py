@@ -12,6 +12,13 @@ short_description: Describe the node of this host and its cluster
 description:
   - Reads the state on which the role C(appliance.firewall.node) decides. It fails if the node does not run or has no quorum.
 author: The appliance project
+attributes:
+  check_mode:
+    description: The module changes nothing.
+    support: full
+  diff_mode:
+    description: The module shows no difference.
+    support: none
 """
 
 EXAMPLES = """
@@ -40,6 +47,11 @@ cluster:
 members:
   description: The names of all members.
   type: list
+  elements: str
+  returned: if installed
+restricted:
+  description: Whether the host is restricted, so that it cannot change the cluster.
+  type: bool
   returned: if installed
 has_endpoint:
   description: Whether the host is protected or observed, or has an endpoint in YAML.
@@ -62,6 +74,7 @@ def main() -> None:
         address=next(iter(own["api"]), None),
         cluster=status["cluster"],
         members=[member["name"] for member in status["members"] if member["role"] != "removed"],
+        restricted=own.get("restricted", False),
         has_endpoint=any(endpoint["spec"].get("node") == own["name"] for endpoint in endpoints),
     )
 

@@ -11,7 +11,7 @@ module: protect
 short_description: Close the ports of hosts, except for SSH and those of the cluster
 description:
   - Runs C(appliance ctl protect) for the role C(appliance.firewall.node). Labels and other options belong into a rules file.
-  - Without O(confirm), the change is no trial.
+  - Without C(confirm), the change is no trial.
 author: The appliance project
 extends_documentation_fragment: appliance.firewall.change
 options:
@@ -28,6 +28,32 @@ EXAMPLES = """
     hosts: [web1, web2]
     confirm: 120
   run_once: true
+"""
+
+RETURN = """
+difference:
+  description: The lines of a rules file that the change adds or removes, each after C(+), C(-) or C(~).
+  type: list
+  elements: str
+  returned: success
+  sample: ["+ protect web1 --ssh-port 22"]
+revision:
+  description: The revision that the change has created, or null.
+  type: int
+  returned: success
+trial:
+  description: The name of the trial that C(confirm) has started. It is null without a change, and in check mode.
+  type: str
+  returned: success
+output:
+  description: The text that the command has printed.
+  type: str
+  returned: success
+warning_reasons:
+  description: The reasons of the warnings, such as C(NarrowsSsh).
+  type: list
+  elements: str
+  returned: if the command has run
 """
 
 

@@ -24,16 +24,16 @@ options:
     choices: [allow, deny]
     default: allow
   port:
-    description: Ports, ranges, services or protocols, such as V(443/tcp), V(6000-6007), V(https), V(ping) or V(any).
+    description: Ports, ranges, services or protocols, such as C(443/tcp), C(6000-6007), C(https), C(ping) or C(any).
     type: list
     elements: str
     required: true
   from:
-    description: The clients, as addresses, networks, hosts, lists or labels. The default is anywhere, or with O(out) this host.
+    description: The clients, as addresses, networks, hosts, lists or labels. The default is anywhere, or with C(out) this host.
     type: list
     elements: str
   to:
-    description: The servers, in the same form. The default is this host, or with O(out) or O(forward) anywhere.
+    description: The servers, in the same form. The default is this host, or with C(out) or C(forward) anywhere.
     type: list
     elements: str
   out:
@@ -45,15 +45,15 @@ options:
     type: bool
     default: false
   interface:
-    description: Only for connections that arrive at these interfaces, or with O(out) leave there.
+    description: Only for connections that arrive at these interfaces, or with C(out) leave there.
     type: list
     elements: str
   out_interface:
-    description: With O(forward), only for connections that leave at these interfaces.
+    description: With C(forward), only for connections that leave at these interfaces.
     type: list
     elements: str
   at:
-    description: With O(forward), the hosts that forward. The default is this host.
+    description: With C(forward), the hosts that forward. The default is this host.
     type: list
     elements: str
   comment:
@@ -61,10 +61,10 @@ options:
     type: str
     default: ""
   limit:
-    description: For V(allow), the highest rate of new connections from one address, such as V(6/30s).
+    description: For C(allow), the highest rate of new connections from one address, such as C(6/30s).
     type: str
   reject:
-    description: For V(deny), answers with an error instead of dropping the packet.
+    description: For C(deny), answers with an error instead of dropping the packet.
     type: bool
     default: false
   state:
@@ -86,6 +86,32 @@ EXAMPLES = """
     to: role=db
     comment: orders of the shop
   run_once: true
+"""
+
+RETURN = """
+difference:
+  description: The lines of a rules file that the change adds or removes, each after C(+), C(-) or C(~).
+  type: list
+  elements: str
+  returned: success
+  sample: ["+ allow 443/tcp --to web1"]
+revision:
+  description: The revision that the change has created, or null.
+  type: int
+  returned: success
+trial:
+  description: The name of the trial that C(confirm) has started. It is null without a change, and in check mode.
+  type: str
+  returned: success
+output:
+  description: The text that the command has printed.
+  type: str
+  returned: success
+warning_reasons:
+  description: The reasons of the warnings, such as C(NarrowsSsh).
+  type: list
+  elements: str
+  returned: if the command has run
 """
 
 # The options with a list, and their flags.

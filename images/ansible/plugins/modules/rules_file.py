@@ -14,7 +14,7 @@ short_description: Make the rules of the cluster equal to a file
 description:
   - Runs C(appliance ctl sync), which also removes the permanent rules and blocks that the file lacks.
   - The file is for the whole cluster, so add C(run_once).
-  - A change that narrows SSH fails without O(confirm) or O(now).
+  - A change that narrows SSH fails without C(confirm) or C(now).
 author: The appliance project
 extends_documentation_fragment: appliance.firewall.change
 options:
@@ -22,12 +22,12 @@ options:
     description: The rules file on the controller, in UTF-8. It is searched as for M(ansible.builtin.copy).
     type: str
   content:
-    description: The text of the rules file, instead of O(src).
+    description: The text of the rules file, instead of C(src).
     type: str
   lists:
     description:
       - The files of addresses that the lines name with C(-f), as they are written there.
-      - They are in or below the folder of O(src). With O(content), they are searched as O(src) is.
+      - They are in or below the folder of C(src). With C(content), they are searched as C(src) is.
     type: list
     elements: str
   now:
@@ -51,6 +51,32 @@ EXAMPLES = """
   vars:
     appliance_trial: "{{ rules.trial }}"
   when: rules.trial is not none
+"""
+
+RETURN = """
+difference:
+  description: The lines of a rules file that the change adds or removes, each after C(+), C(-) or C(~).
+  type: list
+  elements: str
+  returned: success
+  sample: ["+ allow 443/tcp --to web1"]
+revision:
+  description: The revision that the change has created, or null.
+  type: int
+  returned: success
+trial:
+  description: The name of the trial that C(confirm) has started. It is null without a change, and in check mode.
+  type: str
+  returned: success
+output:
+  description: The text that the command has printed.
+  type: str
+  returned: success
+warning_reasons:
+  description: The reasons of the warnings, such as C(NarrowsSsh).
+  type: list
+  elements: str
+  returned: if the command has run
 """
 
 

@@ -5,7 +5,8 @@ appliance_binary: ""
 appliance_settings: {}
 appliance_first_host: ""
 appliance_join_address: ""
-appliance_protect: true
+appliance_restricted: false
+appliance_protect: false
 appliance_rules_file: ""
 appliance_rules_lists: []
 appliance_reason: Ansible

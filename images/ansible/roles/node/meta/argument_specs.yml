@@ -1,13 +1,13 @@
 ---
 argument_specs:
   main:
-    short_description: Install the node, form one cluster, and protect its hosts
+    short_description: Install the node, form one cluster, and apply its rules
     description:
       - Each change of policy is a trial, which the role confirms only if every host of the play accepts a new SSH connection.
       - The play needs the default strategy, and no C(serial).
     options:
       appliance_package:
-        description: The Debian package or the RPM on the controller. Without it and O(appliance_binary), the node must run already.
+        description: The Debian package or the RPM on the controller. Without it and C(appliance_binary), the node must run already.
         type: str
       appliance_binary:
         description: The binary on the controller, for other distributions with systemd.
@@ -18,14 +18,23 @@ argument_specs:
       appliance_first_host:
         description:
           - The host of the inventory whose cluster the others join. It need not be in the play.
-          - The default is the first of the hosts in the play whose cluster has the most members.
+          - The default is the first of the hosts in the play whose cluster has the most members, preferably an unrestricted one.
         type: str
       appliance_join_address:
         description: The address for the join. The default is the one that the first host advertises.
         type: str
-      appliance_protect:
-        description: Without a rules file, whether the role protects this host if it has no endpoint yet.
+      appliance_restricted:
+        description:
+          - Whether this host joins as a restricted host, which cannot change the rules of the cluster.
+          - The role fails for a host that has joined without the restriction, and never lifts a restriction.
         type: bool
+        default: false
+      appliance_protect:
+        description:
+          - Without a rules file, whether the role protects this host if it has no endpoint yet.
+          - That closes all ports except those of SSH and the cluster, also those of running services.
+        type: bool
+        default: false
       appliance_rules_file:
         description: The rules file on the controller. Its C(protect) lines alone decide which hosts are protected.
         type: str

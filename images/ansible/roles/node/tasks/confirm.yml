@@ -1,6 +1,12 @@
 ---
 # Keeps the trial `appliance_trial` if every host of the play accepts a new connection. Otherwise it ends the trial, and fails.
 
+- name: Find out whether this host is restricted
+  appliance.firewall.node_info:
+  ignore_errors: true
+  ignore_unreachable: true
+  register: appliance_member
+
 # A connection that a host accepts before it enforces the trial proves nothing.
 - name: Wait until this host enforces the trial
   appliance.firewall.trial:
@@ -10,28 +16,34 @@
   ignore_unreachable: true
   register: appliance_in_force
 
-# The connection that ControlPersist keeps open works under any policy.
-- name: Close the connection
-  ansible.builtin.meta: reset_connection
-
+# The connection that ControlPersist keeps open works under any policy, and this module closes it first. In ansible-core 2.14,
+# `meta: reset_connection` leaves it open if ansible_ssh_common_args has a template, as it often has for a jump host.
 - name: Open a new connection
-  ansible.builtin.ping:
+  ansible.builtin.wait_for_connection:
+    timeout: 5
+  check_mode: false
   ignore_errors: true
-  ignore_unreachable: true
   register: appliance_login
 
 - name: Note the result of this host
   ansible.builtin.set_fact:
-    appliance_problem: >-
-      {{ inventory_hostname ~ ' accepted no new connection' if appliance_login.ping is undefined
-         else '' if appliance_in_force.phase is defined
-         else inventory_hostname ~ ': ' ~ appliance_in_force.msg }}
+    appliance_result:
+      host: "{{ inventory_hostname }}"
+      reachable: "{{ appliance_login is succeeded }}"
+      may_write: "{{ not (appliance_restricted | bool or appliance_member.restricted | default(false)) }}"
+      problem: >-
+        {{ inventory_hostname ~ ' accepted no new connection' if appliance_login is failed
+           else '' if appliance_in_force.phase is defined
+           else inventory_hostname ~ ': ' ~ appliance_in_force.msg }}
 
 - name: Decide about the trial
   vars:
-    appliance_hosts: "{{ ansible_play_hosts | map('extract', hostvars) }}"
-    appliance_problems: "{{ appliance_hosts | map(attribute='appliance_problem') | select | list }}"
-    appliance_reachable: "{{ appliance_hosts | selectattr('appliance_login.ping', 'defined') | map(attribute='inventory_hostname') | list }}"
+    appliance_results: "{{ ansible_play_hosts | map('extract', hostvars, 'appliance_result') | list }}"
+    appliance_problems: "{{ appliance_results | map(attribute='problem') | select | list }}"
+    # A restricted host can neither confirm nor abort.
+    appliance_deciders: "{{ appliance_results | selectattr('may_write') | list }}"
+    appliance_decider: "{{ appliance_deciders | map(attribute='host') | first | default(inventory_hostname) }}"
+    appliance_reachable: "{{ appliance_deciders | selectattr('reachable') | map(attribute='host') | list }}"
   block:
     # The node refuses while another host is slow to answer.
     - name: Keep the change
@@ -40,6 +52,8 @@
         state: confirmed
       when: appliance_problems == []
       run_once: true
+      delegate_to: "{{ appliance_decider }}"
+      until: appliance_kept is succeeded
       retries: 2
       delay: 2
       ignore_errors: true
@@ -69,6 +83,8 @@
             name: "{{ appliance_trial }}"
             state: ended
           run_once: true
+          delegate_to: "{{ appliance_decider }}"
+          until: appliance_ended is succeeded
           retries: 2
           delay: 2
           register: appliance_ended

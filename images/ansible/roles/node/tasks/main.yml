@@ -3,10 +3,11 @@
   ansible.builtin.include_tasks: install.yml
   when: appliance_package != "" or appliance_binary != "" or appliance_settings != {}
 
-# A node that has just started needs a moment to find its leader.
+# A node that has just started needs a moment to find its leader. Before ansible-core 2.16, `retries` needs `until`.
 - name: Read the state of the node
   appliance.firewall.node_info:
   register: appliance_node
+  until: appliance_node is succeeded
   retries: 10
   delay: 2
 
@@ -17,9 +18,16 @@
     - appliance_node.program is none
     - not ansible_check_mode or (appliance_package == "" and appliance_binary == "")
 
+# The variables of a role are missing in hostvars, so the other hosts need a fact.
+- name: Note whether this host may change the cluster
+  ansible.builtin.set_fact:
+    appliance_may_write: "{{ not (appliance_restricted | bool or appliance_node.restricted | default(false)) }}"
+
 - name: Form the cluster and apply the policy
   vars:
     appliance_nodes: "{{ ansible_play_hosts | map('extract', hostvars, 'appliance_node') }}"
+    appliance_writers: >-
+      {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'appliance_may_write')) | selectattr(1) | map('first') | list }}
   block:
     # In check mode, a host can still lack the program.
     - name: Form the cluster

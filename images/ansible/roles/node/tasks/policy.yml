@@ -1,4 +1,13 @@
 ---
+- name: Note whether this host needs protection
+  ansible.builtin.set_fact:
+    appliance_needs_protection: "{{ appliance_protect | bool and not appliance_node.has_endpoint }}"
+
+- name: Report a host that stays open
+  ansible.builtin.debug:
+    msg: "{{ appliance_node.name }} accepts all traffic. To close its ports, set appliance_rules_file or appliance_protect."
+  when: appliance_rules_file == "" and not appliance_node.has_endpoint and not appliance_needs_protection
+
 # A cluster has one open trial at a time, so one host starts the trial for all.
 - name: Start the change
   run_once: true
@@ -6,12 +15,14 @@
     appliance_absent: >-
       {{ appliance_node.members | difference(appliance_nodes | map(attribute='name')) | difference(appliance_unchecked_hosts) | sort }}
     appliance_open: >-
-      {{ ansible_play_hosts | map('extract', hostvars) | selectattr('appliance_needs_protection') | map(attribute='appliance_node.name') }}
+      {{ appliance_nodes | map(attribute='name') | zip(ansible_play_hosts | map('extract', hostvars, 'appliance_needs_protection'))
+         | selectattr(1) | map('first') | list }}
+    appliance_writer: "{{ appliance_writers | first | default(inventory_hostname) }}"
   block:
-    - name: Note whether this host needs protection
-      ansible.builtin.set_fact:
-        appliance_needs_protection: "{{ appliance_protect | bool and not appliance_node.has_endpoint }}"
-      run_once: false
+    - name: Require a host that may change the rules
+      ansible.builtin.fail:
+        msg: The rules were not applied, because all hosts of the play are restricted. Add an unrestricted member to the play.
+      when: appliance_writers == [] and (appliance_rules_file != "" or appliance_open != [])
 
     # A host with an endpoint stays as it is, so the role never takes back what a rules file has set.
     - name: Protect the hosts that have no endpoint
@@ -19,6 +30,7 @@
         hosts: "{{ appliance_open }}"
         confirm: "{{ appliance_trial_seconds | int or omit }}"
         reason: "{{ appliance_reason }}"
+      delegate_to: "{{ appliance_writer }}"
       when: appliance_rules_file == "" and appliance_open != []
       register: appliance_protected
 
@@ -29,6 +41,7 @@
       check_mode: true
       diff: false
       changed_when: false
+      delegate_to: "{{ appliance_writer }}"
       when: appliance_rules_file != "" and appliance_absent != [] and appliance_trial_seconds | int > 0
       register: appliance_preview
 
@@ -46,11 +59,12 @@
         confirm: "{{ appliance_trial_seconds | int or omit }}"
         now: "{{ appliance_trial_seconds | int == 0 }}"
         reason: "{{ appliance_reason }}"
+      delegate_to: "{{ appliance_writer }}"
       when: appliance_rules_file != ""
       register: appliance_synced
 
 - name: Confirm the trial
   ansible.builtin.include_tasks: confirm.yml
   vars:
-    appliance_trial: "{{ appliance_protected.trial | default(appliance_synced.trial) | default(none) }}"
-  when: appliance_trial is not none
+    appliance_trial: "{{ appliance_protected.trial | default(appliance_synced.trial) | default('', true) }}"
+  when: appliance_trial != ""
