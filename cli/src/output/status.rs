@@ -181,7 +181,10 @@ fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
         lines.push(Fact::new("NAT", &format!("and {} more; -o wide lists all", rules.len() - limit)));
     }
     if rules.iter().any(|nat| nat.lacks_ipv6_forwarding) {
-        lines.push(Fact::new("Not forwarded", &format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}")));
+        lines.push(Fact::new(
+            "Not forwarded",
+            &format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}"),
+        ));
     }
     lines
 }

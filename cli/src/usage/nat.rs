@@ -4,10 +4,12 @@ use appliance_planner::text::{command_line, nat_arguments};
 use appliance_resources::command::NatSpec;
 
 /// The words that people try as a command.
-const GUESSES: [&str; 8] = ["forward", "nat", "dnat", "snat", "redirect", "masq", "forward-port", "portforward"];
+const GUESSES: [&str; 8] =
+    ["forward", "nat", "dnat", "snat", "redirect", "masq", "forward-port", "portforward"];
 
 /// The flags of `firewall-cmd`.
-const FLAGS: [&str; 4] = ["--add-masquerade", "--remove-masquerade", "--add-forward-port", "--remove-forward-port"];
+const FLAGS: [&str; 4] =
+    ["--add-masquerade", "--remove-masquerade", "--add-forward-port", "--remove-forward-port"];
 
 /// The flags that often stand before those.
 const LEADING_FLAGS: [&str; 2] = ["--permanent", "--zone"];
@@ -24,7 +26,9 @@ pub(super) fn can_begin(word: &str) -> bool {
 
 /// `None` if the words, which follow `ctl`, are not such a request.
 pub(super) fn translate(words: &[&str], command_position: usize) -> Option<String> {
-    if let Some(reply) = words.first().is_some_and(|first| can_begin(first)).then(|| of_firewalld(words)).flatten() {
+    if let Some(reply) =
+        words.first().is_some_and(|first| can_begin(first)).then(|| of_firewalld(words)).flatten()
+    {
         return Some(reply);
     }
 
@@ -82,7 +86,8 @@ fn of_firewalld(words: &[&str]) -> Option<String> {
 fn forward_port(value: &str) -> Option<NatSpec> {
     let field = |name: &str| {
         let rest = format!(":{value}").split_once(&format!(":{name}="))?.1.to_owned();
-        let end = [":port=", ":proto=", ":toport=", ":toaddr="].iter().filter_map(|next| rest.find(next)).min();
+        let end =
+            [":port=", ":proto=", ":toport=", ":toaddr="].iter().filter_map(|next| rest.find(next)).min();
         Some(rest[..end.unwrap_or(rest.len())].to_owned()).filter(|text| !text.is_empty())
     };
 
@@ -119,10 +124,19 @@ mod tests {
             ("nat --on eth1 --out-on eth0", "masquerade --on eth1 --out-on eth0"),
             ("dnat", "port-forward 8080/tcp --to 10.0.0.5:80"),
             ("--permanent --zone=public --add-masquerade", "masquerade --on wg0 --out-on eth0"),
-            ("--add-forward-port=port=81:proto=tcp:toport=80:toaddr=10.0.0.7", "port-forward 81/tcp --to 10.0.0.7:80"),
+            (
+                "--add-forward-port=port=81:proto=tcp:toport=80:toaddr=10.0.0.7",
+                "port-forward 81/tcp --to 10.0.0.7:80",
+            ),
             ("--add-forward-port port=80:proto=tcp:toport=8080", "port-forward 80/tcp --to :8080"),
-            ("--add-forward-port=port=53:proto=udp:toaddr=fd00::7:toport=54", "port-forward 53/udp --to '[fd00::7]:54'"),
-            ("--remove-forward-port=port=5-6:proto=udp:toport=:toaddr=10.0.0.7", "port-forward 5-6/udp --to 10.0.0.7 --remove"),
+            (
+                "--add-forward-port=port=53:proto=udp:toaddr=fd00::7:toport=54",
+                "port-forward 53/udp --to '[fd00::7]:54'",
+            ),
+            (
+                "--remove-forward-port=port=5-6:proto=udp:toport=:toaddr=10.0.0.7",
+                "port-forward 5-6/udp --to 10.0.0.7 --remove",
+            ),
             ("--add-forward-port=80", "port-forward 8080/tcp --to 10.0.0.5:80"),
         ] {
             assert_eq!(first_command(theirs).as_deref(), Some(ours), "{theirs}");
@@ -131,7 +145,9 @@ mod tests {
 
     #[test]
     fn our_commands_keep_their_meaning() {
-        for line in ["allow 80 --comment --add-masquerade", "status nat", "allow any --forward", "--permanent"] {
+        for line in
+            ["allow 80 --comment --add-masquerade", "status nat", "allow any --forward", "--permanent"]
+        {
             assert_eq!(first_command(line), None, "{line}");
         }
     }

@@ -28,8 +28,18 @@ const RESULTS: [(&str, &str, &str); 17] = [
 ];
 
 /// The beginnings of the results for the rules of an import.
-const IMPORTED_RULES: [&str; 10] =
-    ["Allowed:", "Denied:", "Blocked:", "Forwarded:", "Masqueraded:", "Already allowed:", "Already denied:", "Already forwarded:", "Already masqueraded:", "Ordered rules:"];
+const IMPORTED_RULES: [&str; 10] = [
+    "Allowed:",
+    "Denied:",
+    "Blocked:",
+    "Forwarded:",
+    "Masqueraded:",
+    "Already allowed:",
+    "Already denied:",
+    "Already forwarded:",
+    "Already masqueraded:",
+    "Ordered rules:",
+];
 
 /// Whether a change is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,10 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::services::{Resolved, Services};
 
-pub(crate) async fn port_forward(args: &PortForward, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn port_forward(
+    args: &PortForward,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
     let resolved = Services::of_this_machine().resolve(&args.ports)?;
     if !args.rule.remove {
         resolved.notes.iter().for_each(|note| env.console.warn(note));

@@ -24,7 +24,9 @@ pub(super) fn of_iptables(table: &Table, converted: &Converted<'_>) -> String {
         if chain.base.is_none() {
             declarations += &format!(":{name} - [0:0]\n");
         }
-        for rule in chain.rules.iter().filter(|rule| rule.owner.is_none() && !converted.contains(&*rule.origin)) {
+        for rule in
+            chain.rules.iter().filter(|rule| rule.owner.is_none() && !converted.contains(&*rule.origin))
+        {
             let is_kept = match &rule.target {
                 Target::Jump(to) | Target::Goto(to)
                     if table.chains.contains_key(to) || owner_of(to).is_some() =>
@@ -96,7 +98,9 @@ fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted<'_>) -> BTree
                 let is_nat = table.name.rsplit(' ').next() == Some("nat")
                     || chain.base.is_some_and(|base| base.is_nat);
                 let modifies = |rule: &Rule| match &rule.target {
-                    Target::Modify | Target::Masquerade | Target::Translate(_) => !converted.contains(&*rule.origin),
+                    Target::Modify | Target::Masquerade | Target::Translate(_) => {
+                        !converted.contains(&*rule.origin)
+                    }
                     Target::Jump(to) | Target::Goto(to) if table.chains.contains_key(to) => {
                         found.contains(to.as_str())
                     }

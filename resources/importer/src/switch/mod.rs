@@ -47,9 +47,10 @@ impl Switch {
         let mut switch = Switch { folder: folder.to_owned(), ..Switch::default() };
         for parts in firewall.tables.chunk_by(|one, next| one.backend == next.backend) {
             let (program, text) = match &parts[0].backend {
-                Backend::Iptables(program) => {
-                    (program.as_str(), parts.iter().map(|table| kept::of_iptables(table, converted)).collect())
-                }
+                Backend::Iptables(program) => (
+                    program.as_str(),
+                    parts.iter().map(|table| kept::of_iptables(table, converted)).collect(),
+                ),
                 Backend::Nft(listing) if is_replaced(firewall, &parts[0]) || is_kept(firewall, &parts[0]) => {
                     ("nft", kept::of_nft(&Vec::from_iter(parts), listing, converted))
                 }

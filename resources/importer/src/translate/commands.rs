@@ -68,7 +68,9 @@ impl Commands {
             }
             if is_command { taken.push(decision) } else { ordered.push(decision) }
         }
-        taken.retain(|decision| decision.verdict != Verdict::ALLOW || !nat.admits(direction, family, &decision.packets));
+        taken.retain(|decision| {
+            decision.verdict != Verdict::ALLOW || !nat.admits(direction, family, &decision.packets)
+        });
 
         let mut extended = self.clone();
         taken.iter().rev().for_each(|decision| extended.add(decision, family, direction));

@@ -67,7 +67,11 @@ pub fn convertible_nat(firewall: &Firewall, host: &Host) -> Vec<ConvertedNat> {
     translate_with(firewall, host, |_| Ok(())).map(|import| import.nat).unwrap_or_default()
 }
 
-fn translate_with(firewall: &Firewall, host: &Host, check: fn(&Findings) -> Result<(), String>) -> Result<Import, String> {
+fn translate_with(
+    firewall: &Firewall,
+    host: &Host,
+    check: fn(&Findings) -> Result<(), String>,
+) -> Result<Import, String> {
     let mut findings = Findings::default();
     let mut filters_incoming = false;
     let mut all: [[Vec<Decision>; 2]; 3] = Default::default();

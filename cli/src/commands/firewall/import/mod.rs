@@ -6,7 +6,9 @@ mod text;
 use std::collections::BTreeSet;
 use std::fs;
 
-use appliance_importer::{ConvertedNat, Firewall, Host, Switch, convertible_nat, read_file, read_live, translate};
+use appliance_importer::{
+    ConvertedNat, Firewall, Host, Switch, convertible_nat, read_file, read_live, translate,
+};
 use appliance_planner::peers::label;
 use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::host::state::Protection;
@@ -149,17 +151,26 @@ async fn imported_nat(
     network: &HostNetwork,
 ) -> Result<Vec<ConvertedNat>, CommandError> {
     let status = status::ask(client, json!({})).await?;
-    let Some(own) = status.hosts.first().filter(|own| !own.exposure.nat.is_empty()) else { return Ok(Vec::new()) };
+    let Some(own) = status.hosts.first().filter(|own| !own.exposure.nat.is_empty()) else {
+        return Ok(Vec::new());
+    };
 
     let host = Host { to: own.name.clone(), network: network.clone(), ..Host::default() };
     let mut imported = Vec::new();
     for converted in convertible_nat(firewall, &host) {
-        let forwards = converted.port_forwards.iter().map(|rule| CommandSpec { port_forward: Some(rule.clone()), ..CommandSpec::default() });
-        let masquerades = converted.masquerades.iter().map(|rule| CommandSpec { masquerade: Some(rule.clone()), ..CommandSpec::default() });
+        let forwards = converted
+            .port_forwards
+            .iter()
+            .map(|rule| CommandSpec { port_forward: Some(rule.clone()), ..CommandSpec::default() });
+        let masquerades = converted
+            .masquerades
+            .iter()
+            .map(|rule| CommandSpec { masquerade: Some(rule.clone()), ..CommandSpec::default() });
 
         let mut is_stored = true;
         for spec in Vec::from_iter(forwards.chain(masquerades)) {
-            is_stored &= Command::new(env, spec)?.preview().await.is_ok_and(|planned| planned.changed == Some(false));
+            is_stored &=
+                Command::new(env, spec)?.preview().await.is_ok_and(|planned| planned.changed == Some(false));
         }
         if is_stored {
             imported.push(converted);

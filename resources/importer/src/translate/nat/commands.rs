@@ -60,7 +60,9 @@ pub(super) fn of_forward(
         }
 
         for packets in allowed[family as usize].parts_of(piece) {
-            if packets[Field::Destination] != piece.packets[Field::Destination] || !can_forward(&packets, host) {
+            if packets[Field::Destination] != piece.packets[Field::Destination]
+                || !can_forward(&packets, host)
+            {
                 return None;
             }
             let packets = with_named_interfaces(packets, host, notes)?;
@@ -105,16 +107,23 @@ pub(super) fn of_masquerading(
 
         for packets in allowed[family as usize].parts_of(piece) {
             if packets[Field::Protocol] == Ranges::of([PING]) {
-                notes.insert("Pings are masqueraded only for the clients whose other connections are forwarded too.".to_owned());
-            } else if !targets.covers(&packets[Field::Destination]) && !is_from_containers(&packets, firewall) {
-                let packets = with_named_interfaces(with_private_sources(packets, family, host, notes)?, host, notes)?;
+                notes.insert(
+                    "Pings are masqueraded only for the clients whose other connections are forwarded too."
+                        .to_owned(),
+                );
+            } else if !targets.covers(&packets[Field::Destination]) && !is_from_containers(&packets, firewall)
+            {
+                let packets =
+                    with_named_interfaces(with_private_sources(packets, family, host, notes)?, host, notes)?;
                 if has_interfaces(&packets) {
                     parts.push(Part { family, packets, action: Action::Masquerade });
                 }
             }
         }
 
-        let is_in_parts = |packets: Packets| parts.iter().any(|part| part.family == family && part.packets.covers(&packets));
+        let is_in_parts = |packets: Packets| {
+            parts.iter().any(|part| part.family == family && part.packets.covers(&packets))
+        };
         if !to_targets.iter().filter_map(|other| other.packets.and(&piece.packets)).all(is_in_parts) {
             return None;
         }
@@ -126,7 +135,10 @@ pub(super) fn of_masquerading(
         unnamed.into_iter().all(|field| part.packets[field] == all[field])
     };
     if !host.network.forwards_ipv4 {
-        notes.insert("This host does not forward IPv4 now, and `masquerade` switches that on for its connections.".to_owned());
+        notes.insert(
+            "This host does not forward IPv4 now, and `masquerade` switches that on for its connections."
+                .to_owned(),
+        );
     }
     parts.iter().all(|part| names_only_path(part) && has_few_sources(part)).then_some(parts)
 }
@@ -145,7 +157,8 @@ pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec>
 
     let mut specs = Vec::new();
     for ((action, ports, on, out_on), sources) in clients {
-        let nets = Vec::from_iter(Family::ALL.iter().flat_map(|family| family.nets(&sources[*family as usize])));
+        let nets =
+            Vec::from_iter(Family::ALL.iter().flat_map(|family| family.nets(&sources[*family as usize])));
         let needs_from = sources != default_clients(action) || (action == Action::Masquerade && on.is_none());
         let comment = rule.comment.as_deref().map(comment_text);
         let mut spec = NatSpec { ports, on, comment, at: Some(vec![host.to.clone()]), ..NatSpec::default() };
@@ -198,7 +211,10 @@ fn is_at_host<'a>(piece: &Piece, mut masqueraded: impl Iterator<Item = &'a Piece
 
     if packets[Field::Destination] != family.addresses() {
         let links = host.network.links().filter(|(name, _)| arriving.overlaps(&interfaces::matching(name)));
-        let own = links.map(|(_, net)| net.addr()).filter(is_visible_to_others).filter_map(|own| family.number(own));
+        let own = links
+            .map(|(_, net)| net.addr())
+            .filter(is_visible_to_others)
+            .filter_map(|own| family.number(own));
         return !host.includes_other_hosts && Ranges::of(own) == packets[Field::Destination];
     }
 
@@ -234,13 +250,21 @@ fn has_few_sources(part: &Part) -> bool {
 
 /// Docker masquerades the connections of its containers itself.
 fn is_from_containers(packets: &Packets, firewall: &Firewall) -> bool {
-    let is_of_docker = |name: &String| ["docker0", "br-*"].contains(&name.as_str()) || (name.starts_with("br-") && Bridge::of(name).is_some());
+    let is_of_docker = |name: &String| {
+        ["docker0", "br-*"].contains(&name.as_str())
+            || (name.starts_with("br-") && Bridge::of(name).is_some())
+    };
 
     firewall.has_chain("DOCKER") && interfaces::patterns(&packets[Field::Arriving]).iter().all(is_of_docker)
 }
 
 /// We masquerade only private IPv6 addresses. `None` if the rule names public ones.
-fn with_private_sources(packets: Packets, family: Family, host: &Host, notes: &mut BTreeSet<String>) -> Option<Packets> {
+fn with_private_sources(
+    packets: Packets,
+    family: Family,
+    host: &Host,
+    notes: &mut BTreeSet<String>,
+) -> Option<Packets> {
     let private = &default_clients(Action::Masquerade)[family as usize];
     if private.covers(&packets[Field::Source]) {
         return Some(packets);
@@ -262,7 +286,10 @@ fn with_named_interfaces(mut packets: Packets, host: &Host, notes: &mut BTreeSet
             if host.includes_other_hosts {
                 return None;
             }
-            notes.insert("NAT for all interfaces except some is imported for those that have an address now.".to_owned());
+            notes.insert(
+                "NAT for all interfaces except some is imported for those that have an address now."
+                    .to_owned(),
+            );
 
             let present = Vec::from_iter(host.network.links().map(|(name, _)| interfaces::matching(name)));
             packets[field] = interfaces::ignore_loopback(&Ranges::union(&present)).and(&packets[field]);

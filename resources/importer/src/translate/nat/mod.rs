@@ -69,7 +69,8 @@ impl Conversion {
             let mut notes = BTreeSet::new();
             let parts = commands::of_forward(rule, &masquerading, host, &incoming, &mut notes);
 
-            let hides_clients = |part: &Part| matches!(part.action, Action::Forward { masquerades: true, .. });
+            let hides_clients =
+                |part: &Part| matches!(part.action, Action::Forward { masquerades: true, .. });
             if !parts.as_ref().is_some_and(|parts| parts.iter().all(hides_clients)) {
                 left_to_masquerading.extend(rule.pieces.iter().filter_map(|piece| piece.translated(host)));
             }
@@ -79,7 +80,14 @@ impl Conversion {
         let forwarded = filters[Direction::Forwarded as usize].each_ref().map(Allowed::new);
         for rule in &masquerading {
             let mut notes = BTreeSet::new();
-            let parts = commands::of_masquerading(rule, firewall, host, &forwarded, &left_to_masquerading, &mut notes);
+            let parts = commands::of_masquerading(
+                rule,
+                firewall,
+                host,
+                &forwarded,
+                &left_to_masquerading,
+                &mut notes,
+            );
 
             conversion.add(rule, parts, Direction::Forwarded, host, notes, findings);
         }

@@ -41,7 +41,8 @@ impl Piece {
         }
 
         // A file can come from a host with other routes. Then only the rules for all interfaces apply.
-        let leaving = host.network.leaving(None, target, target).first().map(|name| interfaces::matching(name));
+        let leaving =
+            host.network.leaving(None, target, target).first().map(|name| interfaces::matching(name));
         let mut packets = self.packets.with(Field::Destination, Ranges::of(address));
         packets[Field::Leaving] = leaving.unwrap_or_else(|| Ranges::of([0_u8]));
         if ports.is_some() {
@@ -71,26 +72,39 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
         let route = Route::of_all(host, family, direction);
         let mut earlier = Decisions::default();
 
-        for (table, chain, base) in hooks::base_chains(firewall, &route, hook).into_iter().filter(|(.., base)| base.is_nat) {
+        for (table, chain, base) in
+            hooks::base_chains(firewall, &route, hook).into_iter().filter(|(.., base)| base.is_nat)
+        {
             // Programs such as Docker translate in the same way for their own guests, whichever rule comes first.
             let mut decisions = Walk::new(&route, table, base, findings).chain(chain, 0)?;
-            decisions.retain(|decision| decision.owner().is_none() || decision.verdict != Verdict::Masquerade);
+            decisions
+                .retain(|decision| decision.owner().is_none() || decision.verdict != Verdict::Masquerade);
 
             for decision in decisions {
                 let to = if let Verdict::Translate(to) = decision.verdict { Some(to) } else { None };
-                let translates = if hook == Hook::Prerouting { to.is_some() } else { decision.verdict == Verdict::Masquerade };
+                let translates = if hook == Hook::Prerouting {
+                    to.is_some()
+                } else {
+                    decision.verdict == Verdict::Masquerade
+                };
 
                 if translates && decision.owner().is_none() {
                     let position = *positions.entry(decision.origin.clone()).or_insert(rules.len());
                     if position == rules.len() {
                         let origin = decision.origin.clone();
-                        rules.push(NatRule { origin, comment: decision.comment.clone(), pieces: Vec::new(), is_doubtful: false });
+                        rules.push(NatRule {
+                            origin,
+                            comment: decision.comment.clone(),
+                            pieces: Vec::new(),
+                            is_doubtful: false,
+                        });
                     }
 
                     let rule = &mut rules[position];
                     let parts = remainder(&decision.packets, &earlier, findings)?;
                     rule.pieces.extend(parts.into_iter().map(|packets| Piece { family, packets, to }));
-                    rule.is_doubtful |= decision.doubt.is_some() || earlier.overlapping(&decision.packets).any(|one| one.doubt.is_some());
+                    rule.is_doubtful |= decision.doubt.is_some()
+                        || earlier.overlapping(&decision.packets).any(|one| one.doubt.is_some());
                 }
 
                 // It does not matter which of two rules masquerades a packet.
