@@ -50,6 +50,17 @@
           register: result
           failed_when: result is failed or result is changed
 
+        - name: Add, repeat and remove NAT
+          appliance.firewall.nat: "{{ item.options }}"
+          loop:
+            - {changed: true, options: {port: 81/tcp, to: ":8080", comment: shop}}
+            - {changed: false, options: {port: 81/tcp, to: ":8080", comment: shop}}
+            - {changed: true, options: {port: 81/tcp, state: absent}}
+            - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0}}
+            - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0, state: absent}}
+          register: result
+          failed_when: result is failed or result.changed != item.changed
+
         - name: Show a warning
           appliance.firewall.rule: {port: 8081/tcp, to: role=none}
           check_mode: true

@@ -25,6 +25,11 @@ pub(crate) enum Subject {
     Protection(Machine),
     Ssh(Machine),
     Rule(Rule),
+    /// A rule with `--for` stands beside the permanent one. The option of its hours is its target.
+    Nat {
+        rule: Rule,
+        is_timed: bool,
+    },
     Block(Machine),
     Ban(Machine),
     /// The blocked list, with its content.

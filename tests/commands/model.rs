@@ -68,6 +68,12 @@ impl Model {
                 wanted
             }
             Action::Remove(rule) => remove(rules(rule)),
+            Action::AddNat { rule, target, hours } => {
+                let mut wanted = remove([Subject::Nat { rule, is_timed: true }]);
+                wanted.extend([self.nat(rule, target, hours)]);
+                wanted
+            }
+            Action::RemoveNat(rule) => remove([false, true].map(|is_timed| Subject::Nat { rule, is_timed })),
             Action::Block { machines, hours } => self.add(each(machines, Subject::Block), None, hours),
             Action::Unblock(machines) => {
                 remove(each(machines, Subject::Block).chain(each(machines, Subject::Ban)))
@@ -172,6 +178,16 @@ impl Model {
         Fact::Hours(hours)
     }
 
+    /// Each command sets the target and the end anew.
+    fn nat(&self, rule: Rule, target: u32, lifetime: Option<usize>) -> (Subject, Option<Fact>) {
+        let hours = self.hour..lifetime.map_or(HOURS, |lifetime| self.hour + lifetime);
+
+        (
+            Subject::Nat { rule, is_timed: lifetime.is_some() },
+            Some(Fact::Hours(hours.map(|hour| (hour, target)).collect())),
+        )
+    }
+
     /// A line has all settings of its host or rule. What has `--for` stays, and so do bans and lists.
     fn sync(&self, edit: &Action) -> Wanted {
         match *edit {
@@ -182,6 +198,8 @@ impl Model {
             }
             Action::Add { rule, option, .. } => self.set_permanent(rules(rule), option.or(Some(0))),
             Action::Remove(rule) => self.set_permanent(rules(rule), None),
+            Action::AddNat { rule, target, .. } => [self.nat(rule, target, None)].into(),
+            Action::RemoveNat(rule) => remove([Subject::Nat { rule, is_timed: false }]),
             Action::Unblock(machines) => self.set_permanent(each(machines, Subject::Block), None),
             _ => self.wanted(edit),
         }
@@ -251,7 +269,11 @@ impl Model {
             let is_predictable = |subject: &Subject| {
                 let can_end = matches!(
                     subject,
-                    Subject::Rule(_) | Subject::Block(_) | Subject::Ban(_) | Subject::List(_)
+                    Subject::Rule(_)
+                        | Subject::Nat { .. }
+                        | Subject::Block(_)
+                        | Subject::Ban(_)
+                        | Subject::List(_)
                 );
                 !can_end || change.subjects.contains(subject)
             };

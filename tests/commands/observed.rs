@@ -20,6 +20,7 @@ use crate::facts::{Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ss
 use crate::model::Model;
 use crate::names::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, address, domain};
 use crate::step::Way;
+use crate::text;
 use crate::verdicts::{Probe, Verdict};
 
 /// No `--for` of a sequence lasts more hours.
@@ -111,6 +112,10 @@ fn compare_protection(objects: &Objects, facts: &Facts, host: Machine) -> Result
 fn options(objects: &Objects, time: Time) -> BTreeMap<String, u32> {
     let of_rule = |policy: &AnyResource| {
         let command = policy.meta().annotations.get(COMMAND)?;
+        if policy.kind() == Kind::NatPolicy {
+            return policy.expiries().all(|end| time < end).then(|| (command.clone(), 0));
+        }
+
         let mut options = policy.rules().map(|rule| rule.options());
         let first = options.find(|options| options.expires.is_none_or(|end| time < end))?;
         Some((command.clone(), first.limit.map_or(u32::from(first.rejects), |limit| limit.connections)))
@@ -131,6 +136,11 @@ fn expected_options(facts: &Facts, hour: usize) -> BTreeMap<String, u32> {
     let mut options = BTreeMap::new();
     for (subject, fact) in facts {
         let Some(option) = fact.option_at(hour) else { continue };
+        if let Subject::Nat { rule, .. } = subject {
+            options.insert(text::nat(rule, Some(option)), 0);
+            continue;
+        }
+
         let name = match subject {
             Subject::Rule(rule) => rule.to_string(),
             Subject::Block(machine) => format!("block {machine}"),

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::names::{DOMAINS, Label, PARTNERS, SSH};
+use crate::names::{DOMAINS, Label, PARTNERS, SERVERS, SSH};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
 /// The flags without a value.
@@ -105,6 +105,11 @@ impl Arguments {
                 option: self.option(),
                 hours: self.hours(),
             },
+            ("port-forward" | "masquerade", _) if removes => Action::RemoveNat(self.nat()),
+            ("port-forward" | "masquerade", _) => {
+                let target = SERVERS.iter().position(|(_, server)| self.value("--to") == Some(server));
+                Action::AddNat { rule: self.nat(), target: target.unwrap_or(0) as u32, hours: self.hours() }
+            }
             ("block", _) if is_local => Action::LocalBlock { machines, removes },
             ("block", _) if self.has("--list") => Action::BlockList { machines, hours: self.hours() },
             ("block", _) if self.has("--by") => Action::Ban { machines, hours: self.hours() },
@@ -165,6 +170,17 @@ impl Arguments {
             on: self.list("--on"),
             servers: if way == Way::Forwarded { self.list("--to") } else { &[] },
             out_on: self.list("--out-on"),
+        }
+    }
+
+    fn nat(&self) -> Rule {
+        Rule {
+            allows: true,
+            way: if self.verb == "masquerade" { Way::Forwarded } else { Way::In },
+            own: self.peers("--at"),
+            other: self.peers("--from"),
+            out_on: self.list("--out-on"),
+            ..self.rule()
         }
     }
 

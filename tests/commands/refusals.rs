@@ -4,17 +4,19 @@ use appliance_cli::testing::Output;
 
 use crate::facts::{Subject, changed, labels, partners, without_bans};
 use crate::model::Model;
-use crate::names::{AT_HOST, HOSTS, Machine, OPERATOR};
+use crate::names::{AT_HOST, HOSTS, Machine, OPERATOR, SSH};
 use crate::rules_file;
 use crate::step::{Action, Command, Rule, Way, Who};
 
 /// The beginnings of the lines with which a command says that it has done something.
-const CLAIMS: [&str; 12] = [
+const CLAIMS: [&str; 14] = [
     "Protected",
     "Observed",
     "Not protected",
     "Allowed",
     "Denied",
+    "Forwarded",
+    "Masqueraded",
     "Removed",
     "Blocked",
     "Unblocked",
@@ -103,7 +105,8 @@ pub(crate) fn is_impossible(model: &Model, command: &Command) -> bool {
         {
             true
         }
-        Action::Add { rule, .. } | Action::LocalRule { rule, .. } => {
+        Action::AddNat { rule, .. } if rule.ports == [SSH] => true,
+        Action::Add { rule, .. } | Action::AddNat { rule, .. } | Action::LocalRule { rule, .. } => {
             let mut peers = rule.own.iter().chain(rule.other);
             peers.any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host)))
         }

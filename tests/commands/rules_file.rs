@@ -22,7 +22,7 @@ pub(crate) fn edited(model: &Model, command: &Command, edit: &Action) -> String 
     for (subject, fact) in model.stored.iter().filter(|(subject, _)| !named.contains_key(subject)) {
         lines.extend(line(model, *subject, fact));
     }
-    if !matches!(edit, Action::Remove(_) | Action::Unblock(_)) {
+    if !matches!(edit, Action::Remove(_) | Action::RemoveNat(_) | Action::Unblock(_)) {
         lines.push(edit.clone());
     }
     lines.iter().map(|line| command.spell(line) + "\n").collect()
@@ -52,6 +52,9 @@ fn line(model: &Model, subject: Subject, fact: &Fact) -> Option<Action> {
         (Subject::Rule(rule), _) => {
             let option = Some(fact.permanent_option()?).filter(|option| *option > 0);
             Some(Action::Add { rule, listed: &[], option, hours: None })
+        }
+        (Subject::Nat { rule, .. }, _) => {
+            Some(Action::AddNat { rule, target: fact.permanent_option()?, hours: None })
         }
         (Subject::Block(machine), _) => {
             fact.permanent_option().map(|_| Action::Block { machines: list([machine]), hours: None })

@@ -98,7 +98,7 @@ impl State<'_> {
 
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         self.facts.keys().filter_map(|subject| match subject {
-            Subject::Rule(rule) | Subject::LocalRule(rule) => Some(rule),
+            Subject::Rule(rule) | Subject::LocalRule(rule) | Subject::Nat { rule, .. } => Some(rule),
             _ => None,
         })
     }
@@ -151,11 +151,13 @@ fn is_named(changed: &Changed, command: &Command, before: &State<'_>, after: &St
     });
 
     subjects.any(|subject| match subject {
-        Subject::Rule(rule) | Subject::LocalRule(rule) => [before, after].iter().any(|state| {
-            state.facts.contains_key(subject)
-                && state.model.names(rule, probe, &state.facts)
-                && state.model.knows_other(rule, probe.other, &state.facts)
-        }),
+        Subject::Rule(rule) | Subject::LocalRule(rule) | Subject::Nat { rule, .. } => {
+            [before, after].iter().any(|state| {
+                state.facts.contains_key(subject)
+                    && state.model.names(rule, probe, &state.facts)
+                    && state.model.knows_other(rule, probe.other, &state.facts)
+            })
+        }
         Subject::GitWeb => causes.contains(&"git-web"),
         Subject::GitDatabase => causes.contains(&"git-database"),
         Subject::Protection(host) | Subject::Ssh(host) if *host == probe.host => {

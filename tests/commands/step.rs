@@ -62,6 +62,14 @@ pub(crate) enum Action {
         hours: Option<usize>,
     },
     Remove(Rule),
+    /// `port-forward` for an incoming rule with one port, and `masquerade` for a forwarded one. `target` is the number of one of the
+    /// [`SERVERS`](crate::names::SERVERS), and 0 for masquerading.
+    AddNat {
+        rule: Rule,
+        target: u32,
+        hours: Option<usize>,
+    },
+    RemoveNat(Rule),
     /// With `--local` on the first host. It lasts longer than a sequence.
     LocalRule {
         rule: Rule,
@@ -98,7 +106,7 @@ pub(crate) enum Action {
         denies_web: bool,
         allows_database: bool,
     },
-    /// Syncs a file that has the stored state with one edit. `Remove` and `Unblock` delete lines, and other actions are a line.
+    /// Syncs a file that has the stored state with one edit. `Remove`, `RemoveNat` and `Unblock` delete lines, and other actions are a line.
     Sync(Box<Action>),
     /// Goes back by some steps, with all objects or with the protections of some hosts.
     Rollback {

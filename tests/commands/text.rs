@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::names::{DATABASE, HOSTS, Label, Machine, OFFICE, PARTNERS, ROLE, STRANGER, WEB};
+use crate::names::{DATABASE, HOSTS, Label, Machine, OFFICE, PARTNERS, ROLE, SERVERS, STRANGER, WEB};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who};
 
 impl Command {
@@ -128,6 +128,8 @@ impl Display for Action {
                 format!("{rule}{}{option}{}", flag("--list", *listed), lifetime(*hours))
             }
             Action::Remove(rule) => format!("{rule} --remove"),
+            Action::AddNat { rule, target, hours } => nat(rule, Some(*target)) + &lifetime(*hours),
+            Action::RemoveNat(rule) => nat(rule, None) + " --remove",
             Action::LocalRule { rule, removes } => format!("{rule}{}", local(*removes)),
             Action::LocalBlock { machines, removes } => {
                 format!("block {}{}", machines.join(","), local(*removes))
@@ -203,6 +205,25 @@ impl Display for Rule {
             flag("--out-on", self.out_on)
         )
     }
+}
+
+/// With a target, this is the canonical command, which the NatPolicy has in an annotation.
+pub(crate) fn nat(rule: &Rule, target: Option<u32>) -> String {
+    let start = match rule.way {
+        Way::In => {
+            let target = target.map(|number| SERVERS[number as usize].1);
+            format!("port-forward {}{}", join(rule.ports.iter().map(tcp)), flag("--to", target))
+        }
+        _ => "masquerade".to_owned(),
+    };
+
+    let flags = [
+        flag("--on", rule.on),
+        flag("--out-on", rule.out_on),
+        peers("--from", rule.other),
+        peers("--at", rule.own),
+    ];
+    start + &flags.concat()
 }
 
 /// The canonical order is addresses, names, sites and `all` in one value, and then a value for each set of labels.

@@ -82,7 +82,7 @@ impl Model {
         let in_force = self.in_force();
         for fact in self.history.last().into_iter().flat_map(|(_, before)| before).chain(&in_force) {
             let interfaces = match fact {
-                (Subject::Rule(rule) | Subject::LocalRule(rule), _) => {
+                (Subject::Rule(rule) | Subject::LocalRule(rule) | Subject::Nat { rule, .. }, _) => {
                     if !rule.servers.is_empty() || !rule.out_on.is_empty() {
                         variety.servers = &SERVERS;
                     }
@@ -107,6 +107,7 @@ impl Model {
     pub(crate) fn rules(&self, facts: &Facts) -> Vec<(Rule, u32)> {
         let rule = |(subject, fact): (&Subject, &Fact)| match subject {
             Subject::Rule(rule) => Some((*rule, fact.option_at(self.hour)?)),
+            Subject::Nat { rule, .. } => fact.option_at(self.hour).map(|_| (*rule, 0)),
             _ => None,
         };
         facts.iter().filter_map(rule).collect()

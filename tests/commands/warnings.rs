@@ -23,7 +23,7 @@ pub(crate) fn check_effect(
         return Err("the open trial overrides the command, without a warning".to_owned());
     }
     let (rule, is_removed) = match command.action {
-        Action::Add { rule, .. } => (rule, false),
+        Action::Add { rule, .. } | Action::AddNat { rule, .. } => (rule, false),
         Action::Remove(rule) => (rule, true),
         Action::LocalRule { rule, removes } => (rule, removes),
         _ => return Ok(()),

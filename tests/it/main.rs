@@ -12,6 +12,7 @@ mod firewall;
 mod import;
 mod interop;
 mod names;
+mod nat;
 mod node;
 mod policy;
 mod safety;

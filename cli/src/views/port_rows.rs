@@ -261,7 +261,8 @@ impl<'a> Rows<'a> {
                 || (is_wider_than_rows && state.can_bypass_policy() && !has_rule_for_all)
             {
                 (cell(audience(service), Tone::Bad), plain("open until the problems are solved"))
-            } else if service.forwarded_at.is_some() || service.redirected_to.is_some() {
+            } else if service.forwarded_at.is_some() || (service.redirected_to.is_some() && !has_allowing_row)
+            {
                 (plain(audience(service)), plain("another program's NAT rule leads past this table"))
             } else if (is_failsafe || has_allowing_row) && !(is_wider_than_rows && has_rule_for_all) {
                 continue;

@@ -47,13 +47,25 @@ pub(crate) fn of_one_host(
     if host.answered {
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
-    facts.extend(status::network_facts(host, limit));
+    facts.extend(status::network_facts(host, limit).into_iter().filter(|fact| !is_listed_nat(host, fact)));
     facts.extend(cluster_facts(status, now, limit(BLOCKS_MAX)));
     page.separate();
     page.facts(&Vec::from_iter(facts.iter().map(|fact| (fact, tone_of(fact)))));
 
     advice(&mut page, host);
     page
+}
+
+/// On a protected host, the tables already have the commands for NAT.
+fn is_listed_nat(host: &HostExposure, fact: &Fact) -> bool {
+    let mut commands = host
+        .exposure
+        .endpoints
+        .iter()
+        .flat_map(|endpoint| &endpoint.rules)
+        .filter_map(|listed| listed.command.as_ref());
+
+    fact.title == "NAT" && commands.any(|command| fact.text.starts_with(command))
 }
 
 /// The state of a host in one or two words, with its mark.
@@ -159,7 +171,7 @@ fn head(page: &mut Page, host: &HostExposure) {
 
 /// What happens to a connection that no rule names, in each direction.
 fn defaults(host: &HostExposure) -> [(&'static str, &'static str); 3] {
-    let Exposure { endpoints, forwarding, .. } = &host.exposure;
+    let Exposure { endpoints, forwarding, nat, .. } = &host.exposure;
     let state = host.state();
     let is_forwarding_closed = forwarding.as_ref().map(|forwarding| forwarding.is_closed);
 
@@ -178,6 +190,10 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str); 3] {
         ],
         _ => ["by its policies"; 3],
     };
+    let forwards_only_for_nat =
+        forwarding.as_ref().is_some_and(|forwarding| forwarding.ip_versions.is_empty()) && !nat.is_empty();
+
+    let forwarded = if forwards_only_for_nat { "only for NAT" } else { forwarded };
     [("Incoming", incoming), ("Outgoing", outgoing), ("Forwarded", forwarded)]
 }
 

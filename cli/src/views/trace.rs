@@ -108,7 +108,8 @@ fn headline(page: &mut Page, verdict: &str, rest: Vec<Span>) {
 }
 
 fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
-    let Some(last) = half.steps.last() else { return };
+    let last_with_action = half.steps.iter().rfind(|step| step.place.action.is_some());
+    let Some(last) = last_with_action.or(half.steps.last()) else { return };
     let why = half.why.clone().unwrap_or_else(|| cause(&last.place, last.command.as_deref()).text());
 
     let what = match (half.reply, half.direction.as_str()) {

@@ -6,7 +6,7 @@ use std::io;
 use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 
-use crate::nf_tables::other_tables::OtherFilters;
+use crate::nf_tables::OtherFilters;
 use crate::nf_tables::{NfTables, OWN_TABLE};
 use crate::routes::Routes;
 

@@ -105,9 +105,10 @@ impl NodePolicyInputs<'_> {
     fn add_nat(&self, structure: &mut Structure) {
         let usable =
             self.inputs.of_kind(Kind::NatPolicy).filter(|(key, _)| self.inputs.problem(key).is_none());
-        let own = self.inputs.of_kind(Kind::Node).find(|(key, _)| key.name == self.node);
-        let labels = own.map(|(_, node)| node.meta().labels.clone()).unwrap_or_default();
-        structure.nat = NatPolicies::new(usable.map(|(_, object)| object)).of_host(self.node, &labels);
+        let find = |key: &ResourceKey| {
+            self.inputs.of_kind(key.kind).find(|(other, _)| *other == key).map(|(_, object)| object)
+        };
+        structure.nat = NatPolicies::new(usable.map(|(_, object)| object)).of_host(self.node, find);
 
         if structure.nat.iter().any(|nat| nat.forward().is_some()) {
             let routed = self.interfaces.iter().filter(|(name, interface)| {

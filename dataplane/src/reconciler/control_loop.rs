@@ -370,7 +370,7 @@ impl<N: Nft> ControlLoop<N> {
         })?;
 
         let in_force = self.trials.rendered().map_or(&wanted.rendered, |(structure, _)| structure);
-        host.forget_old_translations(&in_force.nat, now().into());
+        host.forget_old_translations(&in_force.nat, OffsetDateTime::now_utc().into());
         Ok(())
     }
 

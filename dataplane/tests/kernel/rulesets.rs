@@ -80,6 +80,14 @@ pub(crate) fn every_expression() -> Vec<Vec<Expr>> {
         }
         rules.push(vec![Expr::L4Proto { op, protocol: 6 }]);
     }
+    for (min, max) in [(80, 80), (80, 90)] {
+        rules.push(vec![tcp(), Expr::OriginalPort(PortRange { min, max })]);
+    }
+    for (address, port) in
+        [("", Some(80)), ("10.0.0.5", None), ("10.0.0.5", Some(80)), ("fd00::5", None), ("fd00::5", Some(80))]
+    {
+        rules.push(vec![tcp(), Expr::TranslateDestination { address: address.parse().ok(), port }]);
+    }
     rules.extend(every_statement().into_iter().map(|expr| vec![expr]));
     rules
 }
@@ -107,6 +115,9 @@ fn every_statement() -> Vec<Expr> {
         Expr::SetLabel(97),
         Expr::ForeignSource,
         Expr::OwnDestination,
+        Expr::OwnSource,
+        Expr::ClampMss,
+        Expr::Masquerade,
         Expr::Reply,
         Expr::FirstPacket,
         Expr::Priority(0x6170_0010),
@@ -184,6 +195,11 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::SetLabel(_) => "set label",
         Expr::ForeignSource => "foreign source",
         Expr::OwnDestination => "own destination",
+        Expr::OwnSource => "own source",
+        Expr::OriginalPort(_) => "original port",
+        Expr::TranslateDestination { .. } => "translate destination",
+        Expr::Masquerade => "masquerade",
+        Expr::ClampMss => "clamp mss",
         Expr::Reply => "reply",
         Expr::NotRouted => "not routed",
         Expr::Priority(_) => "priority",
@@ -214,7 +230,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 46;
+pub(crate) const VARIANTS: usize = 51;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {
@@ -247,6 +263,7 @@ pub(crate) fn everything() -> Ruleset {
         let hook = Hook::filter(point, priority);
         wanted.chains.insert(name.into(), Chain::base(hook, Vec::new()));
     }
+    wanted.chains.insert("nat".into(), Chain::base(Hook::nat(HookPoint::Prerouting, -101), Vec::new()));
     wanted
 }
 

@@ -75,7 +75,7 @@ impl Definition for NatPolicy {
 object! {
     /// The hosts, the clients and the translation.
     pub struct NatPolicySpec {
-        /// Selects the hosts that translate by the labels of their Nodes. The label appliance/host has the name of the host.
+        /// Selects the hosts that translate by their labels. The label appliance/host has the name of the host.
         "selector" => selector: String,
         /// The addresses and ranges of the clients. If omitted, everybody.
         "from" => from: Vec<String>,

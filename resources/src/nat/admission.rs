@@ -25,6 +25,13 @@ pub fn key(nat: &ResourceKey) -> Option<ResourceKey> {
     (nat.kind == Kind::NatPolicy).then(|| ResourceKey::global(Kind::GlobalNetworkPolicy, name))
 }
 
+/// The key of the NatPolicy from which the policy with this key is derived. `None` for any other object.
+pub fn source(policy: &ResourceKey) -> Option<ResourceKey> {
+    let name = policy.name.strip_prefix(PREFIX)?;
+
+    (policy.kind == Kind::GlobalNetworkPolicy).then(|| ResourceKey::global(Kind::NatPolicy, name))
+}
+
 /// The policy for a NatPolicy, with its annotations. `None` for another kind, and for an object that the hosts ignore because it is
 /// invalid or has fields of a newer version.
 pub fn policy(object: &AnyResource) -> Option<AnyResource> {
@@ -40,7 +47,7 @@ pub fn policy(object: &AnyResource) -> Option<AnyResource> {
         apply_on_forward: is_forwarded,
         selector: format!("has({PROTECTED}) && ({})", stored.spec.selector),
         types: vec![PolicyType::Ingress],
-        ingress: Family::ALL.into_iter().flat_map(|family| rules(&nat, family)).collect(),
+        ingress: clients(&nat).into_iter().flat_map(|nets| rules(&nat, nets)).collect(),
         ..PolicySpec::default()
     };
 
@@ -51,13 +58,18 @@ pub fn policy(object: &AnyResource) -> Option<AnyResource> {
     Some(policy)
 }
 
-fn rules(nat: &Nat, family: Family) -> Vec<Rule> {
-    let clients = nat.clients(family);
-    if clients.is_empty() {
-        return Vec::new();
+/// The networks for the source of each rule. A rule has only one IP version, unless it is for everybody.
+fn clients(nat: &Nat) -> Vec<Vec<String>> {
+    let by_family = Family::ALL.map(|family| nat.clients(family));
+    if by_family.iter().all(|nets| nets.iter().any(|net| net.prefix_len() == 0)) {
+        return vec![Vec::new()];
     }
 
-    let nets = clients.iter().map(ToString::to_string).collect();
+    let named = by_family.into_iter().filter(|nets| !nets.is_empty());
+    named.map(|nets| nets.iter().map(ToString::to_string).collect()).collect()
+}
+
+fn rules(nat: &Nat, nets: Vec<String>) -> Vec<Rule> {
     let rule = Rule {
         source: EntityRule { nets, interfaces: nat.on.clone(), ..EntityRule::default() },
         metadata: RuleOptions { expires: nat.end, ..RuleOptions::default() }.metadata(),

@@ -21,9 +21,9 @@ use crate::address::Family;
 use crate::expiry::{EARLIEST, Time};
 use crate::kinds::nat_policy::{NatPolicy, PRIVATE_IPV6, PortForwardSpec};
 use crate::packet::{TCP, UDP};
-use crate::protection::{HOST, host_label};
+use crate::protection::{HOST, endpoint_key, host_label};
 use crate::rule::interface;
-use crate::{AnyResource, Labels, Selector};
+use crate::{AnyResource, Kind, ResourceKey, Selector};
 
 /// A NatPolicy with typed values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,9 +211,16 @@ impl NatPolicies {
         self.0.is_empty()
     }
 
-    /// The NAT of a host whose Node has these labels, in the order of its [precedence](Nat::precedence).
-    pub fn of_host(&self, node: &str, labels: &Labels) -> Vec<Nat> {
-        let mut labels = labels.clone();
+    /// The NAT of a host, in the order of its [precedence](Nat::precedence). `find` looks up an object.
+    ///
+    /// The labels of a protected host are those of its endpoint, because these also decide which connections it admits.
+    pub fn of_host<'a>(
+        &self,
+        node: &str,
+        find: impl Fn(&ResourceKey) -> Option<&'a AnyResource>,
+    ) -> Vec<Nat> {
+        let labelled = find(&endpoint_key(node)).or_else(|| find(&ResourceKey::global(Kind::Node, node)));
+        let mut labels = labelled.map(|object| object.meta().labels.clone()).unwrap_or_default();
         labels.insert(HOST.to_owned(), host_label(node));
 
         let selected = self.0.values().filter(|(selector, _)| selector.matches(&labels));

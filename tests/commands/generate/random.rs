@@ -3,8 +3,8 @@
 use appliance_tests::rng::Rng;
 
 use crate::names::{
-    ANY, AT_HOST, BRIDGES, DOMAINS, HOSTS, Machine, NONE, OFFICE, OPERATOR, PORTS, PRODUCTION, PUBLIC, ROLE,
-    ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, VPN,
+    ANY, AT_HOST, BRIDGES, DATABASE, DOMAINS, HOSTS, Machine, NONE, OFFICE, OPERATOR, PORTS, PRODUCTION,
+    PUBLIC, ROLE, ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, VPN, WEB,
 };
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
@@ -13,6 +13,9 @@ const STEPS: usize = 12;
 
 /// Some sequences have this many more steps about edge devices.
 const EDGE_STEPS: usize = 6;
+
+/// Some have this many more about NAT.
+const NAT_STEPS: usize = 5;
 
 /// The percentage of flags that get a second value.
 const LISTS: u8 = 20;
@@ -56,6 +59,12 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
             generator.insert_edge_step();
         }
     }
+    if generator.rng.percent(40) {
+        let rules = [generator.nat(), generator.nat()];
+        for _ in 0..NAT_STEPS {
+            generator.insert_nat_step(&rules);
+        }
+    }
     generator.steps
 }
 
@@ -82,6 +91,39 @@ impl Generator {
         };
         let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
         self.steps.insert(position, step);
+    }
+
+    /// Adds, changes or removes one of the rules somewhere after the first joins.
+    fn insert_nat_step(&mut self, rules: &[Rule]) {
+        let rule = self.one_of(rules);
+        let target = if rule.way == Way::In { self.one_of(&[0, 1]) } else { 0 };
+        let is_synced = self.rng.percent(20);
+        let hours = self.maybe(if is_synced { 0 } else { 35 }, &[1, 2]);
+
+        let edit = if self.rng.percent(25) {
+            Action::RemoveNat(rule)
+        } else {
+            Action::AddNat { rule, target, hours }
+        };
+        let action = if is_synced { Action::Sync(Box::new(edit)) } else { edit };
+        let command = self.command("admin", |_| action.clone());
+
+        let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
+        self.steps
+            .insert(position, if self.rng.percent(20) { Step::Twice(command) } else { Step::Run(command) });
+    }
+
+    /// The connections of a port forward, or of masquerading.
+    fn nat(&mut self) -> Rule {
+        let own = list([self.hosts()]);
+        let other = list(self.maybe(40, &[OFFICE, STRANGER]).map(Who::One));
+        let rule = Rule { allows: true, own, other, on: self.some_of(30, &[PUBLIC, VPN]), ..Rule::default() };
+
+        if self.rng.percent(65) {
+            return Rule { ports: list([self.one_of(&[SSH, WEB, WEB, WEB, DATABASE, DATABASE])]), ..rule };
+        }
+        let on = if other.is_empty() { list([VPN]) } else { rule.on };
+        Rule { way: Way::Forwarded, on, out_on: self.some_of(100, &[SERVERS[0].0, SERVERS[1].0]), ..rule }
     }
 
     fn step(&mut self) {

@@ -16,6 +16,7 @@ mod findings;
 mod guarantees;
 mod judge;
 mod lists;
+mod nat;
 mod pairs;
 mod preview;
 mod queries;
@@ -31,7 +32,7 @@ use appliance_tests::typical_hosts::layout::Layout;
 
 use self::script::Script;
 
-const TESTS: usize = 8;
+const TESTS: usize = 9;
 const DEFAULT_PROBES: usize = 16_000;
 
 fn check(hosts: Vec<Layout>, forms: fn(&mut Script<'_>)) {
@@ -73,6 +74,11 @@ fn kubernetes_node() {
 #[test]
 fn router() {
     check(catalog::router(), |script| lists::DENY.check(script));
+}
+
+#[test]
+fn own_gateway() {
+    check(catalog::own_gateway(), nat::check);
 }
 
 #[test]

@@ -157,6 +157,33 @@ pub fn router() -> Vec<Layout> {
     vec![host]
 }
 
+/// A small gateway whose NAT is all our own.
+pub fn own_gateway() -> Vec<Layout> {
+    let mut host = public_host("gateway", 1);
+    add_interface(&mut host, "br-lan", [192, 168, 1, 1], Link::Bridge);
+    add_neighbour(&mut host, "desktop", "br-lan", [192, 168, 1, 10]);
+    add_interface(&mut host, "dmz", [192, 168, 2, 1], Link::Card);
+    add_neighbour(&mut host, "web", "dmz", DMZ_SERVER);
+
+    // The host itself listens on 53/udp too.
+    for (service, target_service) in [(Tcp(8080), Tcp(80)), (Udp(5300), Udp(53)), (Udp(53), Udp(53))] {
+        let [ipv4, ipv6] = Family::ALL.map(|family| target(family, DMZ_SERVER, target_service.port()));
+        host.own_nat.push(format!("port-forward {service} --to {ipv4},{ipv6} --on eth0,br-lan"));
+        host.published.push(publish(service, "web", target_service));
+    }
+
+    host.listeners.push(Tcp(8443).into());
+    host.published.push(Published {
+        service: Tcp(443),
+        address: None,
+        target: None,
+        target_service: Tcp(8443),
+    });
+    host.own_nat.push("port-forward 443/tcp --to :8443".to_owned());
+    host.own_nat.push("masquerade --on br-lan --out-on eth0".to_owned());
+    vec![host]
+}
+
 /// As in the usual recipes, the marks are compared and restored without a mask.
 fn router_rules(family: Family) -> String {
     let (ip, version) = (family.select("ip", "ip6"), family.select("-4", "-6"));
@@ -221,6 +248,7 @@ fn public_host(name: &'static str, number: u8) -> Layout {
         listeners: [Tcp(22), Tcp(80), Tcp(53), Udp(53), Service::Ping].map(Listener::from).into(),
         published: Vec::new(),
         script: |_| String::new(),
+        own_nat: Vec::new(),
         forwards: true,
         nat_address: None,
         administrator: "internet",

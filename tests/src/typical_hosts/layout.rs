@@ -20,10 +20,12 @@ pub struct Layout {
     pub vpn_peer: Option<Neighbour>,
     /// The sockets of the host.
     pub listeners: Vec<Listener>,
-    /// What the DNAT rules in `script` do.
+    /// What the DNAT rules in `script` and the commands in `own_nat` do.
     pub published: Vec<Published>,
     /// The shell commands with which other programs have set up NAT and policy routing.
     pub script: fn(Family) -> String,
+    /// The commands `port-forward` and `masquerade`, which the host gets at its start.
+    pub own_nat: Vec<String>,
     /// Whether the host forwards packets.
     pub forwards: bool,
     /// The public address of its gateway, if the host is behind NAT. Such a host joins as a restricted one.

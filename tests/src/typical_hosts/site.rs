@@ -43,10 +43,21 @@ impl Site {
                 site.listen(&layout.machine(neighbour), &Neighbour::SERVICES.map(Listener::from));
             }
         }
-        eventually("all probes to pass without a firewall", || site.failing_probes(), Vec::is_empty);
+        let has_own_nat = site.layouts.iter().any(|layout| !layout.own_nat.is_empty());
+        if !has_own_nat {
+            site.wait_for_probes();
+        }
+
         for layout in &site.layouts {
             let node = site.start_node(layout);
+            for line in &layout.own_nat {
+                let run = || node.ctl_on_host(&Vec::from_iter(line.split(' ').chain(["--wait"])));
+                eventually("the cluster to accept NAT", run, |output| output.code == 0);
+            }
             site.nodes.push(node);
+        }
+        if has_own_nat {
+            site.wait_for_probes();
         }
         site
     }
@@ -79,6 +90,10 @@ impl Site {
             }
         }
         outcomes
+    }
+
+    fn wait_for_probes(&self) {
+        eventually("all probes to pass without a policy", || self.failing_probes(), Vec::is_empty);
     }
 
     fn failing_probes(&self) -> Vec<String> {

@@ -6,6 +6,7 @@ use appliance_agent::traffic::{Reply, Subject};
 use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};
 use appliance_dataplane::traffic::rule_id;
 use appliance_registry::error::ApiError;
+use appliance_resources::nat::admission;
 use appliance_resources::protection::configuration_key;
 use appliance_resources::{Kind, PolicyType, ResourceKey, RevisionSpec};
 use appliance_storage::Key;
@@ -45,7 +46,8 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
 
 /// `None` if the object is not stored.
 fn last_change(api: &Api, key: &ResourceKey) -> Result<Option<LastChange>, ApiError> {
-    let Some(record) = api.registry.reader().get(&Key::from(key.path()))? else { return Ok(None) };
+    let path = admission::source(key).as_ref().unwrap_or(key).path();
+    let Some(record) = api.registry.reader().get(&Key::from(path))? else { return Ok(None) };
     let spec = api
         .registry
         .history()

@@ -10,6 +10,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
+use appliance_resources::nat::admission;
 use appliance_resources::protection::OBSERVE;
 use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
@@ -194,7 +195,8 @@ fn describe(
             "text": RuleText::of(rule).to_string(), "packets": usage.map(|usage| usage.packets),
             "lastSecondsAgo": usage.and_then(|usage| usage.last), "watchedSeconds": usage.map(|usage| usage.watched)})
     };
-    let revision = reader.get(&Key::from(key.path())).ok().flatten().map(|record| record.mod_revision);
+    let path = admission::source(&key).as_ref().unwrap_or(&key).path();
+    let revision = reader.get(&Key::from(path)).ok().flatten().map(|record| record.mod_revision);
     let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
 
     let spec = policy.policy();

@@ -3,13 +3,14 @@
 
 mod nat_expressions;
 mod nat_rules;
-pub(crate) mod other_tables;
+mod other_tables;
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::net::netlink;
 
+pub(crate) use self::other_tables::OtherFilters;
 pub use self::other_tables::{
     CHAIN_POLICY, GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, VERDICT_CODE, family_name,
 };

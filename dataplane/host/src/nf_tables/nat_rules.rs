@@ -1,4 +1,4 @@
-//! Reads the DNAT rules of all tables, from the NAT chains at `prerouting` through their jumps.
+//! Reads the DNAT rules of all other tables, from the NAT chains at `prerouting` through their jumps.
 //!
 //! nft cannot do this: its JSON omits the targets of iptables-nft, and an older nft crashes on the sets of a newer one.
 
@@ -10,7 +10,9 @@ use appliance_resources::host::nat::{NatCondition, NatRule};
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
 use crate::nf_tables::nat_expressions::{Effect, Range, RuleReader, before};
 use crate::nf_tables::other_tables::{GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, table_of};
-use crate::nf_tables::{DORMANT, GET_ELEMENTS, GET_RULE, GET_TABLE, INET, NfTables, RULE_CHAIN, table_flags};
+use crate::nf_tables::{
+    DORMANT, GET_ELEMENTS, GET_RULE, GET_TABLE, INET, NfTables, OWN_TABLE, RULE_CHAIN, table_flags,
+};
 
 /// The conditions in all rules together. One rule with an unknown target stands for the rest, so the record of a host stays small.
 const CONDITIONS_MAX: usize = 4_096;
@@ -64,7 +66,9 @@ impl NfTables {
             table_of(&answer).filter(|_| table_flags(&answer) & DORMANT != 0)
         })?;
         let mut bases = self.dump(GET_CHAIN, all, |answer| base_chain(&answer))?;
+        bases.retain(|base| (base.family, base.table.as_str()) != (INET, OWN_TABLE));
         bases.sort();
+
         let (mut rules, mut budget) = (Vec::new(), Budget { chains: CHAINS_MAX, conditions: CONDITIONS_MAX });
         for base in bases.iter().filter(|base| !dormant.contains(&base.label)) {
             let family = (base.family != INET).then_some(NatCondition::Family(ip_family(base.family)));

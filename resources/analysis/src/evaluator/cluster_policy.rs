@@ -167,7 +167,7 @@ impl ClusterPolicy {
             return Vec::new();
         }
 
-        let mut all = policies.of_host(node, &self.objects.node_labels(node));
+        let mut all = policies.of_host(node, |key| self.objects.get(key));
         all.retain(|nat| self.now.is_none_or(|now| nat.is_in_force(now)));
         all
     }

@@ -23,7 +23,7 @@ use appliance_resources::{AnyResource, Kind, ResourceKey};
 
 use super::flow::{Decision, Direction, Flow, Key, Outcome, has_no_ports};
 use crate::evaluator::AddressSet;
-use crate::tracer::{Half, Tracer};
+use crate::tracer::{Half, Step, Tracer};
 use crate::words::Cause;
 
 /// The objects that have addresses.
@@ -97,7 +97,7 @@ impl<'a> Names<'a> {
     /// Adds to one part of a trace why it has its verdict, and the command that would admit a denied packet.
     pub fn explain(&self, half: &mut Half) {
         let Some(flow) = flow_of(half) else { return };
-        let command = half.steps.last().and_then(|step| step.command.as_deref());
+        let command = deciding_step(half).and_then(|step| step.command.as_deref());
 
         half.why = Some(Cause { command, is_ssh: self.is_ssh(&flow), ..flow.decision.cause() }.text());
         half.remedy = if half.reply { None } else { self.remedy(&flow) };
@@ -262,10 +262,15 @@ impl<'a> Names<'a> {
     }
 }
 
+/// After the rule that admits a published port, a packet can still meet rules for forwarding that do not match it.
+fn deciding_step(half: &Half) -> Option<&Step> {
+    half.steps.iter().rfind(|step| step.action.is_some()).or(half.steps.last())
+}
+
 /// The packet of a trace as the flow that its host would record.
 fn flow_of(half: &Half) -> Option<Flow> {
     let packet = half.packet.as_ref()?;
-    let step = half.steps.last()?.clone();
+    let step = deciding_step(half)?.clone();
 
     let verdict = if half.verdict == Verdict::Allow { Outcome::Allow } else { Outcome::Deny };
     let decision = match &step.policy {

@@ -163,7 +163,7 @@ impl NatRule {
         }
     }
 
-    /// The selector for the Nodes of its hosts.
+    /// The selector for its hosts.
     pub(super) fn selector(&self) -> String {
         if self.at.all {
             return "all()".to_owned();

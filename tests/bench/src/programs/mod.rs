@@ -10,6 +10,7 @@ mod fleet;
 mod idle;
 mod large_sets;
 mod names;
+mod nat;
 mod peers;
 mod policies;
 mod policy_tests;
@@ -25,6 +26,7 @@ type Program = (&'static str, fn(&[String]));
 /// What `make bench` runs.
 pub(crate) const USUAL: &[Program] = &[
     ("peers", peers::run),
+    ("nat", nat::run),
     ("scaling", scaling::run),
     ("start", start::run),
     ("idle", idle::run),

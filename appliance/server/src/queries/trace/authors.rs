@@ -7,6 +7,7 @@ use appliance_registry::history::History;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache::prepared::Records;
 use appliance_resources::PolicyType;
+use appliance_resources::nat::admission;
 use appliance_resources::packet::origin::{Change, Origin};
 use appliance_storage::{Fatal, Record, Revision};
 use serde_json::Value;
@@ -45,6 +46,10 @@ impl<'a> Authors<'a> {
 
     /// The last change of an object or of its rule.
     pub(crate) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
+        if let Some(key) = admission::source(&origin.key) {
+            return self.of(&Origin { key, rule: None });
+        }
+
         let Some(record) = self.records.get(&origin.key).filter(|_| (self.may_continue)()) else {
             return Ok(None);
         };

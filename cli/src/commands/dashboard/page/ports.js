@@ -1,13 +1,14 @@
 // The ports and protocols of a host, to whom they are open, and what the host forwards. The node has decided all of it.
 
 import { code, h, icon, row, sheet, table } from './dom.js';
-import { some } from './format.js';
+import { some, time } from './format.js';
 import { portText } from './protocols.js';
 
 /** @typedef {{interface: string, partly?: boolean, onlyBroadcasts?: boolean, closedForNewClients?: boolean}} Opening */
 /** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, redirectedTo?: number, isOpen: boolean, isOpenByGap?: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
-/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
+/** @typedef {{rule: string, expires?: string, lacksIpv6Forwarding?: boolean}} Nat */
+/** @typedef {{answered: boolean, nat?: Nat[], services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
 
 const TITLE = 'Listening';
 const FOLLOWED = 'Clients by name';
@@ -28,6 +29,14 @@ export function portsSheet({ services, protocols = [], forwarding, clusterPorts 
 export function followedSheet({ followedNames = {} }) {
   const rows = Object.entries(followedNames).map(([name, addresses]) => row(h('td.nw', code(name)), addresses.length > 0 ? some(addresses) : 'none'));
   return rows.length > 0 && sheet(FOLLOWED, false, table('.dense', FOLLOWED, ['Name', 'Addresses'], rows));
+}
+
+/** @param {Ports} ports */
+export function natSheet({ nat = [] }) {
+  const item = (/** @type {Nat} */ { rule, expires, lacksIpv6Forwarding }) =>
+    h('li', code(rule), expires && h('span.dim', `until ${time(new Date(expires))}`), lacksIpv6Forwarding && h('span.dim', '(no effect for IPv6, which the host does not forward)'));
+
+  return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed.padded', nat.map(item)));
 }
 
 /** @param {Service} service */

@@ -10,7 +10,7 @@ import { address, code, fact, h, icon, link, pages, search, sheet, station } fro
 import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration, many } from '../format.js';
 import { hosts, ownLabels, roleText, state } from '../frame.js';
-import { followedSheet, portsSheet } from '../ports.js';
+import { followedSheet, natSheet, portsSheet } from '../ports.js';
 import { listsSheet, rulesSheets } from '../rules.js';
 
 /** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
@@ -77,6 +77,7 @@ async function describe(host) {
       '.stack',
       exposures instanceof Error ? h('p.dim', `Its rules are not known: ${exposures.message}`) : rulesSheets(exposures),
       exposure?.answered && portsSheet(exposure),
+      exposure && natSheet(exposure),
       exposure?.answered && followedSheet(exposure),
       denied && sheet('Denied here in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),
       !(exposures instanceof Error) && listsSheet(exposures),

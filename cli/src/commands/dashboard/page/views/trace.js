@@ -94,7 +94,7 @@ const verdict = (name, title, ...text) => h('.verdict', icon(name), h('', h('h2.
 const because = decision => (decision.policy ? [' by ', code(decisionText(decision))] : `: ${decisionText(decision)}`);
 
 /** @param {Half} half */
-const deciding = half => ({ ...half.steps.at(-1), why: half.why });
+const deciding = half => ({ ...(half.steps.filter(step => step.action).at(-1) ?? half.steps.at(-1)), why: half.why });
 
 /**
  * @param {Question} question

@@ -1,0 +1,100 @@
+//! `port-forward` and `masquerade` with real packets. The random tests `commands` and `agreement` have NAT too.
+
+mod forwarding;
+mod ordinary_rule;
+mod other_programs;
+mod translation;
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::ops::Deref;
+use std::time::Duration;
+
+use appliance_tests::ctl::CommandOutput;
+use appliance_tests::eventually::eventually;
+use appliance_tests::netns::Host;
+use appliance_tests::packets::ATTEMPT;
+use appliance_tests::router::Routed;
+
+/// The port of [`seen_as`] at the server.
+const SERVER_PORT: u16 = 80;
+
+/// The inner machine p1.
+const INNER: &str = "198.51.100.2";
+const INNER6: &str = "fd98::2";
+
+/// A router that does not forward IPv4 by itself. p0 is outside, and p1 is inside.
+struct Gateway(Routed);
+
+impl Gateway {
+    fn new() -> Gateway {
+        let gateway = Gateway(Routed::new());
+        gateway.shell("echo 0 >/proc/sys/net/ipv4/ip_forward");
+
+        let needs_newest_level = || gateway.ctl("port-forward 80 --to :81 --dry-run");
+        eventually("the feature level to rise", needs_newest_level, |output| output.code == 0);
+        gateway
+    }
+
+    /// With everything closed that `protect` can close.
+    fn protected() -> Gateway {
+        let gateway = Gateway::new();
+        gateway.change("protect --yes --ssh-port 22 --forward closed");
+        gateway
+    }
+
+    fn ctl(&self, line: &str) -> CommandOutput {
+        self.node.ctl_on_host(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Runs a command that must succeed, until the kernel has the change. Returns all that it has printed.
+    #[track_caller]
+    fn change(&self, line: &str) -> String {
+        let output = self.ctl(&format!("{line} --wait"));
+        let warnings = output.err.clone();
+
+        output.success() + &warnings
+    }
+
+    #[track_caller]
+    fn shell(&self, line: &str) {
+        assert_eq!(self.r1.namespace.shell(line), "", "{line}");
+    }
+
+    /// The interfaces that forward IPv4.
+    fn forwarding(&self) -> String {
+        let names = self
+            .r1
+            .namespace
+            .shell("cd /proc/sys/net/ipv4/conf; grep -lx 1 */forwarding | cut -d/ -f1 | xargs");
+        names.trim().to_owned()
+    }
+
+    fn outside(&self) -> IpAddr {
+        self.r1.ipv4.into()
+    }
+
+    fn outside6(&self) -> IpAddr {
+        self.r1.ipv6.into()
+    }
+}
+
+impl Deref for Gateway {
+    type Target = Routed;
+
+    fn deref(&self) -> &Routed {
+        &self.0
+    }
+}
+
+/// The address with which a connection arrives at [`SERVER_PORT`] of the server. `None` if it does not.
+fn seen_as(client: &Host, address: IpAddr, port: u16, server: &Host) -> Option<String> {
+    let listener =
+        server.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, SERVER_PORT))).expect("a port");
+    let connect = || TcpStream::connect_timeout(&SocketAddr::new(address, port), ATTEMPT);
+    let _stream = client.namespace.inside(connect).ok()?;
+
+    // The client can be ready a moment before the server.
+    std::thread::sleep(Duration::from_millis(20));
+    listener.set_nonblocking(true).expect("a socket");
+    Some(listener.accept().ok()?.1.ip().to_canonical().to_string())
+}

@@ -1,0 +1,135 @@
+//! NAT with the other features: trials, the history, the rules file, the views, denials and blocks.
+
+use appliance_tests::eventually::eventually_true;
+use appliance_tests::packets::tcp;
+
+use super::{Gateway, INNER};
+use crate::firewall::assert_has;
+
+const FORWARD: &str = "port-forward 8080/tcp --to 198.51.100.2:443";
+
+impl Gateway {
+    fn forwards(&self) -> bool {
+        tcp(&self.p0.namespace, self.outside(), 8080)
+    }
+}
+
+#[test]
+fn trial_ends_with_its_forwarding() {
+    let gateway = Gateway::protected();
+    let try_out = |duration: &str| {
+        gateway.ctl(&format!("{FORWARD} --confirm {duration} --detach --at-console")).success()
+    };
+
+    try_out("10m");
+    assert!(gateway.forwards());
+    assert_has(&gateway.ctl("status").success(), &[FORWARD]);
+    let _ = gateway.ctl("trial abort").success();
+    eventually_true("the forwarding to end", || gateway.forwarding().is_empty());
+    assert!(!gateway.forwards());
+
+    try_out("10m");
+    let _ = gateway.ctl("trial confirm --at-console").success();
+    gateway.node.wait_enforced();
+    assert!(gateway.forwards());
+}
+
+#[test]
+fn history_undo_and_the_rules_file_have_the_commands() {
+    let gateway = Gateway::protected();
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    gateway.change(&format!("{FORWARD} --comment shop"));
+    let file = gateway.ctl("export").success();
+
+    assert_has(
+        &file,
+        &[&format!("{FORWARD} --at h1 --comment shop"), "masquerade --on eth1 --out-on eth0 --at h1"],
+    );
+    assert_has(&gateway.ctl("history -o pretty").success(), &["port-forward 8080/tcp"]);
+    gateway.change("undo");
+    assert!(!gateway.forwards());
+
+    let sync = |file: &str| gateway.node.ctl_with(&["sync", "-", "--yes", "--wait"], file).success();
+    assert_has(&sync(&file), &[&format!("+ {FORWARD}")]);
+    assert!(gateway.forwards());
+
+    sync("protect h1 --ssh-port 22");
+    assert!(!gateway.forwards());
+    assert_eq!(gateway.forwarding(), "");
+}
+
+#[test]
+fn views_show_the_open_port_and_its_translation() {
+    let gateway = Gateway::protected();
+    gateway.change(&format!("{FORWARD} --comment shop"));
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    let (client, public) = (gateway.p0.ipv4, gateway.outside());
+
+    assert_has(
+        &gateway.ctl("status").success(),
+        &["8080/tcp", &format!("NAT: {FORWARD}"), "NAT: masquerade --on eth1"],
+    );
+    assert_has(&gateway.ctl("report").success(), &["8080/tcp", "shop"]);
+    assert_has(
+        &gateway.ctl(&format!("trace {client} {public}:8080")).success(),
+        &["198.51.100.2:443", FORWARD],
+    );
+    assert_has(
+        &gateway.ctl(&format!("trace {INNER} {client}:443 --via h1")).success(),
+        &[&public.to_string()],
+    );
+}
+
+#[test]
+fn deny_and_block_win_and_unprotect_leaves_the_translation() {
+    let gateway = Gateway::protected();
+    gateway.change(FORWARD);
+
+    for (closing, opening) in [
+        ("deny 8080/tcp".to_owned(), "deny 8080/tcp --remove".to_owned()),
+        (format!("block {}", gateway.p0.ipv4), format!("unblock {}", gateway.p0.ipv4)),
+    ] {
+        gateway.change(&closing);
+        assert!(!gateway.forwards(), "{closing}");
+        gateway.change(&opening);
+        assert!(gateway.forwards(), "{opening}");
+    }
+
+    gateway.change("deny 8080/tcp");
+    assert_has(&gateway.change(FORWARD), &["Warning", "deny 8080/tcp"]);
+    gateway.change("unprotect");
+    assert!(gateway.forwards());
+}
+
+#[test]
+fn labels_of_the_protection_decide_about_the_translation_too() {
+    let gateway = Gateway::protected();
+    gateway.change(&format!("port-forward 8055/tcp --to {INNER}:80 --at role=gateway"));
+    let reaches_own_service = || tcp(&gateway.p0.namespace, gateway.outside(), 8055);
+    assert!(!reaches_own_service());
+
+    // Nothing listens at the target, so only the host itself could answer.
+    let mut endpoint = gateway.node.object("hep", "protected-h1");
+    endpoint["metadata"]["labels"]["role"] = "gateway".into();
+    gateway.node.apply(&endpoint.to_string());
+    assert!(!reaches_own_service());
+    assert!(super::seen_as(&gateway.p0, gateway.outside(), 8055, &gateway.p1).is_some());
+}
+
+#[test]
+fn no_forward_takes_ssh_or_the_cluster() {
+    let gateway = Gateway::protected();
+    let revision = gateway.node.revision();
+
+    for (ports, owner) in
+        [("22", "the SSH server of h1"), ("1-100/tcp", "the SSH server"), ("6443/tcp", "the cluster")]
+    {
+        assert_has(&gateway.ctl(&format!("port-forward {ports} --to {INNER}")).failure(), &[owner]);
+    }
+    assert_eq!(gateway.node.revision(), revision);
+
+    // The forward is older than the SSH port.
+    gateway.change(&format!("port-forward 8055/tcp --to {INNER}:80"));
+    gateway.change("protect --yes --ssh-port 22,8055");
+    assert!(tcp(&gateway.p0.namespace, gateway.outside(), 8055));
+}

@@ -1,0 +1,127 @@
+//! Who reaches the target, and with which address.
+
+use std::net::{TcpStream, UdpSocket};
+use std::time::Duration;
+
+use appliance_tests::eventually::eventually_true;
+use appliance_tests::packets::{self, tcp, udp};
+
+use super::{Gateway, INNER, INNER6, seen_as};
+use crate::firewall::assert_has;
+
+#[test]
+fn forward_works_from_all_sides_for_both_ip_versions() {
+    let gateway = Gateway::protected();
+    let (r1, p0, p1) = (&gateway.r1, &gateway.p0, &gateway.p1);
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:80,[{INNER6}]:80"));
+
+    for (address, client, inner_side) in [
+        (gateway.outside(), p0.ipv4.to_string(), "198.51.100.1"),
+        (gateway.outside6(), p0.ipv6.to_string(), "fd98::1"),
+    ] {
+        assert_eq!(seen_as(p0, address, 8080, p1), Some(client));
+        assert_eq!(seen_as(p1, address, 8080, p1).as_deref(), Some(inner_side), "from the target's network");
+        assert_eq!(seen_as(r1, address, 8080, p1).as_deref(), Some(inner_side), "from the host itself");
+    }
+    assert_eq!(seen_as(p0, p1.ipv4.into(), 80, p1), None);
+    assert_eq!(seen_as(p0, p1.ipv6.into(), 80, p1), None);
+
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:80 --masquerade"));
+    assert_eq!(seen_as(p0, gateway.outside(), 8080, p1).as_deref(), Some("198.51.100.1"));
+    assert_eq!(seen_as(p0, gateway.outside6(), 8080, p1), Some(p0.ipv6.to_string()));
+}
+
+#[test]
+fn ranges_and_ports_of_the_same_host() {
+    let gateway = Gateway::protected();
+    let client = &gateway.p0.namespace;
+    gateway.change(&format!("port-forward 7055-7056 --to {INNER}:8055-8056"));
+    gateway.change(&format!("port-forward 8060-8061/udp --to {INNER}"));
+    gateway.change("port-forward 81/tcp --to :443");
+
+    for port in [7055, 7056] {
+        assert!(tcp(client, gateway.outside(), port) && udp(client, gateway.outside(), port), "{port}");
+    }
+    assert!(udp(client, gateway.outside(), 8061) && !tcp(client, gateway.outside(), 8061));
+    assert!(tcp(client, gateway.outside(), 81) && tcp(client, gateway.outside6(), 81));
+    assert!(tcp(&gateway.r1.namespace, gateway.outside(), 81));
+    assert!(!tcp(client, gateway.outside(), 443), "the target port is open too");
+}
+
+#[test]
+fn other_clients_meet_a_closed_port() {
+    let gateway = Gateway::protected();
+    let (p0, p1) = (&gateway.p0, &gateway.p1);
+    gateway.change(&format!("port-forward 8055/tcp --to {INNER}:80 --from {}", p0.ipv4));
+    gateway.change(&format!("port-forward 8056/tcp --to {INNER}:80 --on eth1"));
+
+    assert!(seen_as(p0, gateway.outside(), 8055, p1).is_some());
+    assert!(!tcp(&p1.namespace, gateway.outside(), 8055));
+    assert!(!tcp(&p0.namespace, gateway.outside6(), 8055), "the host's own service is open for IPv6");
+    assert!(seen_as(p1, gateway.outside(), 8056, p1).is_some());
+    assert!(!tcp(&p0.namespace, gateway.outside(), 8056));
+}
+
+#[test]
+fn masquerading_has_one_direction_and_both_ip_versions() {
+    let gateway = Gateway::protected();
+    let (r1, p0, p1) = (&gateway.r1, &gateway.p0, &gateway.p1);
+    gateway.change("masquerade --on eth1 --out-on eth0");
+
+    assert_eq!(seen_as(p1, p0.ipv4.into(), 80, p0), Some(r1.ipv4.to_string()));
+    assert_eq!(seen_as(p1, p0.ipv6.into(), 80, p0), Some(r1.ipv6.to_string()));
+    assert!(packets::ping(&p1.namespace, p0.ipv4.into()));
+    assert_eq!(seen_as(p0, p1.ipv4.into(), 80, p1), None);
+
+    gateway.change("deny 80/tcp --forward");
+    assert_eq!(seen_as(p1, p0.ipv4.into(), 80, p0), None);
+}
+
+#[test]
+fn udp_client_that_never_pauses_follows_each_change() {
+    let gateway = Gateway::new();
+    let listen = |port: u16| {
+        let socket = gateway.p1.namespace.inside(|| UdpSocket::bind((INNER, port))).expect("a port");
+        socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a time limit");
+        socket
+    };
+    let targets = [listen(6001), listen(6002)];
+    let client = gateway.p0.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+    let reached = || {
+        client.send_to(b"request", (gateway.outside(), 6000)).expect("a sent packet");
+        targets.each_ref().map(|target| {
+            let sender = target.recv_from(&mut [0; 16]).map(|(_, sender)| sender);
+            sender.and_then(|sender| target.send_to(b"response", sender)).is_ok()
+        })
+    };
+
+    // Conntrack knows the client before the first forward exists.
+    gateway.change("port-forward 81/tcp --to :443");
+    assert_eq!(reached(), [false, false]);
+    for (line, expected) in [
+        (format!("port-forward 6000/udp --to {INNER}:6001"), [true, false]),
+        (format!("port-forward 6000/udp --to {INNER}:6002"), [false, true]),
+        (format!("port-forward 6000/udp --to {INNER}:6001 --for 5s"), [true, false]),
+    ] {
+        gateway.change(&line);
+        assert_eq!(reached(), expected, "{line}");
+    }
+    eventually_true("the permanent forward to apply again", || reached() == [false, true]);
+
+    gateway.change(&format!("port-forward 7000/udp --to {INNER}"));
+    gateway.change("port-forward 6000/udp --remove");
+    assert_eq!(reached(), [false, false]);
+}
+
+#[test]
+fn mss_fits_the_narrower_link() {
+    let gateway = Gateway::new();
+    gateway.shell("ip link set eth1 mtu 1300");
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
+
+    let _stream: TcpStream =
+        packets::open(&gateway.p0.namespace, gateway.outside(), 8080).expect("a connection");
+    for host in [&gateway.p0, &gateway.p1] {
+        assert_has(&host.namespace.shell("ss -tni state established"), &[" mss:1248 "]);
+    }
+}
