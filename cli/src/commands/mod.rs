@@ -5,6 +5,7 @@
 //! objects use `writer`, and those of many objects in one revision `transaction`. `trial` tries them for a limited time. `cluster` and
 //! `endpoint` have sub-commands. `firewall` has the commands that need no manifest. `past` reads the objects of an earlier revision.
 
+mod advice;
 mod batch;
 mod blame;
 mod cluster;
@@ -52,6 +53,8 @@ use appliance_planner::suggestion::closest;
 /// Runs one command.
 pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let severs = command.severs();
+    env.console.replacements = advice::replacements(&command);
+
     match run_verb(command, env).await? {
         ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|CommandError(why)| {
             format!("the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`").into()

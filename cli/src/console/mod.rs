@@ -39,6 +39,9 @@ const SAVE_CURSOR: &str = "\x1b7";
 const RESTORE_CURSOR: &str = "\x1b8";
 const ERASE_PREVIOUS_LINE: &str = "\x1b[A\r\x1b[K";
 
+/// A part of a message, and the text that replaces it.
+pub(crate) type Replacement = (&'static str, &'static str);
+
 /// The two output streams of a command.
 pub(crate) struct Console {
     sink: Sink,
@@ -51,6 +54,8 @@ pub(crate) struct Console {
     /// Standard output is a terminal.
     pub(crate) terminal: bool,
     pub(crate) screens: Screens,
+    /// Errors and warnings get these instead of the advice that does not fit the command.
+    pub(crate) replacements: Vec<Replacement>,
 }
 
 /// What the two streams can show.
@@ -98,6 +103,7 @@ impl Console {
             collects_output: false,
             terminal: false,
             screens: Screens::PIPES,
+            replacements: Vec::new(),
         }
     }
 
@@ -185,7 +191,7 @@ impl Console {
             Ok(ExitStatus::NotConfirmed) => Some("the change was not confirmed".to_owned()),
             Ok(ExitStatus::NoAnswer) => Some("no member answers".to_owned()),
             Ok(_) => Some("the command has failed; standard error has the cause".to_owned()),
-            Err(CommandError(text)) => Some(text.trim_end().to_owned()),
+            Err(CommandError(text)) => Some(self.with_fitting_advice(text.trim_end())),
         };
         self.out(&json::render(&serde_json::json!(record)));
     }
@@ -231,8 +237,15 @@ impl Console {
         self.warnings.clone()
     }
 
+    fn with_fitting_advice(&self, message: &str) -> String {
+        self.replacements
+            .iter()
+            .fold(message.to_owned(), |text, (advice, fitting)| text.replace(advice, fitting))
+    }
+
     fn print_err(&mut self, text: &str) {
-        let text = without_control_characters(text);
+        let text = self.with_fitting_advice(text);
+        let text = without_control_characters(&text);
         let text = if self.screens.err == Screen::PLAIN {
             for_people(&text).into_owned()
         } else {
@@ -272,6 +285,7 @@ impl Console {
             collects_output: false,
             terminal: false,
             screens: Screens::PIPES,
+            replacements: Vec::new(),
         }
     }
 

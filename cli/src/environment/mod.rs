@@ -80,6 +80,8 @@ pub(crate) struct Environment {
     /// The command changes something.
     changes: bool,
     can_close_ssh: bool,
+    /// The command has `--allow`, so its preview can advise that flag.
+    pub(crate) has_allow_flag: bool,
     /// The SSH connections of the host can count as those of the operator.
     counts_logins: bool,
     /// A node of another version causes a warning.
@@ -117,6 +119,7 @@ impl Environment {
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
+            has_allow_flag: matches!(args.command, Some(Command::Protect(_))),
             checks_version: checks_version(args),
         }
     }
@@ -153,6 +156,7 @@ impl Environment {
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
+            has_allow_flag: matches!(args.command, Some(Command::Protect(_))),
             checks_version: checks_version(args),
         }
     }

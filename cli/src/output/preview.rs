@@ -31,9 +31,18 @@ pub(crate) struct Preview {
     pub(crate) problems: Vec<String>,
 }
 
+/// How the advice keeps a port open.
+#[derive(Clone, Copy)]
+pub(crate) enum Keep {
+    /// With `--allow`, which only `protect` has.
+    ByFlag,
+    /// With the command `allow`.
+    ByRule,
+}
+
 /// The text for a pipe.
-pub(crate) fn render(host: &HostExposure) -> String {
-    let Preview { facts, advice, problems } = Preview::of(host);
+pub(crate) fn render(host: &HostExposure, keep: Keep) -> String {
+    let Preview { facts, advice, problems } = Preview::of(host, keep);
 
     let problems = problems.iter().map(|problem| format!("Problem: {problem}"));
     let lines = facts.iter().map(Fact::to_string).chain(advice).chain(problems);
@@ -42,7 +51,7 @@ pub(crate) fn render(host: &HostExposure) -> String {
 }
 
 impl Preview {
-    pub(crate) fn of(host: &HostExposure) -> Preview {
+    pub(crate) fn of(host: &HostExposure, keep: Keep) -> Preview {
         let exposure = &host.exposure;
         // The limits of an observed host are stored, but they are not enforced.
         let is_observed = exposure.endpoints.iter().any(EndpointExposure::is_observed);
@@ -55,7 +64,7 @@ impl Preview {
             lines.extend(services.restrictions());
         }
 
-        let mut advice = advice_for_services(&host.name, &services);
+        let mut advice = advice_for_services(&host.name, &services, keep);
         if let Some(forwarding) = &exposure.forwarding {
             let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
             // For another audience, a further line names the interfaces that stay open.
@@ -134,17 +143,22 @@ fn failsafe(open: &FailsafePort) -> String {
     text
 }
 
-fn advice_for_services(host: &str, services: &ServiceLines<'_>) -> Vec<String> {
+fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> Vec<String> {
     let mut advice = Vec::new();
     for service in services.all() {
         let name = service_lines::name(service);
+        let remedy = match keep {
+            Keep::ByFlag => format!("add --allow {name}"),
+            Keep::ByRule => command_line(["allow", &name, "--to", host]),
+        };
+
         if service.port == 0 && !service.is_open {
-            advice.push(format!("To keep {name}: add --allow {name}"));
+            advice.push(format!("To keep {name}: {remedy}"));
         } else if !service.is_open && VPN_SERVERS.contains(&service.process.as_str()) {
-            advice.push(format!("To keep the VPN at {name}, and SSH through it: add --allow {name}"));
+            advice.push(format!("To keep the VPN at {name}, and SSH through it: {remedy}"));
         } else if service.port == 0 && !service.closes_on.is_empty() {
             let interfaces = first_names(&service.closes_on, INTERFACES_MAX);
-            advice.push(format!("To keep {name} for all peers on {interfaces}: add --allow {name}"));
+            advice.push(format!("To keep {name} for all peers on {interfaces}: {remedy}"));
         }
 
         if let Some(port) = service.dhcp_client_port()

@@ -36,6 +36,10 @@ fn unavailable_node_is_asked_again_with_a_limit() {
     assert_eq!(node.api.state().requests.len(), 5);
 }
 
+/// These commands have no `--local`, so the message does not advise it.
+const NO_QUORUM: &str = "the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their policy, and \
+    `appliance cluster status` shows which hosts are missing";
+
 #[test]
 fn missing_quorum_ends_the_command_with_advice_for_it() {
     let node = TestNode::with(&[HEP1]);
@@ -53,8 +57,7 @@ fn missing_quorum_ends_the_command_with_advice_for_it() {
     ];
     for words in changes.iter().map(String::as_str).chain(one) {
         let status = if words.starts_with("diff") { 2 } else { 1 };
-        let expected =
-            result(status, "", &format!("{}\n", crate::for_people(crate::error::NO_QUORUM_FOR_CHANGES)));
+        let expected = result(status, "", &format!("{NO_QUORUM}\n"));
         assert_eq!(node.ctl(words, ""), expected, "{words}");
     }
     let file = node.folder.path().join("saved").display().to_string();
@@ -74,10 +77,7 @@ fn interrupted_batch_says_how_much_was_done() {
     node.api.state().quorum_lost_after = Some(4);
     let refused = GNP1.replace("mypolicy1", "BAD_Name");
     let failed = node.ctl("apply -f -", &documents(&[HEP1, &refused, HEP3]));
-    let expected = format!(
-        "{}\napplied 1 of 3 resources before this error\nhit error: [",
-        crate::for_people(crate::error::NO_QUORUM_FOR_CHANGES)
-    );
+    let expected = format!("{NO_QUORUM}\napplied 1 of 3 resources before this error\nhit error: [");
     assert!(failed.status == 1 && failed.err.starts_with(&expected), "{failed:?}");
     assert!(failed.err.contains("Metadata.Name = 'BAD_Name'"), "{failed:?}");
 }

@@ -5,12 +5,12 @@ use appliance_analysis::exposure::HostExposure;
 use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use super::status::tone_of;
-use crate::output::preview::Preview;
+use crate::output::preview::{Keep, Preview};
 
-pub(crate) fn render(screen: Screen, hosts: &[HostExposure]) -> Page {
+pub(crate) fn render(screen: Screen, hosts: &[HostExposure], keep: Keep) -> Page {
     let mut page = Page::new(screen);
     for host in hosts {
-        let Preview { facts, advice, problems } = Preview::of(host);
+        let Preview { facts, advice, problems } = Preview::of(host, keep);
 
         page.paragraph(0, &[Span::new(format!("{} after this change:", host.name), Tone::Strong)]);
         page.facts(&Vec::from_iter(facts.iter().map(|fact| (fact, tone_of(fact)))));

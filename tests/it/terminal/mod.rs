@@ -1,5 +1,6 @@
 //! What a person sees and types: the commands run in a pseudo-terminal, without `ctl`.
 
+mod advice;
 mod first_hour;
 mod guesses;
 pub(crate) mod screen;

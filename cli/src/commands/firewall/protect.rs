@@ -14,7 +14,7 @@ use crate::commands::trial::automatic::DURATION;
 use crate::console::Console;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::preview;
+use crate::output::preview::{self, Keep};
 use crate::services::{Resolved, Services, nfs};
 use crate::{fleet, object, views};
 
@@ -125,10 +125,14 @@ pub(super) async fn show_preview(
         send::warn(env, planned);
     }
 
+    let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
     let print = if change.output.is_some() { Console::err } else { Console::out };
     match env.console.screen().filter(|_| change.output.is_none()) {
-        Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts)),
-        None => print(&mut env.console, &exposure.hosts.iter().map(preview::render).collect::<String>()),
+        Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts, keep)),
+        None => print(
+            &mut env.console,
+            &exposure.hosts.iter().map(|host| preview::render(host, keep)).collect::<String>(),
+        ),
     }
     for warning in
         exposure.hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
