@@ -268,7 +268,7 @@ mod tests {
             "endpoints": [{"name": "protected-h1", "interface": "*", "labels": labels}],
             "failsafes": [{"protocol": 6, "port": 22, "net": "10.0.0.0/8", "interface": "wg0"}],
         });
-        render(&serde_json::from_value(host).unwrap())
+        render(&serde_json::from_value(host).unwrap(), Keep::ByFlag)
     }
 
     #[test]
