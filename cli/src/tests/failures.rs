@@ -37,7 +37,7 @@ fn unavailable_node_is_asked_again_with_a_limit() {
 }
 
 /// These commands have no `--local`, so the message does not advise it.
-const NO_QUORUM: &str = "the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their policy, and \
+const NO_QUORUM: &str = "the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their rules, and \
     `appliance cluster status` shows which hosts are missing";
 
 #[test]
