@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
-use appliance_resources::is_visible_to_others;
-use appliance_resources::nat::NatPolicies;
+use appliance_resources::nat::{NatPolicies, can_be_gateway};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{Outgoing, Scope};
 use appliance_resources::{
@@ -112,7 +111,7 @@ impl NodePolicyInputs<'_> {
 
         if structure.nat.iter().any(|nat| nat.forward().is_some()) {
             let routed = self.interfaces.iter().filter(|(name, interface)| {
-                *name != LOOPBACK && interface.addresses.iter().any(is_visible_to_others)
+                *name != LOOPBACK && interface.addresses.iter().any(can_be_gateway)
             });
             structure.routed_interfaces = routed.map(|(name, _)| name.clone()).collect();
         }

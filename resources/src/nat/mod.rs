@@ -242,3 +242,9 @@ pub fn forward_for<'a>(
         nat.forward().filter(|forward| forward.has_port(protocol, port) && nat.has_client(arriving, client))
     })
 }
+
+/// Whether other machines can route through this address of a host. The gateway of a routed guest is often a link-local IPv4 address.
+/// A link-local IPv6 address does not count, because every interface has one, also the port of a bridge.
+pub fn can_be_gateway(address: &IpAddr) -> bool {
+    address.is_ipv4() || crate::is_visible_to_others(address)
+}

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use super::host::HostNetwork;
 use crate::address::Family;
 use crate::host::nat::{NatCondition, NatRule, NatTarget};
-use crate::nat::{self, Nat, PortForward};
+use crate::nat::{self, Nat, PortForward, can_be_gateway};
+use crate::packet::stage::InterfaceSide;
 use crate::packet::{Packet, Path, TCP};
 use crate::rule::interface::ANY;
-use crate::{is_visible_to_others, packet::stage::InterfaceSide};
 
 /// The table of our own rules, as nft names it.
 pub const OWN_NAT_TABLE: &str = "inet appliance";
@@ -51,7 +51,7 @@ impl HostNetwork {
         }
 
         let mut addresses = self.links().filter(|(name, _)| *name == leaving).map(|(_, net)| net.addr());
-        addresses.find(|own| own.is_ipv4() == packet.source.is_ipv4() && is_visible_to_others(own))
+        addresses.find(|own| own.is_ipv4() == packet.source.is_ipv4() && can_be_gateway(own))
     }
 
     /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs

@@ -46,7 +46,7 @@ fn history_undo_and_the_rules_file_have_the_commands() {
         &[&format!("{FORWARD} --at h1 --comment shop"), "masquerade --on eth1 --out-on eth0 --at h1"],
     );
     assert_has(&gateway.ctl("history -o pretty").success(), &["port-forward 8080/tcp"]);
-    gateway.change("undo");
+    gateway.change("undo --now");
     assert!(!gateway.forwards());
 
     let sync = |file: &str| gateway.node.ctl_with(&["sync", "-", "--yes", "--wait"], file).success();
@@ -71,7 +71,7 @@ fn views_show_the_open_port_and_its_translation() {
     );
     assert_has(&gateway.ctl("report").success(), &["8080/tcp", "shop"]);
     assert_has(
-        &gateway.ctl(&format!("trace {client} {public}:8080")).success(),
+        &gateway.ctl(&format!("trace {client} {public}:8080 -o pretty")).success(),
         &["198.51.100.2:443", FORWARD],
     );
     assert_has(
@@ -119,14 +119,13 @@ fn labels_of_the_protection_decide_about_the_translation_too() {
 #[test]
 fn no_forward_takes_ssh_or_the_cluster() {
     let gateway = Gateway::protected();
-    let revision = gateway.node.revision();
 
     for (ports, owner) in
         [("22", "the SSH server of h1"), ("1-100/tcp", "the SSH server"), ("6443/tcp", "the cluster")]
     {
         assert_has(&gateway.ctl(&format!("port-forward {ports} --to {INNER}")).failure(), &[owner]);
     }
-    assert_eq!(gateway.node.revision(), revision);
+    assert!(!gateway.ctl("export").success().contains("port-forward"));
 
     // The forward is older than the SSH port.
     gateway.change(&format!("port-forward 8055/tcp --to {INNER}:80"));

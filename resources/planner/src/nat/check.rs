@@ -18,7 +18,9 @@ use appliance_resources::{Kind, Selector};
 use super::HostFacts;
 use super::rule::{NatRule, ports_text};
 use crate::fleet::{Fleet, Host};
+use crate::nets::NetSet;
 use crate::plan::{Operation, Plan, Step};
+use crate::rule::warnings::warn_of_blocks;
 use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names, quoted};
 
@@ -44,6 +46,14 @@ pub(super) fn compare(
     if let ([], Some(labels)) = (&hosts[..], first.at.values().first()) {
         let label = command_line(["label", "HOST"].into_iter().chain(labels.split(',')));
         plan.warn(WarningReason::NoMatch, format!("no host has {labels} yet; to label one: {label}"));
+    }
+
+    // A rule for everybody is not meant for blocked addresses.
+    let clients = BTreeSet::from_iter(
+        rules.iter().flat_map(|rule| &rule.nat.from).filter(|net| net.prefix_len() > 0).copied(),
+    );
+    if !clients.is_empty() {
+        warn_of_blocks(fleet, &NetSet::new(Vec::from_iter(clients)), plan)?;
     }
 
     let compared = &rules[..rules.len().min(COMPARED_MAX)];

@@ -114,17 +114,7 @@ impl<'a> Check<'a> {
             return Ok(());
         }
         let clients = self.client_networks(plan)?;
-        let mut blocks = in_force(self.fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
-        blocks.extend(self.fleet.source.bans(&|net| clients.overlaps(net), COUNTED_BANS_MAX)?);
-        let blocked = Blocked::find(blocks.iter(), self.fleet.now, |net| clients.overlaps(net));
-        let entries = blocked.describe(blocked.nets.all());
-        if !entries.is_empty() {
-            plan.warn(
-                WarningReason::Overridden,
-                format!("a block wins over this rule, so these stay blocked: {entries}"),
-            );
-        }
-        Ok(())
+        warn_of_blocks(self.fleet, &clients, plan)
     }
 
     /// The addresses that the command names, and those that its lists have after the plan.
@@ -261,4 +251,19 @@ impl<'a> Check<'a> {
             );
         }
     }
+}
+
+/// Names the blocks that have some of the clients of a rule.
+pub(crate) fn warn_of_blocks(fleet: &Fleet<'_>, clients: &NetSet, plan: &mut Plan) -> Result<(), PlanError> {
+    let mut blocks = in_force(fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
+    blocks.extend(fleet.source.bans(&|net| clients.overlaps(net), COUNTED_BANS_MAX)?);
+    let blocked = Blocked::find(blocks.iter(), fleet.now, |net| clients.overlaps(net));
+    let entries = blocked.describe(blocked.nets.all());
+    if !entries.is_empty() {
+        plan.warn(
+            WarningReason::Overridden,
+            format!("a block wins over this rule, so these stay blocked: {entries}"),
+        );
+    }
+    Ok(())
 }
