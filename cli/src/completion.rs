@@ -157,7 +157,7 @@ fn values(topics: &[Topic], word: &str) -> Vec<CompletionCandidate> {
 }
 
 /// A shell inserts a name without quotes, so each has the spelling that needs none.
-fn service_names() -> Vec<String> {
+pub(crate) fn service_names() -> Vec<String> {
     let names = Vec::from_iter(Services::of_this_machine().names().into_iter().map(services::key));
     names.into_iter().filter(|name| quoted(name) == *name).collect()
 }

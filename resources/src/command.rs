@@ -57,6 +57,8 @@ object! {
         "export" => export: bool,
         /// Makes the cluster equal to a rules file.
         "sync" => sync: Option<SyncSpec>,
+        /// With allow, deny, portForward or masquerade: a rule that is removed in the same change.
+        "insteadOf" => instead_of: Option<ReplacedSpec>,
         /// Starts a Trial with this duration, from 5s to 1h, instead of storing the change.
         "trial" => trial: Option<String>,
         /// The time from which forSeconds counts, as in RFC 3339. If omitted, the time of the node.
@@ -65,6 +67,18 @@ object! {
         "local" => local: bool,
         /// Whether the status has the objects.
         "showObjects" => show_objects: bool,
+    }
+
+    /// Exactly one rule, as its own command names it.
+    pub struct ReplacedSpec {
+        /// A rule of allow.
+        "allow" => allow: Option<RuleSpec>,
+        /// A rule of deny.
+        "deny" => deny: Option<RuleSpec>,
+        /// A port forward.
+        "portForward" => port_forward: Option<NatSpec>,
+        /// A rule that masquerades.
+        "masquerade" => masquerade: Option<NatSpec>,
     }
 
     /// The hosts to protect. A setting that is omitted stays as it is.

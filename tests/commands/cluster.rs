@@ -275,7 +275,7 @@ impl Cluster {
     }
 
     fn records(&self) -> Vec<Record> {
-        self.api.registry.reader().list(&Key::from(stored::POLICY_PREFIX)).expect("a list").1
+        self.api.registry.reader().list_several(&stored::enforced_prefixes()).expect("a list").1
     }
 }
 

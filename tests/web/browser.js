@@ -1,8 +1,10 @@
 // The page in Debian's Chromium.
 
+const assert = require('node:assert/strict');
+const axe = require('axe-core');
 const { chromium } = require('playwright-core');
 
-const VIEWS = ['overview', 'hosts', 'hosts/db1', 'map', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'changes'];
+const VIEWS = ['overview', 'hosts', 'hosts/db1', 'map', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'blocks', 'blocks/198.51.100.9', 'changes'];
 const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => ({ width, colorScheme })));
 
 const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
@@ -37,6 +39,20 @@ const show = (page, view) =>
 async function setLook(page, { width, colorScheme }) {
   await page.setViewportSize({ width, height: 800 });
   await page.emulateMedia({ colorScheme });
+}
+
+/** What is shown has no violation, and does not scroll sideways. */
+async function checkLooks(name, where) {
+  await where.evaluate(`window.axe ?? eval(${JSON.stringify(axe.source)}), 0`);
+  for (const look of LOOKS) {
+    await setLook(where, look);
+    const found = await where.evaluate(async () => {
+      const { violations } = await window.axe.run({ preload: false, resultTypes: ['violations'], rules: { 'target-size': { enabled: true } } });
+      const sideways = document.documentElement.scrollWidth > innerWidth ? ['scrolls sideways'] : [];
+      return [...sideways, ...violations.map(({ id, nodes: [node] }) => `${id}: ${node.html} ${node.failureSummary}`)];
+    });
+    assert.deepEqual(found, [], `${name} ${JSON.stringify(look)}`);
+  }
 }
 
 /** Adds members to the status that the node sends, because one machine cannot run a thousand nodes. */
@@ -75,4 +91,4 @@ const withFleet = count => async page => {
   });
 };
 
-module.exports = { LOOKS, VIEWS, launch, open, setLook, show, withFleet };
+module.exports = { LOOKS, VIEWS, checkLooks, launch, open, setLook, show, withFleet };

@@ -3,9 +3,8 @@
 const assert = require('node:assert/strict');
 const { get } = require('node:http');
 const { after, before, describe, it } = require('node:test');
-const axe = require('axe-core');
 
-const { LOOKS, VIEWS, launch, open, setLook, show, withFleet } = require('./browser.js');
+const { VIEWS, checkLooks, launch, open, show, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 let cluster, browser, url, page;
@@ -15,20 +14,7 @@ const button = (name, where = page) => where.getByRole('button', { name, exact: 
 const databaseIs = isOpen => eventually(`the database to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches('web1', 'db1', 5432)) === isOpen);
 const tableRow = (table, name, where = page) => where.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
 const trialEnds = (where = page) => where.getByRole('timer').waitFor({ state: 'detached', timeout: 60_000 });
-
-/** What is shown has no violation, and does not scroll sideways. */
-async function assertAccessible(name, where = page) {
-  await where.evaluate(`window.axe ?? eval(${JSON.stringify(axe.source)}), 0`);
-  for (const look of LOOKS) {
-    await setLook(where, look);
-    const found = await where.evaluate(async () => {
-      const { violations } = await window.axe.run({ preload: false, resultTypes: ['violations'], rules: { 'target-size': { enabled: true } } });
-      const sideways = document.documentElement.scrollWidth > innerWidth ? ['scrolls sideways'] : [];
-      return [...sideways, ...violations.map(({ id, nodes: [node] }) => `${id}: ${node.html} ${node.failureSummary}`)];
-    });
-    assert.deepEqual(found, [], `${name} ${JSON.stringify(look)}`);
-  }
-}
+const assertAccessible = (name, where = page) => checkLooks(name, where);
 
 describe('the page', () => {
   before(async () => {
@@ -127,13 +113,20 @@ describe('the page', () => {
     await show(page, 'map');
     const rows = [/role=web role=db Allowed 5432\/tcp 2 flows/, /office role=db Denied 5432\/tcp/, /role=db role=web Denied 9100\/tcp/, /backup role=db Would be denied 873\/tcp/];
     for (const name of rows) await tableRow('The map as a table', name);
-    const titles = await page.locator('.map.large .edge > title').allTextContents();
-    assert.equal(titles.length, await page.locator('.edges tbody tr').count());
-    assert.ok(titles.includes('Denied: role=db to role=web, 9100/tcp'), titles.join('\n'));
+    const titles = await page.locator('.map .edge > title').allTextContents();
+    assert.equal(titles.join('\n').split('\n').length, await page.locator('.edges tbody tr').count());
+    // Both directions between the web servers and the database share one line.
+    assert.ok(titles.some(title => title.includes('Denied: role=db to role=web, 9100/tcp') && title.includes('Allowed: role=web to role=db, 5432/tcp')), titles.join('\n'));
     // The client has let these packets leave, which does not make the flow an allowed one.
     assert.doesNotMatch(titles.join('\n'), /Allowed: .*(9100|2380)/);
-    const shapes = await page.locator('.map.large .edge').evaluateAll(edges => edges.map(edge => [getComputedStyle(edge.querySelector('path')).strokeDasharray, edge.querySelector('use').href.baseVal]));
+    const shapes = await page.locator('.map .edge').evaluateAll(edges => edges.map(edge => [getComputedStyle(edge.querySelector('path')).strokeDasharray, edge.querySelector('use').href.baseVal]));
     assert.deepEqual([0, 1].map(part => new Set(shapes.map(shape => shape[part])).size), [3, 3]);
+
+    const lit = () => page.locator('.map .edge.lit > text').allTextContents();
+    await page.getByRole('img', { name: /^office\./ }).hover();
+    assert.deepEqual(await lit(), ['5432/tcp']);
+    await page.getByRole('img', { name: /^backup\./ }).focus();
+    assert.deepEqual(await lit(), ['873/tcp']);
 
     await page.getByLabel('Group by').selectOption({ label: 'each host' });
     await tableRow('The map as a table', /web2 db1 Allowed 5432\/tcp 1 flow/);
@@ -142,7 +135,18 @@ describe('the page', () => {
     await page.getByLabel('Only').selectOption('');
   });
 
-  it('allows a denied flow on trial, after a question', async () => {
+  it('orders the boxes of the map so that lines do not cross', async () => {
+    const [before, after] = await page.evaluate(async () => {
+      const { arrange, crossings } = await import('/graph.js');
+      const columns = [0, 1, 2].map(column => ['a', 'b', 'c', 'd'].map(name => ({ name, column })));
+      const lines = [0, 1, 2, 3].flatMap(row => [{ from: columns[0][row], to: columns[1][3 - row] }, { from: columns[1][row], to: columns[2][(row + 2) % 4] }]);
+      lines.push({ from: columns[1][0], to: columns[1][1] });
+      return [crossings(lines, columns), crossings(lines, arrange(lines))];
+    });
+    assert.deepEqual([before, after], [10, 0]);
+  });
+
+  it('allows a denied flow after a preview, and undoes that', async () => {
     const allow = where => button(`Allow… 10.0.9.7 to ${HOSTS.db1}, 5432/tcp`, where);
     await show(page, 'hosts/db1');
     await allow(page).click();
@@ -152,17 +156,15 @@ describe('the page', () => {
     assert.equal(await cluster.reaches('laptop', 'db1', 5432), false);
 
     await allow(page).click();
-    await button('Allow on trial').click();
+    await sees('Opens 5432/tcp on db1 from 10.0.9.7');
+    await button('Save').click();
     await eventually('the laptop to reach the database', () => cluster.reaches('laptop', 'db1', 5432));
     assert.equal(await cluster.reaches('backup', 'db1', 5432), false);
-    await sees('It is protected, with a change on trial');
     await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);
     assert.equal(await allow(page).count(), 0);
-    await show(page, 'changes');
-    await page.getByRole('heading', { name: 'allow 5432/tcp --from 10.0.9.7 --to db1' }).waitFor();
-    await sees('Opens 5432/tcp on db1 from 10.0.9.7');
-    await button('Revert now').click();
-    await Promise.all([trialEnds(), eventually('the laptop to be denied', async () => !(await cluster.reaches('laptop', 'db1', 5432)))]);
+    await button('Undo').click();
+    await eventually('the laptop to be denied', async () => !(await cluster.reaches('laptop', 'db1', 5432)));
+    await button('Dismiss').click();
   });
 
   it('lists only the flows that a trial stops', async () => {
@@ -170,7 +172,7 @@ describe('the page', () => {
     await show(page, 'changes');
     await sees('It stops 2 flows');
     const effects = await page.locator('.effect').innerText();
-    assert.match(effects, /web2\s*→\s*to\s*db1 5432\/tcp/);
+    assert.match(effects, /web2 → db1 5432\/tcp/);
     // The laptop was already denied before this trial.
     assert.doesNotMatch(effects, /10\.0\.9\.7/);
     await button('Revert now').click();
@@ -204,31 +206,27 @@ describe('the page', () => {
     await page.reload();
     await button('Revert now').waitFor();
     for (let keys = 0; (await page.evaluate(() => document.activeElement.textContent)) !== 'Revert now'; keys++) {
-      assert.ok(keys < 15);
+      assert.ok(keys < 16);
       await page.keyboard.press('Tab');
     }
     await page.keyboard.press('Enter');
     await Promise.all([trialEnds(), databaseIs(true)]);
   });
 
-  it('keeps a trial only from another machine, and undoes it on trial', async () => {
+  it('keeps a trial only from another machine, and undoes it', async () => {
     const keep = where => button('Keep…', where).click().then(() => button('Keep', where).click());
     await cluster.startTrial('10m');
-    await keep(page);
-    await sees('does not prove that you can log in');
     await sees(/^sudo appliance trial confirm t-/);
-    await assertAccessible('dialog');
-    await button('Close').click();
+    assert.equal(await button('Keep…').count(), 0);
 
     const remote = await open(browser, await cluster.dashboard('admin'));
     await keep(remote);
     await trialEnds(remote);
     assert.match(cluster.ctl('get gnp'), /db-lockdown/);
     await show(remote, 'changes');
-    await remote.getByRole('button', { name: /^Undo r/ }).click();
-    await databaseIs(true);
-    await keep(remote);
-    await Promise.all([trialEnds(remote), trialEnds()]);
+    await remote.getByRole('button', { name: /^Undo change/ }).click();
+    await button('Save', remote).click();
+    await Promise.all([databaseIs(true), trialEnds()]);
     assert.doesNotMatch(cluster.ctl('get gnp'), /db-lockdown/);
     await remote.close();
   });
@@ -269,17 +267,17 @@ describe('the page', () => {
     await trialEnds();
   });
 
-  for (const [state, stopped, notice] of [['quorum', ['web2', 'db1'], 'No quorum: 1 of 3 voters'], ['node', ['web1'], 'web1 does not answer']]) {
+  for (const [state, stopped, notice] of [['quorum', ['web2', 'db1'], 'Too few hosts answer: 1 of 3 voting hosts'], ['node', ['web1'], 'web1 does not answer']]) {
     it(`disables the buttons without its ${state}, and the trial ends by itself`, async () => {
       await cluster.reaches('db1', 'web1', 9100);
       await show(page, 'hosts/web1');
       const allow = button(`Allow… ${HOSTS.db1} to ${HOSTS.web1}, 9100/tcp`);
       await allow.waitFor();
       await cluster.startTrial('25s');
-      await button('Keep…').waitFor();
+      await button('Revert now').waitFor();
       await cluster.without(stopped, async () => {
         await sees(notice);
-        assert.ok((await button('Keep…').isDisabled()) && (await button('Revert now').isDisabled()));
+        assert.ok(await button('Revert now').isDisabled());
         assert.ok(await allow.isDisabled());
         await assertAccessible(state);
         await trialEnds();
@@ -317,15 +315,15 @@ describe('the page', () => {
   it('draws one page of many hosts and policies, and a bounded map', async () => {
     cluster.apply(Array.from({ length: 150 }, (_, number) => ['GlobalNetworkPolicy', `many-${number}`, deny(10_000 + number)]));
     const large = await open(browser, url, withFleet(1_000));
-    for (const [view, item] of [['hosts', 'nav.pick a'], ['policies', 'li.pol']]) {
+    for (const [view, item, count] of [['hosts', '.fleet tbody tr', 50], ['policies', 'li.pol, .commands tbody tr', 100]]) {
       await show(large, view);
-      assert.equal(await large.locator(item).count(), 100);
+      assert.equal(await large.locator(item).count(), count);
     }
     await show(large, 'map');
     for (const key of ['site', 'role', 'rack', 'each host']) {
       await large.getByLabel('Group by').selectOption({ label: key });
       await tableRow('The map as a table', key === 'each host' ? /^z\d+ / : new RegExp(`^${key}=`), large);
-      const [edges, groups] = await Promise.all(['.edge', '.group'].map(part => large.locator(`.map.large ${part}`).count()));
+      const [edges, groups] = await Promise.all(['.edge', '.group'].map(part => large.locator(`.map ${part}`).count()));
       assert.ok(edges >= 10 && edges <= 24 && groups <= 20, `${key}: ${edges} edges, ${groups} groups`);
       await sees(new RegExp(`The picture has ${edges} of [\\d,]+ lines`), large);
     }

@@ -286,6 +286,9 @@ pub(crate) struct RuleFlags {
     /// Only on this host, also without the cluster; needs --for with at most 24h, and ends at a reboot
     #[arg(long, conflicts_with_all = TRIAL_FLAGS, help_heading = MORE)]
     pub(crate) local: bool,
+    /// Remove this other rule in the same change, such as 'allow 80/tcp --to web1'
+    #[arg(long, value_name = "RULE", conflicts_with = "remove", help_heading = MORE)]
+    pub(crate) instead_of: Option<String>,
     /// Take the rule back
     #[arg(long, conflicts_with_all = ["lifetime", "content"])]
     pub(crate) remove: bool,

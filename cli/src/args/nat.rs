@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::firewall::{ChangeFlags, lifetime};
+use super::headings::MORE;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -77,6 +78,9 @@ pub(crate) struct NatFlags {
     /// End the rule after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,
+    /// Remove this other rule in the same change, such as 'allow 80/tcp --to web1'
+    #[arg(long, value_name = "RULE", conflicts_with = "remove", help_heading = MORE)]
+    pub(crate) instead_of: Option<String>,
     /// Take the rule back
     #[arg(long, conflicts_with = "lifetime")]
     pub(crate) remove: bool,

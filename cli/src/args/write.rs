@@ -169,6 +169,9 @@ pub(crate) struct Label {
     /// After a kind from YAML: change the label if it exists with another value
     #[arg(long, help_heading = YAML)]
     pub(crate) overwrite: bool,
+    /// Change nothing, but show the verdicts, open connections, recent flows and tests that the change affects
+    #[arg(long, conflicts_with_all = trial::TRIAL_FLAGS, conflicts_with_all = ["wait", "sever", "dry_run"], help_heading = CHECKS)]
+    pub(crate) impact: bool,
     /// Remove the labels
     #[arg(long)]
     pub(crate) remove: bool,

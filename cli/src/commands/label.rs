@@ -8,6 +8,7 @@ use crate::args::{DryRun, Label};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
+use crate::commands::firewall::send::print_impact;
 use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
 use crate::commands::writer::Writer;
@@ -58,6 +59,13 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let changes = |objects: &[Labelled]| Vec::from_iter(objects.iter().map(|object| object.change.clone()));
     if let Some(duration) = args.trial.confirm {
         return start::run_yaml(env, &args.trial, duration, &changes(&objects)).await;
+    }
+
+    if args.impact {
+        login_check::warn(env, &client, changes(&objects)).await;
+        client.outcome().record().changed =
+            objects.iter().any(|object| object.change.object != object.stored);
+        return print_impact(env, &client, changes(&objects)).await.map(|()| ExitStatus::Success);
     }
 
     let is_offline = args.write.dry_run == Some(DryRun::Client);

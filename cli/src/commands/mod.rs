@@ -43,6 +43,7 @@ use appliance_resources::Kind;
 #[cfg(fuzzing)]
 pub use self::{convert::convert_text, datastore::read_export};
 
+use self::firewall::instead_of::replaced;
 use crate::args::trial::TrialFlags;
 use crate::args::{Command, Sever, WriteFlags};
 use crate::environment::Environment;
@@ -69,10 +70,18 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Protect(args) => firewall::protect::protect(&args, env).await,
         Command::Unprotect(args) => firewall::protect::unprotect(&args, env).await,
         Command::Import(args) => Box::pin(firewall::import::run(&args, env)).await,
-        Command::Allow(args) => firewall::rule::allow(&args, env).await,
-        Command::Deny(args) => firewall::rule::deny(&args, env).await,
-        Command::PortForward(args) => firewall::nat::port_forward(&args, env).await,
-        Command::Masquerade(args) => firewall::nat::masquerade(&args, env).await,
+        Command::Allow(args) => {
+            firewall::rule::allow(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+        }
+        Command::Deny(args) => {
+            firewall::rule::deny(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+        }
+        Command::PortForward(args) => {
+            firewall::nat::port_forward(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+        }
+        Command::Masquerade(args) => {
+            firewall::nat::masquerade(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+        }
         Command::Block(args) => firewall::block::block(&args, env).await,
         Command::Unblock(args) => firewall::block::unblock(&args, env).await,
         Command::NeverBlock(args) => firewall::list::never_block(&args, env).await,

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::output::summary::Effect;
 
@@ -26,6 +27,9 @@ pub(crate) struct Record {
     pub(crate) revision: Option<u64>,
     /// The trial that is still open.
     pub(crate) trial: Option<String>,
+    /// With `--impact`: the status of the Impact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) impact: Option<Value>,
     /// What the command prints without the flag.
     pub(crate) output: String,
     pub(crate) error: Option<String>,

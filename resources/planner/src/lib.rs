@@ -55,6 +55,7 @@ pub mod peers;
 pub mod plan;
 pub mod ports;
 pub mod protect;
+mod replacement;
 pub mod request;
 pub mod rollback;
 pub mod rule;

@@ -19,6 +19,7 @@ use crate::peers::Peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::protect::Protect;
+use crate::replacement;
 use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
@@ -50,6 +51,13 @@ pub enum Request {
     Rules(Box<Rules>),
     /// `port-forward` or `masquerade`. The caller adds the facts.
     Nat(NatRules, HostFacts),
+    /// One of these two, together with the removal of another such rule.
+    Replacement {
+        /// The removal.
+        removed: Box<Request>,
+        /// The new rule.
+        added: Box<Request>,
+    },
     /// `block`.
     Block(Block),
     /// `unblock`.
@@ -78,8 +86,8 @@ pub struct Defaults<'a> {
 impl Request {
     /// Parses a command.
     pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
-        if !spec.local {
-            return Request::for_cluster(spec, defaults);
+        if !spec.local || spec.instead_of.is_some() {
+            return Request::for_cluster(spec, defaults)?.instead_of(spec, defaults);
         }
         let mut request = Request::for_cluster(&local::without_time(spec)?, defaults)?;
         if let Request::Rules(rules) = &mut request {
@@ -88,10 +96,26 @@ impl Request {
         Ok(request)
     }
 
+    /// The command without the removal that `insteadOf` adds to it.
+    pub fn main_part(&mut self) -> &mut Request {
+        if let Request::Replacement { added, .. } = self { added } else { self }
+    }
+
+    fn instead_of(self, spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+        let Some(replaced) = &spec.instead_of else { return Ok(self) };
+        let removal = replacement::removal(spec, replaced)?;
+
+        let removed =
+            Request::for_cluster(&removal, defaults).map_err(|why| format!("--instead-of: {why}"))?;
+        Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
+    }
+
     /// Whether only a node of this version can run the command.
     pub fn needs_node(&mut self) -> bool {
         match self {
-            Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) => true,
+            Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
+                true
+            }
             Request::Protect(protect) => protect.batch.is_some(),
             Request::Rules(rules) if rules.common.has_sites() => true,
             _ => self.list_to_download().is_some(),
@@ -151,6 +175,7 @@ impl Request {
             | Request::Unprotect(_)
             | Request::Rules(_)
             | Request::Nat(..)
+            | Request::Replacement { .. }
             | Request::Rollback(_)
             | Request::Sync(_) => true,
             Request::Block(_)
@@ -166,6 +191,7 @@ impl Request {
         match self {
             Request::Rules(rules) => rules.end,
             Request::Nat(rules, _) => rules.end(),
+            Request::Replacement { added, .. } => added.end(),
             Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
             Request::Protect(_)
             | Request::Unprotect(_)
@@ -180,7 +206,7 @@ impl Request {
 
     /// The list whose content the caller must download before it plans.
     pub fn list_to_download(&mut self) -> Option<&mut List> {
-        let list = match self {
+        let list = match self.main_part() {
             Request::Rules(rules) => rules.list.as_mut(),
             Request::Block(Block::List { list, .. }) | Request::Refresh(list) => Some(list),
             _ => None,
@@ -206,6 +232,10 @@ impl Request {
             Request::Unprotect(hosts) => unprotect::plan(hosts, source),
             Request::Rules(rules) => rules.plan(source, now, is_trial),
             Request::Nat(rules, facts) => rules.plan(source, facts, now),
+            Request::Replacement { removed, added } => replacement::plan(
+                removed.plan_objects(source, now, is_trial)?,
+                added.plan_objects(source, now, is_trial)?,
+            ),
             Request::Block(block) => block.plan(source, now),
             Request::Unblock(unblock) => unblock.plan(source, now),
             Request::NeverBlock(never) => never.plan(source, is_trial),

@@ -150,24 +150,18 @@ impl<'a> Guard<'a> {
         ops.filter(|op| !bans::records::is_change(self.registry.reader(), op))
     }
 
-    /// Refuses a direct change of policy if the `SafetySettings` require a trial. Staged policies have no effect on packets.
+    /// Refuses a direct change of policy if the `SafetySettings` require a trial.
     fn check_required_trial(&self, plan: &Plan) -> Result<(), ApiError> {
         if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
             return Ok(());
         }
         let keys = self.edits(plan.all_ops()).map(Op::key).chain(&plan.deleted_later);
         let mut objects = keys.filter_map(|key| ResourceKey::parse(key.as_str()?));
-        let is_staged =
-            |kind: Kind| kind.enforced_kind().is_some() || kind == Kind::StagedKubernetesNetworkPolicy;
-        let needs_trial = |key: &ResourceKey| Kind::POLICY.contains(&key.kind) && !is_staged(key.kind);
-        let Some(changed) = objects.find(needs_trial) else { return Ok(()) };
-        let settings = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
-        let Some(record) = self.registry.reader().get(&Key::from(settings.path()))? else { return Ok(()) };
-        let settings = Current::of(settings.kind, record)?.resource;
-        let AnyResource::SafetySettings(settings) = settings else { return Ok(()) };
-        if !settings.spec.require_trial || settings.spec.exempt_users.contains(&self.author.name) {
+        let Some(changed) = objects.find(|key| is_tried(key.kind)) else { return Ok(()) };
+        if !requires_trials(self.registry.reader(), &self.author.name)? {
             return Ok(());
         }
+
         // No host could try this change: a removed one does not enforce it, and the others only lose an address.
         if let Some(host) = deleted_node(plan)
             && has_left(self.registry.reader(), &host.name)?
@@ -290,4 +284,22 @@ fn has_left(reader: &Reader, name: &str) -> Result<bool, ApiError> {
 /// A Node is deleted with its protection, which may so far exist only in a trial. The confirmation would then store it.
 fn protection_of_deleted_node(op: &Op) -> Option<Key> {
     Some(Key::from(endpoint_key(&node_of_deletion(op)?.name).path()))
+}
+
+/// Whether the requirement of a trial applies to this kind. Staged policies have no effect on packets.
+pub fn is_tried(kind: Kind) -> bool {
+    let is_staged = kind.enforced_kind().is_some() || kind == Kind::StagedKubernetesNetworkPolicy;
+
+    Kind::POLICY.contains(&kind) && !is_staged
+}
+
+/// Whether the `SafetySettings` require trials from this user.
+pub fn requires_trials(reader: &Reader, user: &str) -> Result<bool, ApiError> {
+    let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
+    let Some(record) = reader.get(&Key::from(key.path()))? else { return Ok(false) };
+    let AnyResource::SafetySettings(settings) = Current::of(key.kind, record)?.resource else {
+        return Ok(false);
+    };
+
+    Ok(settings.spec.require_trial && !settings.spec.exempt_users.iter().any(|exempt| exempt == user))
 }

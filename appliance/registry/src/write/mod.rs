@@ -22,7 +22,7 @@ pub mod deletion;
 pub mod dependents;
 pub mod expiry;
 pub mod finalizers;
-pub(crate) mod guard;
+pub mod guard;
 mod host_labels;
 mod if_unchanged;
 pub mod incoming;

@@ -62,7 +62,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     // After a refusal, a request with an id looks for its earlier result with a write, which a restricted host must not send.
     let mut author = if api.cluster().restricted { call.author()? } else { call.author_with_request_id()? };
     let Parsed { mut request, now, trial, shows_objects, local, warning } = parse(api, call, body)?;
-    if let Request::Rules(rules) = &mut request {
+    if let Request::Rules(rules) = request.main_part() {
         rules.own_host = describe_own_host(api, false).await;
     }
     if let Some(duration) = local {
@@ -73,7 +73,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     if let Err(error) = api.registry.wait_until_fresh(Freshness::Latest).await {
         return Err(without_retry_of_ban(error, call, &request));
     }
-    match &mut request {
+    match request.main_part() {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
         Request::Rules(rules) => rules.with_local_rules = local_rules::hosts_with_rules(api).await?,
         Request::Nat(rules, facts) => *facts = facts_for_nat(api, call, rules.hosts_to_ask()).await?,

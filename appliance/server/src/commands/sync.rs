@@ -1,25 +1,21 @@
 //! What the command `sync` needs besides the store: the members, their SSH ports, and whether its change narrows SSH.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use appliance_analysis::effects::Change;
-use appliance_analysis::effects::narrowed_ssh::{self, SshServer};
-use appliance_analysis::tracer::Tracer;
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::SshSearch;
 use appliance_planner::rules_file::{RulesFile, at_line};
 use appliance_registry::error::ApiError;
 use appliance_resources::command::WarningReason;
-use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::name_list::first_names;
-use appliance_resources::protection::{SSH_PORT, Ssh, endpoint_key};
-use appliance_resources::{AnyResource, Kind};
+use appliance_resources::protection::endpoint_key;
 use appliance_storage::Key;
 
 use super::ssh_search;
 use crate::api::Api;
 use crate::call::Call;
-use crate::queries::{self, exposure};
+use crate::queries::{self, exposure, ssh_access};
 
 /// Hosts that the warning names.
 const NARROWED_HOSTS_MAX: usize = 10;
@@ -57,13 +53,8 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
     let members = file.members.clone();
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {
-        let (before, after) = (&stored.tracer, stored.tracer.with_changes(changes));
-        let servers = servers(before, &after, members);
-        // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
-        if servers.values().all(|server| !server.depends_on_rules) {
-            return BTreeSet::new();
-        }
-        narrowed_ssh::hosts(before, &after, &servers, may_continue)
+        let after = stored.tracer.with_changes(changes);
+        ssh_access::narrowed_hosts(&stored.tracer, &after, members, may_continue)
     });
     let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);
     if !hosts.is_empty() {
@@ -73,36 +64,4 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
         );
     }
     Ok(())
-}
-
-/// Only those `members` that were asked have found ports.
-fn servers(
-    before: &Tracer,
-    after: &Tracer,
-    members: BTreeMap<String, SshSearch>,
-) -> BTreeMap<String, SshServer> {
-    let (mut earlier, mut later) = (settings(before), settings(after));
-    let mut servers = BTreeMap::new();
-    for (host, search) in members {
-        let (earlier, later) =
-            (earlier.remove(&host).unwrap_or_default(), later.remove(&host).unwrap_or_default());
-        let mut ports: BTreeSet<u16> = search.found.into_iter().chain(earlier.ports).collect();
-        if ports.is_empty() {
-            ports.insert(SSH_PORT);
-        }
-        ports.extend(search.session);
-        let depends_on_rules = later.is_restricted() || !ports.is_subset(&later.ports);
-        servers.insert(host, SshServer { ports, depends_on_rules });
-    }
-    servers
-}
-
-fn settings(policy: &Tracer) -> BTreeMap<String, Ssh> {
-    let of_host = |object: &AnyResource| match object {
-        AnyResource::FelixConfiguration(own) => {
-            Some((own.metadata.name.strip_prefix(NODE_PREFIX)?.to_owned(), Ssh::of(own)))
-        }
-        _ => None,
-    };
-    policy.of_kind(Kind::FelixConfiguration).filter_map(of_host).collect()
 }

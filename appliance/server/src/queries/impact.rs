@@ -23,6 +23,7 @@ use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::{changes, prepared};
+use appliance_registry::write::guard;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{Status, TrialDeletion};
 use bytes::Bytes;
@@ -32,7 +33,7 @@ use serde_json::{Value, json};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::effects::{self, Baseline};
-use crate::queries::{self, traffic};
+use crate::queries::{self, ssh_access, traffic};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -68,12 +69,15 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return queries::created("Impact", &json!({}), &json!({"warnings": warnings}));
     }
 
-    let changes = changes::of_request(&objects, &delete)?;
+    let mut changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
         return Box::pin(warnings_before_write(api, call, changes)).await;
     }
     api.registry.wait_until_fresh(Freshness::Latest).await?;
+    api.registry.add_following_endpoints(&mut changes);
     api.registry.check_preview(&changes).await?;
+    let is_trial_required = changes.keys().any(|key| guard::is_tried(key.kind))
+        && guard::requires_trials(api.registry.reader(), call.caller.name())?;
     let stored = api.registry.policy().await?;
     if let Some((key, _)) =
         changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
@@ -84,18 +88,26 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let calculation = queries::calculate(move |may_continue| {
         let (before, after) = (&stored.tracer, &stored.tracer.with_changes(changes));
         let tests = Check::new(before, after, may_continue);
-        tests.map(|tests| (RuleImpact::new(before, after, may_continue), tests.broken(may_continue)))
+        let risks = ssh_access::risks(before, after, may_continue);
+        tests.map(|tests| (RuleImpact::new(before, after, may_continue), tests.broken(may_continue), risks))
     });
     let calculation =
         async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
     let change = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
     let flows = stopped_flows(api, call, change, revision);
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
-    let ((rules, tests), mut connections, flows) = tokio::try_join!(calculation, connections, flows)?;
+    let ((rules, tests, mut needs_trial), mut connections, flows) =
+        tokio::try_join!(calculation, connections, flows)?;
     if !queries::may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
-    let status = json!({"revision": revision, "rules": rules, "connections": connections, "flows": flows, "tests": tests});
+    if is_trial_required {
+        needs_trial.push("the settings of this cluster require a trial for each change of rules".to_owned());
+    }
+
+    let status = json!({
+        "revision": revision, "rules": rules, "connections": connections, "flows": flows, "tests": tests, "needsTrial": needs_trial,
+    });
     queries::created("Impact", &json!({}), &status)
 }
 

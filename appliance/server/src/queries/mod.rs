@@ -8,6 +8,7 @@ pub(crate) mod effects;
 pub(crate) mod exposure;
 pub(crate) mod impact;
 pub(crate) mod rule_usage;
+pub(crate) mod ssh_access;
 pub(crate) mod test_run;
 pub(crate) mod trace;
 pub(crate) mod traffic;

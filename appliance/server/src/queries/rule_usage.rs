@@ -12,6 +12,7 @@ use appliance_registry::stored;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
 use appliance_resources::nat::admission;
 use appliance_resources::protection::OBSERVE;
+use appliance_resources::protection::{COMMAND, COMMENT};
 use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
 use appliance_storage::{Key, Reader};
@@ -32,7 +33,7 @@ const UNUSED_SECONDS: u32 = 30 * 24 * 60 * 60;
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Spec {
-    /// A part of the name, the tier or the selector, or a port.
+    /// A part of the name, the tier, the selector, the command or the comment, or a port.
     text: String,
     /// Only the policies with a rule that has not matched for this time.
     unused_seconds: Option<u32>,
@@ -140,7 +141,11 @@ fn wanted<'a>(stored: &'a Prepared, staged: &'a [AnyResource], spec: &Spec) -> V
         all.filter_map(|object| Some((object, object.policy()?))).collect();
     all.retain(|(object, policy)| {
         let mut ports = object.rules().flat_map(|rule| &rule.destination.ports);
-        [&object.meta().name, &policy.tier, &policy.selector].iter().any(|text| text.contains(&spec.text))
+        let typed = [COMMAND, COMMENT].into_iter().filter_map(|key| object.meta().annotations.get(key));
+        [&object.meta().name, &policy.tier, &policy.selector]
+            .into_iter()
+            .chain(typed)
+            .any(|text| text.contains(&spec.text))
             || selector_text(&policy.selector).contains(&spec.text)
             || ports.any(|port| port.to_string() == spec.text)
     });
@@ -200,8 +205,10 @@ fn describe(
     let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
 
     let spec = policy.policy();
+    let ends: Option<Vec<_>> = policy.rules().map(|rule| rule.options().expires).collect();
+    let end = ends.into_iter().flatten().max().map(|end| end.to_string());
     json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
         "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),
-        "selectorText": spec.map(|spec| selector_text(&spec.selector)), "command": as_command::of_policy(policy),
+        "selectorText": spec.map(|spec| selector_text(&spec.selector)), "command": as_command::of_policy(policy), "expires": end,
         "author": author, "endpoints": endpoints, "hosts": hosts.len(), "silentHosts": silent, "rules": rules(policy).map(rule).collect::<Vec<_>>()})
 }

@@ -41,6 +41,8 @@ pub(crate) struct ListOptions {
     pub(crate) audit: bool,
     /// For revisions: whether each has the commands of its change.
     pub(crate) commands: bool,
+    /// For revisions: words that each must have in its commands, its objects, its author or its reason.
+    pub(crate) search: Vec<String>,
     /// For revisions: which changes of bans.
     pub(crate) bans: Option<BanFilter>,
 }
@@ -207,6 +209,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
         until: until.transpose()?,
         audit: query.flag("audit").unwrap_or(false),
         commands: query.flag("commands").unwrap_or(false),
+        search: query.get("search").unwrap_or_default().split_whitespace().map(str::to_lowercase).collect(),
     })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A list has the newest revision first. It contains the changes of objects, and with the parameter `audit` the administrative
 //! actions. The field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
+//! With `search`, a list has only the revisions with these words.
 
 use std::collections::BTreeSet;
 
@@ -126,13 +127,14 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
                 .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
         }
         let mut spec = outline_spec(history, revision, &outline, options.audit)?;
-        if options.commands
+        if (options.commands || !options.search.is_empty())
             && let Some(spec) = &mut spec
             && let Some(change) = history.change(revision)?
         {
             let listed: BTreeSet<&Key> = outline.changes.iter().map(|change| &change.key).collect();
             spec.commands = commands(&change, |key| listed.contains(key));
         }
+        let spec = spec.filter(|spec| has_words(spec, &options.search));
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
@@ -146,6 +148,16 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     }
     let next = next.map(|next| next.to_string());
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))
+}
+
+/// `words` are in lower case.
+fn has_words(spec: &RevisionSpec, words: &[String]) -> bool {
+    let texts = || {
+        let names = spec.changes.iter().map(|change| &change.name);
+        [&spec.author, &spec.person, &spec.reason].into_iter().chain(&spec.commands).chain(names)
+    };
+
+    words.iter().all(|word| texts().any(|text| text.to_lowercase().contains(word)))
 }
 
 /// The revisions that a list can have, in ascending order.

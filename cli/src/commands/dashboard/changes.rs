@@ -1,9 +1,4 @@
-//! The difference of a revision or a trial, and the commands behind the buttons of the page.
-//!
-//! Each command is a `ctl` process of its own. So it has the checks of the terminal, and a confirmation has a new connection.
-
-use std::ffi::OsString;
-use std::process::Stdio;
+//! The difference of a revision or a trial.
 
 use appliance_planner::as_command::{self, Line};
 use appliance_planner::plan::{Operation, Step};
@@ -11,8 +6,6 @@ use appliance_planner::rollback::Rollback;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, yaml};
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
 use crate::client::Client;
 use crate::client::api_path::object_path;
@@ -21,12 +14,6 @@ use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
-
-/// What each change of the page is.
-const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
-
-/// The flags that say which connections a rule is for.
-const ALLOW_FLAGS: [&str; 7] = ["--from", "--to", "--out", "--on", "--forward", "--out-on", "--at"];
 
 /// The objects and the lines of each that a difference shows.
 const OBJECTS_MAX: usize = 50;
@@ -92,68 +79,6 @@ fn commands(changes: &[Changed]) -> Vec<String> {
     as_command::commands(changes.collect(), time::OffsetDateTime::now_utc().into())
 }
 
-/// Runs the command of a button, and returns whether it has succeeded and what it has printed. `None` for another request.
-pub(super) async fn act(
-    client: &Client,
-    connection: &[OsString],
-    action: &str,
-    body: &Value,
-) -> Option<Result<Value, ClientError>> {
-    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-    if action == "allow" {
-        let arguments = [allow_arguments(body["command"].as_str()?)?, words(&ON_TRIAL)].concat();
-        return Some(run(connection, &arguments, "").await.map_err(ClientError::Output));
-    }
-    let name = body["name"].as_str().filter(|name| is_name(name))?;
-    let (mut arguments, mut input) = (words(&ON_TRIAL), String::new());
-    let command = match action {
-        "keep" | "revert" => {
-            arguments.clear();
-            words(&["trial", if action == "keep" { "confirm" } else { "abort" }, name])
-        }
-        "restore" => words(&["rollback", &name.parse::<u64>().ok()?.to_string()]),
-        "undo" => words(&["rollback", &name.parse::<u64>().ok()?.to_string(), "--undo"]),
-        "enforce" => {
-            let namespace =
-                body["namespace"].as_str().filter(|namespace| is_name(namespace)).map(str::to_owned);
-            let kind =
-                if namespace.is_some() { Kind::StagedNetworkPolicy } else { Kind::StagedGlobalNetworkPolicy };
-            match client.get(&object_path(&ResourceKey { kind, namespace, name: name.to_owned() })).await {
-                Ok(staged) => {
-                    input = AnyResource::from_value(staged, Unknown::Keep)
-                        .ok()?
-                        .as_enforced()?
-                        .to_value()
-                        .to_string()
-                }
-                Err(error) => return Some(Err(error)),
-            }
-            words(&["apply", "-f", "-", "--reason", &format!("enforce the staged policy {name}")])
-        }
-        _ => return None,
-    };
-    Some(run(connection, &[command, arguments].concat(), &input).await.map_err(ClientError::Output))
-}
-
-/// The arguments in the remedy of a denied flow, if that adds one rule. No other flag can pass, such as one that names a file.
-fn allow_arguments(remedy: &str) -> Option<Vec<String>> {
-    let words = shlex::split(remedy.strip_prefix("appliance ctl ")?)?;
-    let is_known = |word: &String| !word.starts_with('-') || ALLOW_FLAGS.contains(&word.as_str());
-    if words.first()? == "allow" && words.iter().all(is_known) { Some(words) } else { None }
-}
-
-async fn run(connection: &[OsString], arguments: &[String], input: &str) -> std::io::Result<Value> {
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0("appliance").arg("ctl").args(connection).args(arguments);
-    let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    if let Some(mut stdin) = process.stdin.take() {
-        stdin.write_all(input.as_bytes()).await?;
-    }
-    let output = process.wait_with_output().await?;
-    let text = String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
-    Ok(json!({"done": output.status.success(), "text": text.trim()}))
-}
-
 /// What the undo of a revision would write, and with `None` delete. It is planned here, because a viewer can make no dry run.
 async fn undoing(client: &Client, revision: u64) -> Result<Vec<(ResourceKey, Option<Value>)>, CommandError> {
     let mut rollback = Rollback::undo(revision);
@@ -208,19 +133,4 @@ fn key(reference: &Value) -> Option<ResourceKey> {
 fn without_version(mut object: Value) -> Value {
     object::take_version(&mut object);
     object
-}
-
-#[test]
-fn button_can_only_add_a_rule() {
-    let words = allow_arguments("appliance ctl allow 80/tcp --from 'role=web' --to db1");
-    assert_eq!(words.unwrap().join(" "), "allow 80/tcp --from role=web --to db1");
-    for other in [
-        "unprotect db1",
-        "allow 80 --remove",
-        "allow 80 -f /etc/shadow --list x",
-        "allow 80 --server=x",
-        "allow '80",
-    ] {
-        assert_eq!(allow_arguments(&format!("appliance ctl {other}")), None, "{other}");
-    }
 }

@@ -1,8 +1,9 @@
 //! `dashboard`: serves the web page on loopback, with the rights of the caller.
 //!
-//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. `changes` has
-//! what the API does not: the difference of a change, and the commands behind the buttons.
+//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. Two modules have
+//! what the API does not: `changes` has the difference of a change, and `actions` the commands behind the buttons.
 
+mod actions;
 mod changes;
 mod requests;
 
@@ -16,12 +17,16 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::{LocalSet, spawn_local};
 
+use self::actions::Actions;
 use self::requests::Server;
 use crate::args::traffic::Dashboard;
+use crate::client::Client;
+use crate::completion::service_names;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
@@ -50,10 +55,10 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
         open_browser(&url);
     }
 
-    let (server, room) = (
-        Rc::new(Server { client, secret, connection: env.connection_arguments() }),
-        Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-    );
+    let facts = facts(env, &client).await;
+    let actions = Actions { connection: env.connection_arguments() };
+    let server = Rc::new(Server { client, secret, facts, actions });
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let serve = async {
         while let Ok(permit) = room.clone().acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {
@@ -75,6 +80,21 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
     };
     LocalSet::new().run_until(serve).await;
     Ok(ExitStatus::Success)
+}
+
+/// What only this process knows: the names of services on this machine, and which trials it can confirm.
+///
+/// A confirmation must come from a connection that is newer than its trial. Over the network, each button makes a new one. At the
+/// socket, only the SSH session of this process counts, so it can at most confirm a trial that is open already.
+async fn facts(env: &Environment, client: &Client) -> Value {
+    let mut earlier_trial = Value::Null;
+    if client.is_local() && (env.ssh_connection)().is_some() {
+        let status =
+            client.create("/apis/appliance/v1/exposures", &json!({"spec": {}})).await.unwrap_or_default();
+        earlier_trial = status["status"]["trial"]["name"].clone();
+    }
+
+    json!({"confirmsTrials": !client.is_local(), "earlierTrial": earlier_trial, "services": service_names()})
 }
 
 /// Without a desktop, `xdg-open` would start a text browser in this terminal.

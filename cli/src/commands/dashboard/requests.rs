@@ -1,6 +1,5 @@
 //! Answers the requests of the page, and refuses those of other websites and other users of this machine.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use appliance_protocol::path::STATUS;
@@ -14,6 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
+use super::actions::Actions;
 use super::changes;
 use crate::client::Client;
 use crate::enforcement::host_states;
@@ -35,12 +35,13 @@ const HEADERS: [(&str, &str); 4] = [
 ];
 
 /// The paths of the objects that the page reads. One that ends with `/` is followed by a name.
-const READS: [&str; 5] = [
+const READS: [&str; 6] = [
     "/apis/appliance/v1/nodereports/",
     "/apis/appliance/v1/revisions",
     "/apis/appliance/v1/revisions/",
     "/apis/appliance/v1/trials/",
     "/apis/projectcalico.org/v3/hostendpoints",
+    "/apis/projectcalico.org/v3/nodes",
 ];
 
 /// The queries that it sends. None of them changes anything.
@@ -62,21 +63,28 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 20] = files!(
+const FILES: [(&str, &str); 27] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
     "/api.js",
+    "/commands.js",
     "/dom.js",
     "/format.js",
     "/flows.js",
+    "/forms.js",
     "/frame.js",
     "/graph.js",
+    "/impact.js",
+    "/picture.js",
     "/ports.js",
     "/protocols.js",
+    "/rule_form.js",
     "/rules.js",
     "/verdicts.js",
     "/views/overview.js",
+    "/views/blocks.js",
+    "/views/host.js",
     "/views/hosts.js",
     "/views/map.js",
     "/views/traffic.js",
@@ -88,8 +96,9 @@ const FILES: [(&str, &str); 20] = files!(
 pub(super) struct Server {
     pub(super) client: Client,
     pub(super) secret: String,
-    /// The arguments with which `ctl` reaches the same node.
-    pub(super) connection: Vec<OsString>,
+    /// The response to `GET /facts`.
+    pub(super) facts: Value,
+    pub(super) actions: Actions,
 }
 
 impl Server {
@@ -132,6 +141,9 @@ impl Server {
             if path == STATUS {
                 return Some(self.cluster_status().await);
             }
+            if path == "/facts" {
+                return Some(Ok(self.facts.clone()));
+            }
             let (folder, name) = path.rsplit_once('/')?;
             if folder == "/changes" && changes::is_name(name) {
                 return Some(changes::describe(&self.client, name).await);
@@ -147,7 +159,7 @@ impl Server {
             .filter(|_| head.method == Method::POST)?;
         let body: Value = serde_json::from_slice(&body.to_bytes()).ok()?;
         match path.strip_prefix("/actions/") {
-            Some(action) => changes::act(&self.client, &self.connection, action, &body).await,
+            Some(action) => self.actions.act(&self.client, action, &body).await,
             None => Some(self.client.create(Some(path).filter(|path| QUERIES.contains(path))?, &body).await),
         }
     }

@@ -9,6 +9,7 @@ mod address_status;
 pub(super) mod block;
 pub(super) mod flows;
 pub(super) mod import;
+pub(super) mod instead_of;
 pub(super) mod list;
 mod name_check;
 pub(super) mod nat;

@@ -1,6 +1,6 @@
 //! `port-forward` and `masquerade`.
 
-use appliance_resources::command::{CommandSpec, NatSpec};
+use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec};
 
 use super::rule::port_texts;
 use super::send::{Command, if_given};
@@ -11,6 +11,7 @@ use crate::services::{Resolved, Services};
 
 pub(crate) async fn port_forward(
     args: &PortForward,
+    instead_of: Option<ReplacedSpec>,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let resolved = Services::of_this_machine().resolve(&args.ports)?;
@@ -19,13 +20,21 @@ pub(crate) async fn port_forward(
     }
 
     let port_forward = Some(port_forward_spec(args, &resolved));
-    Command::new(env, CommandSpec { port_forward, ..CommandSpec::default() })?.run(env, &args.change).await
+    Command::new(env, CommandSpec { port_forward, instead_of, ..CommandSpec::default() })?
+        .run(env, &args.change)
+        .await
 }
 
-pub(crate) async fn masquerade(args: &Masquerade, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn masquerade(
+    args: &Masquerade,
+    instead_of: Option<ReplacedSpec>,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
     let masquerade = Some(masquerade_spec(args));
 
-    Command::new(env, CommandSpec { masquerade, ..CommandSpec::default() })?.run(env, &args.change).await
+    Command::new(env, CommandSpec { masquerade, instead_of, ..CommandSpec::default() })?
+        .run(env, &args.change)
+        .await
 }
 
 pub(super) fn port_forward_spec(args: &PortForward, resolved: &Resolved) -> NatSpec {

@@ -3,7 +3,7 @@
 use appliance_planner::ports::Ports;
 use appliance_planner::request::NO_LIMIT;
 use appliance_resources::Action;
-use appliance_resources::command::{CommandSpec, RuleSpec};
+use appliance_resources::command::{CommandSpec, ReplacedSpec, RuleSpec};
 
 use super::send::{Command, if_given};
 use super::{list, name_check, profile_rules, stray_ports};
@@ -12,24 +12,32 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::services::{self, Resolved, Services};
 
-pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn allow(
+    args: &Allow,
+    instead_of: Option<ReplacedSpec>,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
     stray_ports::warn(&mut env.console, &env.words, Action::Allow, &args.rule, None);
 
     let ports = resolve(Action::Allow, &args.rule, env).await?;
     let allow = Some(allow_spec(args, ports, env)?);
-    let spec = CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() };
+    let spec = CommandSpec { allow, instead_of, local: args.rule.local, ..CommandSpec::default() };
     if !args.no_lookup {
         name_check::run(Command::new(env, spec.clone())?).await?;
     }
     Command::new(env, spec)?.run(env, &args.change).await
 }
 
-pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn deny(
+    args: &Deny,
+    instead_of: Option<ReplacedSpec>,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
     stray_ports::warn(&mut env.console, &env.words, Action::Deny, &args.rule, None);
 
     let ports = resolve(Action::Deny, &args.rule, env).await?;
     let deny = Some(deny_spec(args, ports, env)?);
-    Command::new(env, CommandSpec { deny, local: args.rule.local, ..CommandSpec::default() })?
+    Command::new(env, CommandSpec { deny, instead_of, local: args.rule.local, ..CommandSpec::default() })?
         .run(env, &args.change)
         .await
 }

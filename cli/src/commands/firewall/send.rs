@@ -89,16 +89,7 @@ impl Command {
         if self.spec.local {
             return Err("--impact is not for a command with --local".into());
         }
-        let response =
-            self.client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes(status))})).await?;
-        let impact = decode(&response["status"])?;
-        match env.console.screen() {
-            Some(screen) => {
-                env.console.show(views::change::sections(screen, &impact::render(&impact, Terms::Commands)))
-            }
-            None => env.console.out(&impact::render(&impact, Terms::Calico)),
-        }
-        Ok(())
+        print_impact(env, &self.client, changes(status)).await
     }
 
     /// The result of a dry run, with its objects.
@@ -142,7 +133,10 @@ impl Command {
     async fn needs_no_check(&self) -> bool {
         let CommandSpec { allow, block, unblock, never_block, refresh, export, .. } = &self.spec;
         if let Some(rule) = allow {
-            return !rule.remove && rule.addresses.is_none() && rule.download.is_none();
+            return !rule.remove
+                && self.spec.instead_of.is_none()
+                && rule.addresses.is_none()
+                && rule.download.is_none();
         }
         if let Some(refresh) = refresh {
             let path = object_path(&ResourceKey::global(Kind::ListSource, &refresh.list));
@@ -235,6 +229,25 @@ impl Command {
         let exit = start::follow(env, &self.client, flags, &started, |env| report(env, &status)).await?;
         check_unblocked(&status).map(|()| exit)
     }
+}
+
+/// Prints what these changes would do.
+pub(crate) async fn print_impact(
+    env: &mut Environment,
+    client: &Client,
+    changes: Vec<Change>,
+) -> Result<(), CommandError> {
+    let mut response = client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes)})).await?;
+    let impact = decode(&response["status"])?;
+    client.outcome().record().impact = Some(response["status"].take());
+
+    match env.console.screen() {
+        Some(screen) => {
+            env.console.show(views::change::sections(screen, &impact::render(&impact, Terms::Commands)))
+        }
+        None => env.console.out(&impact::render(&impact, Terms::Calico)),
+    }
+    Ok(())
 }
 
 fn is_import(spec: &CommandSpec) -> bool {

@@ -113,7 +113,7 @@ fn add_flag(fields: &mut Value, schema: &Value, flag: &str, mut value: impl FnMu
 fn add_argument(fields: &mut Value, command: &str, word: &str) {
     match command {
         "protect" | "unprotect" => push(&mut fields["hosts"], word),
-        "allow" | "deny" => push(&mut fields["ports"], word),
+        "allow" | "deny" | "portForward" | "masquerade" => push(&mut fields["ports"], word),
         "block" | "unblock" | "neverBlock" => {
             word.split(',').for_each(|address| push(&mut fields["addresses"], address));
         }

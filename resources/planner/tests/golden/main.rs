@@ -32,6 +32,10 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
     /// The server reads these fields, and the planner does not.
     const OF_SERVER: [&str; 2] = ["now", "showObjects"];
 
+    /// Both commands for NAT have the same fields, and refuse these.
+    const REFUSED: [&str; 4] =
+        ["portForward.outOn", "masquerade.ports", "masquerade.to", "masquerade.masquerade"];
+
     let mut missing = Vec::new();
     for (command, schema) in command_line::spec_schema().as_object().unwrap() {
         let options = schema["properties"].as_object().into_iter().flatten();
@@ -40,7 +44,9 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
     }
     // `allow` and `deny` share their fields, but each refuses the option of the other.
     missing.retain(|field| !["allow.reject", "deny.limit"].contains(&field.as_str()));
-    missing.retain(|field| !OF_SERVER.contains(&field.as_str()) && !planned_fields.contains(field));
+    missing.retain(|field| {
+        ![&OF_SERVER[..], &REFUSED].concat().contains(&field.as_str()) && !planned_fields.contains(field)
+    });
 
     assert!(missing.is_empty(), "no case plans a command with these fields: {missing:?}");
 }

@@ -6,6 +6,7 @@ use appliance_analysis::effects;
 use appliance_planner::as_command::{self, Change, Line};
 use appliance_planner::list::List;
 use appliance_planner::list_source::{self, Origin};
+use appliance_planner::nat::HostFacts;
 use appliance_planner::nets::NetSet;
 use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::{Operation, Plan};
@@ -64,7 +65,9 @@ impl Session for PlannerSession {
             "export" => json!({"export": true}),
             "sync" => command_line::parse_sync(arguments, body),
             "sync-export" => command_line::parse_sync(arguments, &self.case.exported),
-            _ if verb == "undo" || verb == "never-block" || command_line::spec_schema()[verb].is_object() => {
+            _ if ["undo", "never-block", "port-forward"].contains(&verb)
+                || command_line::spec_schema()[verb].is_object() =>
+            {
                 command_line::parse(verb, arguments)
             }
             _ => return self.case.other_step(verb, arguments, body),
@@ -131,9 +134,15 @@ impl Case {
         Ok(())
     }
 
+    fn facts_for_nat(&self) -> HostFacts {
+        let own = self.socket.as_ref().and_then(|name| Host::named(name).as_own_host(name));
+
+        HostFacts { own, ssh: self.ssh_searches(), cluster_ports: [2380, 6443].into() }
+    }
+
     /// Adds what the planner cannot read from its source.
     fn complete(&self, request: &mut Request, is_local: bool) {
-        match request {
+        match request.main_part() {
             Request::Protect(protect) => {
                 protect.hosts = self.ssh_searches();
                 protect.hosts.retain(|name, _| protect.named.is_empty() || protect.named.contains(name));
@@ -144,7 +153,9 @@ impl Case {
                     rules.with_local_rules.extend(self.socket.clone());
                 }
             }
+            Request::Nat(_, facts) => *facts = self.facts_for_nat(),
             Request::Sync(file) => {
+                file.facts = self.facts_for_nat();
                 file.members = self.ssh_searches();
                 for (_, list) in file.lists_to_download(|name| self.list_source(name)) {
                     self.download(list);

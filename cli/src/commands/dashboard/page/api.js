@@ -8,6 +8,7 @@
  */
 /** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
+/** @typedef {{metadata: {name: string, labels?: Record<string, string>}}} Node */
 /** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
 /** @typedef {Record<string, unknown>} Rule */
 /** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string}} Decision */
@@ -22,7 +23,7 @@
  */
 /** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
- * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, revision: number, author: string | null,
+ * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, expires?: string | null, revision: number, author: string | null,
  *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[]}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
@@ -90,9 +91,9 @@ export async function query(plural, spec) {
 export const orError = response => response.catch(error => (error instanceof Error ? error : new Error(String(error))));
 
 /**
- * The flows of the last 15 minutes.
+ * The recent flows.
  * @param {string[]} hosts
- * @param {{verdicts: string[], limit: number, scans?: boolean, address?: string, port?: number}} filter
+ * @param {{verdicts: string[], limit: number, seconds?: number, scans?: boolean, address?: string, port?: number}} filter Without `seconds`, those of the last 15 minutes.
  * @returns {Promise<Traffic | Error>}
  */
 export const traffic = (hosts, filter) => orError(query('traffics', { hosts, filter: { seconds: 900, ...filter } }));
@@ -101,11 +102,12 @@ export const traffic = (hosts, filter) => orError(query('traffics', { hosts, fil
  * The newest changes of policy.
  * @param {number} limit
  * @param {string} [token] From the previous page.
+ * @param {string} [search] Words that each change must have.
  * @returns {Promise<{items: Revision[], metadata: {continue?: string}}>}
  */
-export async function revisions(limit, token = '') {
+export async function revisions(limit, token = '', search = '') {
   /** @type {{items: Revision[], metadata: {continue?: string}}} */
-  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, bans: 'none', commands: 'true' })}`);
+  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, search, bans: 'none', commands: 'true' })}`);
   const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
   return { ...list, items: list.items.filter(isPolicy) };
 }

@@ -5,6 +5,7 @@
 import { takeSecret } from './api.js';
 import { byId, h, update } from './dom.js';
 import { drawFrame, readState, state } from './frame.js';
+import { blocksView } from './views/blocks.js';
 import { changes } from './views/changes.js';
 import { hostsView } from './views/hosts.js';
 import { mapView } from './views/map.js';
@@ -20,7 +21,7 @@ const STATE_MS = 2000;
 const VIEW_MS = 10000;
 
 /** @type {Record<string, (...path: string[]) => Promise<Page>>} */
-const VIEWS = { overview, hosts: hostsView, map: mapView, traffic: trafficView, trace, policies, changes };
+const VIEWS = { overview, hosts: hostsView, map: mapView, traffic: trafficView, trace, policies, blocks: blocksView, changes };
 
 /** The address whose view is shown, the number of the newest request, and when the view is read again. */
 const shown = { address: '', request: 0, next: 0 };

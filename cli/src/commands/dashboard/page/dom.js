@@ -144,7 +144,7 @@ export function row(...cells) {
 export function table(classes, caption, columns, ...bodies) {
   /** @param {string} column */
   const heading = column =>
-    h(column.startsWith('#') ? 'th.num' : 'th', { role: 'columnheader', scope: 'col' }, column.replace('#', '') || h('span.hide', 'Explanation'));
+    h(column.startsWith('#') ? 'th.num' : 'th', { role: 'columnheader', scope: 'col' }, column.replace('#', '') || h('span.hide', 'Actions'));
   return h(
     `table${classes}`,
     { role: 'table' },

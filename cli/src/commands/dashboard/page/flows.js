@@ -2,9 +2,11 @@
 
 /** @import {Flow, Traffic} from './api.js' */
 
+import { proposeButton } from './commands.js';
 import { code, h, link, row, svg, table } from './dom.js';
-import { CHECK, ago, decisionText, many, number, some, withoutCtl } from './format.js';
-import { actionButton, state } from './frame.js';
+import { CHECK, ago, commandWords, decisionText, many, number, some } from './format.js';
+import { field, showForm, textFlag } from './forms.js';
+import { state, writingButton } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
 
 export const DENIED = ['Deny', 'WouldDeny'];
@@ -78,12 +80,38 @@ export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flowTex
 export function allowButton(flow) {
   const command = flow.remedy;
   if (!command?.startsWith('appliance ctl allow ') || command.split(' ').includes('--remove') || passesNow(flow)) return false;
-  const text = [h('p.remedy', 'This adds one rule:', code(withoutCtl(command))), h('p', 'It is a trial of ten minutes, and reverts by itself unless you keep it.')];
-  return actionButton('Allow…', 'allow', { command }, { question: { title: 'Allow this flow?', text, answer: 'Allow on trial' }, description: flowText(flow) });
+
+  const typed = commandWords(command).slice(2);
+  const isValue = (/** @type {number} */ index) => Boolean(typed[index - 1]?.startsWith('--')) && !typed[index]?.startsWith('--') && index < typed.length;
+  const words = typed.flatMap((word, index) => (isValue(index) ? [] : [isValue(index + 1) ? `${word}=${typed[index + 1]}` : word]));
+  return proposeButton('Allow…', { title: 'Allow this flow', words }, flowText(flow));
+}
+
+/** @param {string} address */
+export const blockAddress = address =>
+  showForm({
+    title: 'Block an address',
+    values: { address },
+    fields: values => [
+      field(values, 'address', 'Address or network', { hint: '203.0.113.7', required: true }),
+      h('.halves', field(values, 'reason', 'Reason'), field(values, 'for', 'Ends after', { hint: 'never, or 2h' })),
+    ],
+    words: values => ['block', ...values.address.split(/[\s,]+/).filter(Boolean), ...textFlag(values, 'for'), ...textFlag(values, 'reason')],
+  });
+
+/**
+ * The view of a blocked address says which of its blocks can end.
+ * @param {Flow} flow
+ */
+function blockButton(flow) {
+  if (flow.direction === 'Outgoing' || state.members.has(flow.sourceName ?? '')) return false;
+  if (flow.check === CHECK.Blocked && !passesNow(flow)) return link(['blocks', flow.source], { 'aria-label': `Unblock ${flow.source}` }, 'Unblock');
+
+  return writingButton('Block…', () => blockAddress(flow.source), flow.source);
 }
 
 /** @param {Flow} flow */
-export const actions = flow => h('.do', allowButton(flow), why(flow));
+export const actions = flow => h('.do', allowButton(flow), blockButton(flow), why(flow));
 
 /**
  * One bar for each minute. The number beside it says the same for those who cannot see it.

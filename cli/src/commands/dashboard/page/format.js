@@ -72,9 +72,6 @@ const TIERS_OF_COMMANDS = new Map([['ctl-local', 'Local rules'], ['ctl-deny', 'R
 /** @param {string} tier */
 export const tierText = tier => TIERS_OF_COMMANDS.get(tier) ?? `Tier ${tier}`;
 
-/** @param {string} tier */
-export const isTierOfCommands = tier => TIERS_OF_COMMANDS.has(tier);
-
 /** The policies that all protected hosts share. */
 const DEFAULTS = new Map([['protected-ping', 'default: ping'], ['protected-outgoing', 'default: outgoing']]);
 
@@ -91,7 +88,7 @@ export const policyText = name => DEFAULTS.get(name) ?? name;
  * A command of the node as the user would type it.
  * @param {string} command
  */
-export const withoutCtl = command => command.replace(/^appliance ctl /, 'appliance ');
+export const withoutCtl = command => command.replaceAll('appliance ctl ', 'appliance ');
 
 /**
  * The first command of a change. A node of an older version names only the objects.
@@ -114,3 +111,21 @@ export const who = ({ author, person }) => (person && person !== author ? `${per
  * @param {string} text
  */
 export const shellWord = (text) => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+
+/**
+ * The words of a command that the node has quoted for a shell.
+ * @param {string} command
+ */
+export const commandWords = command => (command.match(/(?:'[^']*'|\\.|[^\s'\\])+/g) ?? []).map(word => word.replace(/'([^']*)'|\\(.)/g, '$1$2'));
+
+/**
+ * A command of the page as one would type it. The page joins each flag and its value with `=`.
+ * @param {string[]} words
+ */
+export const commandLine = words => ['appliance', ...words.flatMap(word => /^(--[a-z-]+)=([^]*)$/.exec(word)?.slice(1) ?? [word]).map(shellWord)].join(' ');
+
+/** @type {[seconds: string, label: string][]} The hosts keep their flows for an hour. */
+export const PERIODS = [['300', '5 minutes'], ['900', '15 minutes'], ['1800', '30 minutes'], ['3600', 'hour']];
+
+/** @param {string} seconds */
+export const periodText = seconds => `the last ${new Map(PERIODS).get(seconds)}`;

@@ -1,14 +1,15 @@
-// What all views share: the state of the cluster, the notices with the trial, the bottom line, and the commands behind buttons.
+// What all views share: the state of the cluster, the notices with the trial and the last change, the bottom line, and the dialog.
 
-/** @import {Cluster, Endpoint, Member, Revision} from './api.js' */
+/** @import {Cluster, Endpoint, Member, Node, Revision} from './api.js' */
 /** @import {Content, Icon} from './dom.js' */
 
 import { Refusal, query, request } from './api.js';
 import { button, byId, code, h, icon, link, update } from './dom.js';
-import { duration, time, who } from './format.js';
+import { duration, many, time, who } from './format.js';
 
+/** @typedef {Member & {icon: Icon, text: string}} Host */
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
-/** @typedef {{question?: {title: string, text: Content, answer: string}, description?: string, advice?: Content}} ActionOptions */
+/** @typedef {{confirmsTrials: boolean, earlierTrial: string | null, services: string[]}} Facts What `appliance dashboard` knows about itself. */
 
 /** After this time without a response, the page is marked as old. */
 const SILENCE_MS = 5000;
@@ -34,8 +35,14 @@ export const state = {
   members: new Map(),
   /** @type {Map<string, Endpoint[]>} By host. */
   endpoints: new Map(),
+  /** @type {Map<string, Map<string, string>>} The labels that users have given to each host. */
+  labels: new Map(),
   /** @type {Trial | undefined} */
   trial: undefined,
+  /** @type {{command: string, undo: () => unknown} | undefined} The last change of this page that has needed no trial. */
+  saved: undefined,
+  /** @type {Facts} */
+  facts: { confirmsTrials: false, earlierTrial: null, services: [] },
   user: { name: '', role: '' },
   /** The time of the last response, and the last error since. */
   answered: new Date(),
@@ -49,7 +56,7 @@ export async function readState() {
   try {
     /** @type {Cluster} */
     const cluster = await request('/cluster/status');
-    if (!state.user.name) state.user = await readUser();
+    if (!state.user.name) [state.user, state.facts] = await Promise.all([readUser(), request('/facts')]);
     const isChanged = cluster.revision !== state.cluster.revision || state.cluster.members.length === 0;
     if (isChanged) await Promise.all([readEndpoints(), readTrial()]);
     // The state of a host also changes without a revision, for example when it is disarmed.
@@ -73,10 +80,14 @@ async function readUser() {
 }
 
 async function readEndpoints() {
-  /** @type {{items: Endpoint[]}} */
-  const { items } = await request('/apis/projectcalico.org/v3/hostendpoints?resourceVersion=0');
+  /** @type {[{items: Endpoint[]}, {items: Node[]}]} */
+  const [{ items }, nodes] = await Promise.all([request('/apis/projectcalico.org/v3/hostendpoints?resourceVersion=0'), request('/apis/projectcalico.org/v3/nodes?resourceVersion=0')]);
   state.endpoints = new Map();
   items.forEach(endpoint => state.endpoints.set(endpoint.spec.node, [...(state.endpoints.get(endpoint.spec.node) ?? []), endpoint]));
+
+  // Rules select a host by the labels of its endpoints, and it gets those of its Node when it is protected.
+  state.labels = new Map(nodes.items.map(({ metadata }) => [metadata.name, ownLabels([metadata])]));
+  state.endpoints.forEach((endpoints, host) => state.labels.set(host, ownLabels(endpoints.map(endpoint => endpoint.metadata))));
 }
 
 async function readTrial() {
@@ -111,7 +122,8 @@ function health({ reachable, hostState, reportedMs, lastContactMs }) {
 /** @param {Member} member */
 export function roleText({ restricted, leader, role }) {
   if (restricted) return 'restricted';
-  return leader ? 'leader' : role;
+  if (leader) return 'leads';
+  return role === 'voter' ? 'votes' : 'follows';
 }
 
 /**
@@ -129,7 +141,7 @@ export function hosts() {
 export function voters() {
   const all = state.cluster.members.filter(member => member.role === 'voter');
   const answering = all.filter(member => member.reachable).length;
-  return { short: `${answering} of ${all.length}`, long: `${answering} of ${all.length} voters answer, ${Math.floor(all.length / 2) + 1} needed` };
+  return { short: `${answering} of ${all.length}`, long: `${answering} of ${many(all.length, 'voting host')} in contact, ${Math.floor(all.length / 2) + 1} needed` };
 }
 
 const isOld = () => Date.now() - state.answered.getTime() > SILENCE_MS;
@@ -137,53 +149,74 @@ const isOld = () => Date.now() - state.answered.getTime() > SILENCE_MS;
 /** Why the buttons are disabled, or nothing. The node decides anyway. */
 export function obstacle() {
   if (isOld()) return 'The node does not answer.';
-  if (!state.cluster.quorum) return 'This needs a quorum.';
+  if (!state.cluster.quorum) return 'Too few hosts answer for a change.';
   return ['admin', 'operator'].includes(state.user.role) ? '' : `Your role, ${state.user.role}, cannot change rules.`;
 }
 
 let toastTimer = 0;
 
 /** @param {string} text */
-function say(text) {
+export function say(text) {
   byId('toast').textContent = text;
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => (byId('toast').textContent = ''), TOAST_MS);
 }
 
+const dialog = () => /** @type {HTMLDialogElement} */ (byId('dialog'));
+
+export const closeDialog = () => dialog().close();
+
 /**
+ * Opens the dialog, or gives it new content. The focus goes to its first field, or else to its title.
  * @param {string} title
  * @param {Content} text
- * @param {[label: string, run: () => unknown]} [choice]
+ * @param {Content} [choices] The buttons beside the one that closes it.
+ * @returns {() => boolean} Whether the dialog still shows this content.
  */
-function showDialog(title, text, choice) {
-  const dialog = /** @type {HTMLDialogElement} */ (byId('dialog'));
-  const close = button(choice ? 'Cancel' : 'Close', () => dialog.close());
-  const choose = choice && button(choice[0], () => (dialog.close(), choice[1]()));
-  dialog.replaceChildren(h('h2', { id: 'dialog-title' }, title), h('', [text]), h('.acts', close, choose));
-  dialog.showModal();
+export function showDialog(title, text, choices) {
+  const heading = h('h2', { id: 'dialog-title', tabindex: -1 }, title);
+  const hasChoice = [choices].flat().some(Boolean);
+  dialog().replaceChildren(heading, h('', [text]), h('.acts', button(hasChoice ? 'Cancel' : 'Close', closeDialog), [choices]));
+  if (!dialog().open) dialog().showModal();
+
+  /** @type {HTMLElement} */ (dialog().querySelector('input, select') ?? heading).focus();
+  return () => dialog().open && heading.isConnected;
 }
 
 /**
- * A button that runs a command of `ctl`.
+ * A button that leads to a change, and is disabled while there is an obstacle.
  * @param {string} label
- * @param {string} action
- * @param {{name: string, namespace?: string | null} | {command: string}} target
- * @param {ActionOptions} [options] The question comes before the command, and the advice after its failure. The description is for screen readers.
+ * @param {() => unknown} onclick
+ * @param {string} [description] For screen readers.
  */
-export function actionButton(label, action, target, { question, description, advice } = {}) {
-  const run = async () => {
-    /** @type {{done: boolean, text: string}} */
-    const { done, text } = await request(`/actions/${action}`, target).catch(error => ({ done: false, text: error.message }));
-    if (done) say(text.split('\n')[0]);
-    else showDialog('That did not work', [h('p', text), advice]);
-    await readState();
-    state.refresh();
-  };
-  const element = button(label, question ? () => showDialog(question.title, question.text, [question.answer, run]) : run, obstacle() !== '');
+export function writingButton(label, onclick, description) {
+  const element = button(label, onclick, obstacle() !== '');
   element.classList.add('writes');
   if (description) element.setAttribute('aria-label', `${label} ${description}`);
   return element;
 }
+
+/**
+ * Decides about a trial, or starts one for a staged policy.
+ * @param {string} action
+ * @param {{name: string, namespace?: string | null}} target
+ */
+export async function runAction(action, target) {
+  closeDialog();
+  /** @type {{output?: string, error?: string}} */
+  const { output = '', error } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
+  if (error) showDialog('That did not work', [h('p', error), action === 'keep' && confirmation(target.name)]);
+  else say(output.split('\n')[0]);
+
+  await readState();
+  state.refresh();
+}
+
+/**
+ * A page behind an SSH tunnel is older than each trial that it starts, so it cannot prove that a login still works.
+ * @param {string} name Empty for a trial that has not begun.
+ */
+export const confirmation = name => h('p.remedy', 'This page cannot keep the change, because only a new login proves that you are not locked out. Log in again over SSH, and run:', code(`sudo appliance trial confirm ${name}`.trim()));
 
 /** @returns {Content} */
 function fault() {
@@ -191,7 +224,7 @@ function fault() {
   const note = (/** @type {string} */ text) => h('section.note', { 'aria-label': 'Notice', role: 'alert' }, icon('deny'), h('p', text));
   if (isOld()) return note(`${node} does not answer. What you see is from ${time(state.answered)}. ${state.error}`);
   if (!state.cluster.quorum) {
-    return note(`No quorum: ${voters().long}. Each host keeps its rules, and ends a trial by itself. You see the copy of ${node}; changes are refused.`);
+    return note(`Too few hosts answer: ${voters().long}. Each host keeps its rules, and ends a trial by itself. You see the copy of ${node}; changes are refused.`);
   }
   return obstacle() && state.user.name ? h('section.note.calm', { 'aria-label': 'Notice' }, icon('none'), h('p', obstacle())) : h('span');
 }
@@ -201,6 +234,7 @@ function fault() {
  * @param {number} left
  */
 function trialNotice({ name, author, reason }, left) {
+  const canKeep = state.facts.confirmsTrials || state.facts.earlierTrial === name;
   const clock = h('span.clock', { role: 'timer' }, `${Math.floor(left / 60)}:${String(left % 60).padStart(2, '0')}`);
   return h(
     'section.note.trial',
@@ -210,18 +244,24 @@ function trialNotice({ name, author, reason }, left) {
     h(
       '.acts',
       link(['changes', name], 'Review'),
-      actionButton('Revert now', 'revert', { name }),
-      keepButton(name),
+      writingButton('Revert now', () => runAction('revert', { name })),
+      canKeep && writingButton('Keep…', () => askToKeep(name)),
     ),
+    !canKeep && h('p.whole', 'To keep it, log in again over SSH and run ', code(`sudo appliance trial confirm ${name}`)),
   );
 }
 
 /** @param {string} name */
-function keepButton(name) {
+function askToKeep(name) {
   const text = h('p', 'The change is then stored, and does not end by itself. “Review” shows what it denies.');
-  // A page behind an SSH tunnel is older than each trial that it starts, so it cannot prove that a login still works.
-  const advice = h('p.remedy', 'To keep the change after a new login, open another SSH connection to a host, and run:', code(`sudo appliance trial confirm ${name}`));
-  return actionButton('Keep…', 'keep', { name }, { question: { title: `Keep ${name}?`, text, answer: 'Keep' }, advice });
+  showDialog(`Keep ${name}?`, text, button('Keep', () => runAction('keep', { name })));
+}
+
+function savedNotice() {
+  const { saved } = state;
+  const dismiss = button('Dismiss', () => ((state.saved = undefined), drawFrame()));
+
+  return saved && h('section.note.saved', { 'aria-label': 'Last change' }, icon('ok'), h('p', 'Saved: ', code(saved.command)), h('.acts', writingButton('Undo', saved.undo), dismiss));
 }
 
 /** Draws the notices and the bottom line. It runs each second, so a page that has stopped does not look healthy. */
@@ -232,7 +272,7 @@ export function drawFrame() {
     say(`${trial.name} has ended, and is reverted`);
     state.trial = undefined;
   } else if (trial && ANNOUNCED.includes(left)) say(`${trial.name} reverts in ${left} seconds`);
-  update(byId('notices'), [fault(), state.trial && trialNotice(state.trial, left)]);
+  update(byId('notices'), [fault(), state.trial ? trialNotice(state.trial, left) : h('span'), savedNotice()]);
   // Without a node, a view is not drawn again.
   document.querySelectorAll('button.writes').forEach(element => element.toggleAttribute('disabled', obstacle() !== ''));
   byId('notices').style.setProperty('--left', `${trial ? (100 * left) / trial.seconds : 0}%`);
@@ -240,7 +280,7 @@ export function drawFrame() {
   byId('node').textContent = cluster.members.find(member => member.id === cluster.node)?.name ?? '';
   byId('who').textContent = user.name && `${user.name}, ${user.role}`;
   const live = [isOld() ? 'last answer' : 'live', time(state.answered)];
-  const parts = [['quorum', `${cluster.quorum ? '' : 'no, '}${voters().short}`], ['revision', `r${cluster.revision ?? 0}`], live];
+  const parts = [['voting hosts', voters().short], ['change', String(cluster.revision ?? 0)], live];
   update(byId('live'), parts.map(([name, value]) => h('span', `${name} `, h('b', value))));
   document.querySelector('.top')?.setAttribute('data-live', live.join(' '));
 }

@@ -1,15 +1,18 @@
-// Joins flows into edges between groups of hosts, and chooses those that fit into a picture.
+// Joins flows into edges between groups, and arranges those that fit into a picture with three columns.
 
 /** @import {Flow} from './api.js' */
 
 import { portText } from './protocols.js';
 
-/** @typedef {{name: string, isHosts: boolean, members: Set<string>}} Group The members are its hosts or addresses that have a flow. */
+/** @typedef {{name: string, column: number, members: Set<string>}} Group The members are its hosts or addresses that have a flow. */
 /** @typedef {{from: Group, to: Group, verdict: string, ports: Map<string, number>, flows: Flow[], count: number}} Edge */
+/** @typedef {{from: Group, to: Group, verdict: string, edges: Edge[]}} Line All edges of one pair, with the worst of their verdicts. */
 
-/** The groups on each side of the picture, and its edges. More cannot be told apart. */
+export const [CLIENTS, HOSTS, SERVERS] = [0, 1, 2];
+
+/** The groups in each column of the picture, and its lines. More cannot be told apart. */
 export const GROUPS_MAX = 10;
-const EDGES_MAX = 24;
+const LINES_MAX = 24;
 
 const VERDICT_ORDER = ['Deny', 'WouldDeny', 'Allow'];
 
@@ -21,22 +24,25 @@ const VERDICT_ORDER = ['Deny', 'WouldDeny', 'Allow'];
 export function edgesOf(flows, hostGroups) {
   /** @type {Map<string, Group>} */
   const groups = new Map();
-  /** @type {(address: string, name?: string) => Group} */
-  const groupOf = (address, name = '') => {
-    const isHosts = hostGroups.has(name);
+  /** @type {(outside: number, address: string, name?: string) => Group} */
+  const groupOf = (outside, address, name = '') => {
+    const column = hostGroups.has(name) ? HOSTS : outside;
     const title = hostGroups.get(name) ?? (name || 'other addresses');
-    // A network set can have the name of a group of hosts.
-    const group = groups.get(`${isHosts} ${title}`) ?? { name: title, isHosts, members: new Set() };
-    groups.set(`${isHosts} ${title}`, group);
-    group.members.add(isHosts ? name : address);
+    const group = groups.get(`${column} ${title}`) ?? { name: title, column, members: new Set() };
+
+    groups.set(idOf(group), group);
+    group.members.add(column === HOSTS ? name : address);
     return group;
   };
+
   /** @type {Map<string, Edge>} */
   const edges = new Map();
   for (const flow of distinct(flows, hostGroups)) {
-    const [from, to] = [groupOf(flow.source, flow.sourceName), groupOf(flow.destination, flow.destinationName)];
-    const key = JSON.stringify([from.isHosts, from.name, to.isHosts, to.name, flow.verdict]);
+    const from = groupOf(CLIENTS, flow.source, flow.sourceName);
+    const to = groupOf(SERVERS, flow.destination, flow.destinationName);
+    const key = JSON.stringify([idOf(from), idOf(to), flow.verdict]);
     const edge = edges.get(key) ?? { from, to, verdict: flow.verdict, ports: new Map(), flows: /** @type {Flow[]} */ ([]), count: 0 };
+
     const count = Math.max(flow.count, flow.open);
     edge.ports.set(portText(flow), (edge.ports.get(portText(flow)) ?? 0) + count);
     edge.flows.push(flow);
@@ -45,6 +51,12 @@ export function edgesOf(flows, hostGroups) {
   }
   return byTurns([...edges.values()].sort((one, other) => other.flows.length - one.flows.length || other.count - one.count));
 }
+
+/**
+ * A network set can have the name of a group of hosts.
+ * @param {Group} group
+ */
+export const idOf = ({ column, name }) => `${column} ${name}`;
 
 /**
  * Both ends record a flow between two hosts. The client only knows that its packets have left, so the record of the server counts.
@@ -69,24 +81,93 @@ function byTurns(edges) {
 }
 
 /**
- * The first edges that fit into the picture, sorted by server and client.
+ * One line for each pair of groups, whichever of them is the client.
  * @param {Edge[]} edges
  */
-export function drawable(edges) {
-  const [clients, servers, chosen] = [new Set(), new Set(), /** @type {Edge[]} */ ([])];
-  const fits = (/** @type {Set<Group>} */ side, /** @type {Group} */ group) => side.has(group) || side.size < GROUPS_MAX;
+export function linesOf(edges) {
+  /** @type {Map<string, Line>} */
+  const lines = new Map();
   for (const edge of edges) {
-    if (chosen.length === EDGES_MAX || !fits(clients, edge.from) || !fits(servers, edge.to)) continue;
-    clients.add(edge.from);
-    servers.add(edge.to);
-    chosen.push(edge);
+    const key = JSON.stringify([edge.from, edge.to].map(idOf).sort());
+    const line = lines.get(key) ?? { from: edge.from, to: edge.to, verdict: edge.verdict, edges: /** @type {Edge[]} */ ([]) };
+
+    line.edges.push(edge);
+    line.verdict = VERDICT_ORDER.find(verdict => [line.verdict, edge.verdict].includes(verdict)) ?? edge.verdict;
+    lines.set(key, line);
   }
-  return chosen.sort((one, other) => byName(one.to, other.to) || byName(one.from, other.from) || VERDICT_ORDER.indexOf(one.verdict) - VERDICT_ORDER.indexOf(other.verdict));
+  return [...lines.values()];
 }
 
 /**
- * An order that does not depend on the traffic, so that the picture stays calm.
- * @param {Group} one
- * @param {Group} other
+ * The first lines that fit into the picture. One from an outside client to an outside server would run across the hosts.
+ * @param {Line[]} lines
  */
-export const byName = (one, other) => Number(one.isHosts) - Number(other.isHosts) || one.name.localeCompare(other.name, 'en', { numeric: true });
+export function drawable(lines) {
+  const columns = [CLIENTS, HOSTS, SERVERS].map(() => new Set());
+  /** @type {Line[]} */
+  const chosen = [];
+
+  for (const line of lines) {
+    const ends = [...new Set([line.from, line.to])];
+    const fits = columns.every((groups, column) => groups.size + ends.filter(end => end.column === column && !groups.has(end)).length <= GROUPS_MAX);
+    if (chosen.length === LINES_MAX || !fits || ends.every(end => end.column !== HOSTS)) continue;
+
+    ends.forEach(end => columns[end.column].add(end));
+    chosen.push(line);
+  }
+  return chosen;
+}
+
+/**
+ * The groups of each column from top to bottom. It starts from the order of their names, and moves a group wherever that leaves fewer
+ * crossings. So the picture stays calm as long as its lines are the same.
+ * @param {Line[]} lines
+ */
+export function arrange(lines) {
+  const groups = [...new Set(lines.flatMap(line => [line.from, line.to]))].sort(byName);
+  let columns = [CLIENTS, HOSTS, SERVERS].map(column => groups.filter(group => group.column === column));
+  let least = crossings(lines, columns);
+
+  for (let before = Infinity; least < before && least > 0; ) {
+    before = least;
+    for (const group of groups) {
+      const others = columns[group.column].filter(other => other !== group);
+      for (let place = 0; place <= others.length; place++) {
+        const moved = columns.map((column, number) => (number === group.column ? [...others.slice(0, place), group, ...others.slice(place)] : column));
+        const count = crossings(lines, moved);
+        if (count < least) [columns, least] = [moved, count];
+      }
+    }
+  }
+  return columns;
+}
+
+/**
+ * A line between two groups of hosts is an arc on their right, so it also crosses the lines to servers that start within it.
+ * @param {Line[]} lines
+ * @param {Group[][]} columns
+ */
+export function crossings(lines, columns) {
+  const place = (/** @type {Group} */ group) => columns[group.column].indexOf(group);
+  const spans = lines.map(({ from, to }) => {
+    const ends = [place(from), place(to)];
+    return { side: from.column + to.column, ends: from.column === to.column ? ends.sort((one, other) => one - other) : ends };
+  });
+
+  let count = 0;
+  for (const { side, ends: [start, end] } of spans) {
+    const isArc = side === HOSTS + HOSTS;
+    const isWithin = (/** @type {number} */ position) => start < position && position < end;
+
+    for (const other of spans) {
+      const [otherStart, otherEnd] = other.ends;
+      if (isArc && other.side === side) count += Number(isWithin(otherStart) && otherEnd > end);
+      else if (isArc && other.side === HOSTS + SERVERS) count += Number(isWithin(otherStart));
+      else if (other.side === side) count += Number(start < otherStart && end > otherEnd);
+    }
+  }
+  return count;
+}
+
+/** @type {(one: Group, other: Group) => number} */
+export const byName = (one, other) => one.column - other.column || one.name.localeCompare(other.name, 'en', { numeric: true });

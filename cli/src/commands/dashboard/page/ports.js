@@ -36,7 +36,7 @@ export function natSheet({ nat = [] }) {
   const item = (/** @type {Nat} */ { rule, expires, lacksIpv6Forwarding }) =>
     h('li', code(rule), expires && h('span.dim', `until ${time(new Date(expires))}`), lacksIpv6Forwarding && h('span.dim', '(no effect for IPv6, which the host does not forward)'));
 
-  return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed.padded', nat.map(item)));
+  return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed', nat.map(item)));
 }
 
 /** @param {Service} service */

@@ -13,7 +13,7 @@ import { portText } from './protocols.js';
 /** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string}} Failsafe */
 /** @typedef {{text: string}} Exemption */
 /**
- * @typedef {Ports & {hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
+ * @typedef {Ports & {name: string, hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
  *   withoutRule?: {incoming: Exemption[], outgoing: Exemption[]},
  *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[], expiredTrial?: string}} HostExposure
  */

@@ -123,23 +123,33 @@ impl Parser<'_> {
                 line.unprotect = Some(UnprotectSpec { hosts: if_given(&args.hosts) });
             }
             FileCommand::Allow(mut args) => {
-                check_flags(&args.change, &[("--local", args.rule.local)])?;
+                check_flags(
+                    &args.change,
+                    &[("--local", args.rule.local), ("--instead-of", args.rule.instead_of.is_some())],
+                )?;
                 self.locate(&mut args.rule.list)?;
                 stray_ports::warn(&mut env.console, words, Action::Allow, &args.rule, Some(place));
                 line.allow = Some(rule::allow_spec(&args, self.services.resolve(&args.rule.ports)?, env)?);
             }
             FileCommand::Deny(mut args) => {
-                check_flags(&args.change, &[("--local", args.rule.local), ("--sever", args.sever)])?;
+                check_flags(
+                    &args.change,
+                    &[
+                        ("--local", args.rule.local),
+                        ("--sever", args.sever),
+                        ("--instead-of", args.rule.instead_of.is_some()),
+                    ],
+                )?;
                 self.locate(&mut args.rule.list)?;
                 stray_ports::warn(&mut env.console, words, Action::Deny, &args.rule, Some(place));
                 line.deny = Some(rule::deny_spec(&args, self.services.resolve(&args.rule.ports)?, env)?);
             }
             FileCommand::PortForward(args) => {
-                check_flags(&args.change, &[])?;
+                check_flags(&args.change, &[("--instead-of", args.rule.instead_of.is_some())])?;
                 line.port_forward = Some(nat::port_forward_spec(&args, &self.services.resolve(&args.ports)?));
             }
             FileCommand::Masquerade(args) => {
-                check_flags(&args.change, &[])?;
+                check_flags(&args.change, &[("--instead-of", args.rule.instead_of.is_some())])?;
                 line.masquerade = Some(nat::masquerade_spec(&args));
             }
             FileCommand::Block(mut args) => {

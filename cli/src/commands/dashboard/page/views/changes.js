@@ -2,27 +2,24 @@
 
 /** @import {Revision, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
-/** @import {Content, Icon} from '../dom.js' */
-/** @import {VerdictChange} from '../verdicts.js' */
+/** @import {Content} from '../dom.js' */
+/** @import {Impact} from '../impact.js' */
 
 import { orError, query, request, revisions } from '../api.js';
-import { address, button, code, h, icon } from '../dom.js';
-import { ends, missingHosts, service, why } from '../flows.js';
-import { many, some, summary, time, who } from '../format.js';
-import { actionButton, obstacle, state } from '../frame.js';
-import { verdictTexts } from '../verdicts.js';
+import { proposeButton } from '../commands.js';
+import { address, button, code, h, search } from '../dom.js';
+import { many, summary, time, who } from '../format.js';
+import { obstacle, state } from '../frame.js';
+import { effects } from '../impact.js';
 
 /** @typedef {{differences: {object: string, lines: string[], moreLines: number}[], moreObjects: number, commands?: string[], impact: {objects: object[], delete: object[]}}} Change */
-/**
- * @typedef {{rules: {endpoints: string[], verdicts: VerdictChange[]}, tests: {test: string, case: number}[] | null, flows?: Traffic,
- *   connections: {unknown: {node: string}[], nodes: {count: number, examples: {from: string, to: string, yours: boolean}[]}[]}}} Impact
- */
 
 const PAGE = 50;
-const LISTED_MAX = 20;
 
 /** @type {string[]} The tokens of the pages that the user has gone back. */
 const older = [];
+
+let searched = '';
 
 /** @type {{key: string, impact: Promise<Impact | Error>} | undefined} It is asked of all hosts, so only once for each revision. */
 let last;
@@ -32,7 +29,7 @@ let last;
  * @returns {Promise<Page>}
  */
 export async function changes(id) {
-  const [history, { trial }] = [await revisions(PAGE, older.at(-1)), state];
+  const [history, { trial }] = [await revisions(PAGE, older.at(-1), searched), state];
   const current = id && (/^\d+$/.test(id) || id === trial?.name) ? id : (trial?.name ?? history.items[0]?.metadata.name);
   /** @type {(name: string, title: Content, tag: Content, author: string, when: string) => Content} */
   const item = (name, title, tag, author, when) =>
@@ -40,26 +37,28 @@ export async function changes(id) {
       'a',
       { href: address(['changes', name]), 'aria-current': name === current && 'page' },
       h('span.r', h('span', [title]), [tag]),
-      h('span.r.dim', h('span', code(label(name)), ` ${author}`), h('span.nw', when)),
+      h('span.r.dim', h('span', `${label(name)}, ${author}`), h('span.nw', when)),
     );
   const next = history.metadata.continue;
   const picker = h(
     'nav.pick',
     { 'aria-label': 'Changes' },
     !id && h('h1.hide', { tabindex: -1 }, 'Changes'),
-    trial && [h('h2', 'Not final'), item(trial.name, h('span.clamp', trial.reason || 'A change on trial'), h('span', h('span.tag.t-trial', 'on trial')), trial.author, '')],
+    h('', trial && [h('h2', 'Not final'), item(trial.name, h('span.clamp', trial.reason || 'A change on trial'), h('span', h('span.tag.t-trial', 'on trial')), trial.author, '')]),
     h('h2', 'History, newest first'),
+    search('Command, author or reason', searched, text => ((searched = text), (older.length = 0), state.refresh())),
+    history.items.length === 0 && h('p.dim', 'No change fits.'),
     history.items.map(revision => item(revision.metadata.name, [code(summary(revision)), h('span.clamp', revision.spec.reason)], null, who(revision.spec), time(new Date(revision.spec.time)))),
     (next || older.length > 0) &&
       h('.pages', button('Newer', () => (older.pop(), state.refresh()), older.length === 0), button('Older', () => (older.push(next ?? ''), state.refresh()), !next)),
   );
   const detail = h(id ? 'section' : 'section.only-wide', h('a.back', { href: '#changes' }, '← Changes'), current && (await describe(current, id ? 'h1.big' : 'h2.big')));
-  const command = current === trial?.name ? 'trial status' : `diff --from ${Number(current) - 1} --to ${current}`;
+  const command = trial && current === trial.name ? 'trial status' : 'history';
   return { content: h(id ? '.pair.wide.has-detail' : '.pair.wide', picker, detail), command };
 }
 
 /** @param {string} id */
-const label = id => (/^\d+$/.test(id) ? `r${id}` : id);
+const label = id => (/^\d+$/.test(id) ? `change ${id}` : id);
 
 /**
  * @param {string} id
@@ -83,19 +82,19 @@ async function describe(id, heading) {
   const hasManifest = commands.length === 0 || commands.some(command => /^(apply|delete) /.test(command));
   return [
     h(heading, { tabindex: -1 }, title),
-    h('p.dim', code(label(id)), `, ${origin}`),
+    h('p.dim', `${label(id)}, ${origin}`),
     reason && h('p.lead', reason),
     commands.length > 1 && h('ul.diff', commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command))),
     impact && [
       h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
-      impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, stopped && !(stopped instanceof Error) ? stopped.flows : impact.flows, trial ? 'stops' : 'would stop'),
+      impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, { verb: trial ? 'stops' : 'would stop', stopped: stopped instanceof Error ? undefined : stopped?.flows }),
     ],
     hasManifest ? differences : h('details.objects', h('summary', 'Details in YAML'), differences),
     revision &&
       h(
         '.acts',
-        isPolicy && actionButton(`Undo ${label(id)} on trial`, 'undo', { name: id }),
-        actionButton(`Restore all rules of ${label(id)} on trial`, 'restore', { name: id }),
+        isPolicy && proposeButton(`Undo ${label(id)}…`, { title: `Undo ${label(id)}`, words: ['undo', id] }),
+        proposeButton(`Return to ${label(id)}…`, { title: `Return to the rules after ${label(id)}`, words: ['rollback', id] }),
         h('span.dim', obstacle()),
       ),
   ];
@@ -117,35 +116,3 @@ function difference({ object, lines, moreLines }) {
   };
   return [line('.head', '', object), lines.map(changed), moreLines > 0 && line('', '', `and ${many(moreLines, 'more line')}`)];
 }
-
-/**
- * @param {Impact} impact
- * @param {Traffic | undefined} stopped The flows of the last hour that the change denies. An older node does not know them.
- * @param {string} verb
- */
-function effects({ rules, connections, tests }, stopped, verb) {
-  /** @type {(name: Icon, title: string, ...text: Content[]) => Content} */
-  const effect = (name, title, ...text) => [h('dt', icon(name), title), h('dd', text)];
-  const list = (/** @type {Content[]} */ items) => h('ul', items.slice(0, LISTED_MAX).map(item => h('li', [item])), items.length > LISTED_MAX && h('li.dim', `and ${items.length - LISTED_MAX} more`));
-  const flows = stopped ? stopped.flows.length + stopped.moreFlows : 0;
-  const examples = connections.nodes.flatMap(node => node.examples);
-  const count = connections.nodes.reduce((sum, node) => sum + node.count, 0);
-  const yours = examples.some(example => example.yours) ? h('b.t-deny', 'Your own login is among them.') : 'Your own is not affected.';
-  const unknown = connections.unknown.length > 0 && ` No answer from ${some(connections.unknown.map(({ node }) => node))}.`;
-  return h(
-    'dl.effect',
-    rules.verdicts.length === 0
-      ? effect('ok', 'Ports', 'None opens or closes.')
-      : effect(rules.verdicts[0].verdict === 'Deny' ? 'warn' : 'ok', 'Ports', list(verdictTexts(rules.verdicts, hostsByEndpoint()))),
-    count === 0
-      ? effect(unknown ? 'none' : 'ok', 'Open connections', 'None is affected.', unknown)
-      : effect('warn', 'Open connections', `${count} could not be opened again, and last until one end closes. `, yours, unknown, list(examples.map(({ from, to }) => code(`${from} → ${to}`)))),
-    stopped &&
-      (flows === 0
-        ? effect(missingHosts(stopped) ? 'none' : 'ok', 'Traffic', `It ${verb} no flow of the last hour.`, missingHosts(stopped))
-        : effect('warn', 'Traffic', `It ${verb} ${many(flows, 'flow')} that worked in the last hour.`, list(stopped.flows.map(flow => [ends(flow), ` ${service(flow)} `, why(flow)])), missingHosts(stopped))),
-    tests?.length ? effect('deny', 'Tests', list(tests.map(failed => [code(failed.test), ` case ${failed.case} fails`]))) : effect(tests ? 'ok' : 'none', 'Tests', tests ? 'None breaks.' : 'Not known.'),
-  );
-}
-
-const hostsByEndpoint = () => new Map([...state.endpoints.values()].flat().map(({ metadata, spec }) => [metadata.name, spec.node]));

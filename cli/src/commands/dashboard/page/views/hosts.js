@@ -1,37 +1,48 @@
-// The list of hosts, and for one of them what `ctl status` shows, what it has denied, and on request its tiers.
+// The table of hosts, and the forms that protect, label and add one.
 
-/** @import {Reference} from '../api.js' */
 /** @import {Page} from '../app.js' */
-/** @import {Content} from '../dom.js' */
-/** @import {Exposures, HostExposure} from '../rules.js' */
+/** @import {Values} from '../forms.js' */
+/** @import {Host} from '../frame.js' */
+/** @import {Exposures} from '../rules.js' */
 
-import { orError, query, request, traffic } from '../api.js';
-import { address, code, fact, h, icon, link, pages, search, sheet, station } from '../dom.js';
-import { DENIED, deniedTable } from '../flows.js';
-import { ago, duration, many } from '../format.js';
-import { hosts, ownLabels, roleText, state } from '../frame.js';
-import { followedSheet, natSheet, portsSheet } from '../ports.js';
-import { listsSheet, rulesSheets } from '../rules.js';
+import { orError, query } from '../api.js';
+import { act, problem, proposeButton } from '../commands.js';
+import { button, code, h, icon, link, pages, row, search, table } from '../dom.js';
+import { ago, many, some, withoutCtl } from '../format.js';
+import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from '../forms.js';
+import { hosts, showDialog, state, writingButton } from '../frame.js';
+import { portText } from '../protocols.js';
+import { describe } from './host.js';
 
-/** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
-/** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
-/** @typedef {{name: string, policies: Reference[], morePolicies: number}} ListedTier */
-/** @typedef {{reached: ListedTier[], denyingTier?: string, afterPass: ListedTier[], isObserved: boolean}} TierOrder */
-/** @typedef {{endpoint: Reference, ingress: TierOrder, egress: TierOrder}} EndpointTiers */
-/** @typedef {Exposures & {hosts: {tiers?: EndpointTiers[]}[]}} WithTiers */
+const PAGE = 50;
+const PORTS_MS = 10000;
 
-const PAGE = 100;
-/** The endpoints of a host, and the policies of a report, that are drawn. */
-const DRAWN_MAX = 20;
-const ADDRESSES_MAX = 6;
+/** @param {Host} host */
+const addressOf = ({ api }) => api[0]?.replace(/:\d+$/, '').replace(/[[\]]/g, '') ?? '';
 
-/** Only their host has the policies of this tier, so they have no page. */
-const LOCAL_TIER = 'ctl-local';
+/** @param {Host} host */
+const labelsOf = ({ name }) => [...(state.labels.get(name) ?? [])].map(label => label.join('='));
 
-const list = { text: '', offset: 0 };
+/** @param {Host} host */
+const silenceOf = ({ lastContactMs, reportedMs }) => lastContactMs ?? reportedMs;
 
-/** The tiers need a second query to the host, so they are read only while they are open. */
-let showsTiers = false;
+/** @type {Record<string, (host: Host) => string>} The text by which each column sorts. Only the hosts of one page are asked for their ports. */
+const SORTED_BY = {
+  Host: host => host.name,
+  State: host => (host.icon === 'ok' ? '1' : `0 ${host.text}`),
+  Address: addressOf,
+  Labels: host => labelsOf(host).join(),
+  Version: host => host.version ?? '',
+  'Last contact': host => String(Math.round((silenceOf(host) ?? 0) / 5000)),
+};
+
+const list = { text: '', offset: 0, column: 'State', isReversed: false };
+
+/** The open ports of the hosts that were asked last. */
+const ports = { key: '', time: 0, byHost: /** @type {Map<string, string>} */ (new Map()) };
+
+/** @param {Partial<typeof list>} values */
+const change = values => (Object.assign(list, { offset: 0 }, values), state.refresh());
 
 /**
  * @param {string} [name]
@@ -39,167 +50,142 @@ let showsTiers = false;
  */
 export async function hostsView(name) {
   const all = hosts();
-  const host = all.find(known => known.name === name) ?? all[0];
-  const found = all.filter(known => known.name.includes(list.text.trim().toLowerCase()));
-  const change = (/** @type {Partial<typeof list>} */ values) => (Object.assign(list, values), state.refresh());
-  const item = (/** @type {typeof host} */ known) =>
-    h('a', { href: address(['hosts', known.name]), 'aria-current': known === host && 'page' }, h('.ico', icon(known.icon), code(known.name)), h('.dim.in', known.restricted ? `${known.text}; restricted` : known.text));
-  const picker = h(
-    'nav.pick',
-    { 'aria-label': 'Hosts' },
-    h(name ? 'h2' : 'h1', { tabindex: -1 }, `${many(all.length, 'host')}, problems first`),
-    all.length > DRAWN_MAX && search('Name', list.text, text => change({ text, offset: 0 })),
-    h('', found.slice(list.offset, list.offset + PAGE).map(item)),
+  const host = all.find(known => known.name === name);
+  if (host) {
+    const title = h('.title', h('h1', { tabindex: -1 }, code(host.name)), h('.acts', buttons(host)));
+    return { content: [h('p.up', link(['hosts'], '← Hosts')), title, await describe(host)], command: `status ${host.name}` };
+  }
+
+  const found = sorted(all.filter(fits));
+  const shown = found.slice(list.offset, list.offset + PAGE);
+  askForPorts(shown);
+  const content = [
+    h('.title', h('h1', { tabindex: -1 }, 'Hosts'), writingButton('Add a host…', addHost)),
+    h('.tools', search('Name, address, label or state', list.text, text => change({ text })), h('span.dim', `${found.length} of ${many(all.length, 'host')}`)),
+    h('.sheet', hostTable(shown)),
     pages(list.offset, PAGE, found.length, offset => change({ offset })),
-  );
-  const detail = h(name ? 'section' : 'section.only-wide', h('a.back', { href: '#hosts' }, '← Hosts'), h(name ? 'h1.big' : 'h2.big', { tabindex: -1 }, code(host.name)), await describe(host));
-  return { content: h(name ? '.pair.has-detail' : '.pair', picker, detail), command: `status ${host.name}` };
-}
-
-/**
- * @param {ReturnType<typeof hosts>[number]} host
- * @returns {Promise<Content>}
- */
-async function describe(host) {
-  /** @type {Promise<{status: Report}>} */
-  const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
-  /** @type {(tiers: boolean) => Promise<WithTiers | Error>} */
-  const ask = tiers => orError(query('exposures', { hosts: [host.name], tiers }));
-  const [answer, exposures, withTiers, denied] = await Promise.all([orError(reported), ask(false), showsTiers && ask(true), host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
-  const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
-  const exposure = exposures instanceof Error ? undefined : exposures.hosts[0];
-  const keeps = host.icon === 'none' ? 'A host keeps its last rules without the cluster.' : (report.message ?? '');
-  return [
-    h('p', icon(host.icon), ` It is ${host.text}. ${keeps}`),
-    facts(host, exposure),
-    notes(host, exposure, report).map(note => h('p.callout', [note])),
-    h(
-      '.stack',
-      exposures instanceof Error ? h('p.dim', `Its rules are not known: ${exposures.message}`) : rulesSheets(exposures),
-      exposure?.answered && portsSheet(exposure),
-      exposure && natSheet(exposure),
-      exposure?.answered && followedSheet(exposure),
-      denied && sheet('Denied here in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),
-      !(exposures instanceof Error) && listsSheet(exposures),
-      tiersDetail(host.name, report, withTiers),
-    ),
   ];
+  return { content, command: 'status --all' };
+}
+
+/** @param {Host} host */
+function fits(host) {
+  const text = [host.name, host.text, addressOf(host), host.version, ...labelsOf(host)].join(' ').toLowerCase();
+
+  return list.text.toLowerCase().split(/\s+/).every(word => text.includes(word));
+}
+
+/** @param {Host[]} found */
+function sorted(found) {
+  const { compare } = new Intl.Collator('en', { numeric: true });
+  const keyed = found.map(host => ({ host, key: SORTED_BY[list.column](host) }));
+  keyed.sort((one, other) => (list.isReversed ? -1 : 1) * compare(one.key, other.key) || compare(one.host.name, other.host.name));
+
+  return keyed.map(({ host }) => host);
 }
 
 /**
- * @param {ReturnType<typeof hosts>[number]} host
- * @param {HostExposure | undefined} exposure
+ * The table does not wait for the hosts, because one that has just stopped would delay it.
+ * @param {Host[]} shown
  */
-function facts(host, exposure) {
-  const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
-  const addresses = Object.entries(exposure?.addresses ?? {}).flatMap(([name, all]) => all.map(own => h('', code(own), h('span.dim', ` ${name}`))));
-  const labels = [...ownLabels(exposure?.endpoints ?? [])].map(label => h('', code(label.join('='))));
-  return h(
-    'dl.facts',
-    fact('Addresses', addresses.length > 0 ? addresses.slice(0, ADDRESSES_MAX) : 'not known', addresses.length > ADDRESSES_MAX && h('.dim', `and ${addresses.length - ADDRESSES_MAX} more`)),
-    exposure && fact('Labels', labels.length > 0 ? labels : 'none'),
-    exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
-    exposure?.relay && fact('Connects through', exposure.relay),
-    fact('In the cluster', roleText(host)),
-    fact('Enforces', host.enforcedRevision ? `r${host.enforcedRevision}` : 'not known', typeof host.reportedMs === 'number' && h('.dim', `reported ${ago(host.reportedMs / 1000)}`)),
-    fact('Version', host.version ?? 'not known', expires ? h('.dim', `certificate valid for ${duration(Math.max(0, expires))}`) : null),
-  );
+async function askForPorts(shown) {
+  const names = shown.filter(host => host.reachable).map(host => host.name);
+  const key = `${state.cluster.revision} ${shown.map(host => `${host.name} ${host.text}`)}`;
+  if (names.length === 0 || (ports.key === key && performance.now() - ports.time < PORTS_MS)) return;
+  Object.assign(ports, { key, time: performance.now() });
+
+  /** @type {Exposures | Error} */
+  const answer = await orError(query('exposures', { hosts: names }));
+  if (answer instanceof Error || ports.key !== key) return;
+
+  const open = (/** @type {Exposures['hosts'][number]} */ { services, clusterPorts }) => new Set(services.filter(service => service.isOpen && !clusterPorts.includes(service.port)).map(portText));
+  ports.byHost = new Map(answer.hosts.filter(host => host.answered).map(host => [host.name, some([...open(host)]) || 'none']));
+  state.refresh();
 }
 
-/**
- * @param {ReturnType<typeof hosts>[number]} host
- * @param {HostExposure | undefined} exposure
- * @param {Report} report
- * @returns {Content[]}
- */
-function notes(host, exposure, { drift }) {
-  const problems = new Set([...(exposure?.problems ?? []), ...(host.hostState?.gaps ?? []).map(gap => gap.message)]);
-  return [
-    ...[...problems].map(problem => `Problem: ${problem}`),
-    exposure?.expiredTrial && `Problem: the trial ${exposure.expiredTrial} of its last protection has ended without a confirmation.`,
-    exposure?.otherFirewalls && `Another firewall can drop what is open here: ${exposure.otherFirewalls.join(', ')}.`,
-    exposure?.namedBehindNat && [
-      `Rules name hosts behind NAT: ${exposure.namedBehindNat.slice(0, DRAWN_MAX).join(', ')}. They match only private addresses, which strangers can have too. Use `,
-      code('site-of:'),
-      ', and behind a relay the address of the site.',
+/** @param {Host[]} shown */
+function hostTable(shown) {
+  const rows = shown.map(host => {
+    const silence = silenceOf(host);
+    return row(
+      link(['hosts', host.name], code(host.name)),
+      h('.ico', icon(host.icon), h('span', host.text, host.restricted && h('span.dim', '; restricted'))),
+      code(addressOf(host)),
+      labelsOf(host).map(label => [code(label), ' ']),
+      ports.byHost.has(host.name) ? code(ports.byHost.get(host.name)) : h('span.dim', 'not known'),
+      h('td.only-wide', host.version ?? ''),
+      h('td.nw.only-wide', typeof silence === 'number' ? ago(silence / 1000) : 'none'),
+      h('.do', buttons(host)),
+    );
+  });
+  const element = table('.cards.fleet', 'Hosts', ['Host', 'State', 'Address', 'Labels', 'Open ports', 'Version', 'Last contact', ''], rows);
+
+  for (const heading of element.querySelectorAll('th')) {
+    const column = heading.textContent ?? '';
+    if (!Object.hasOwn(SORTED_BY, column)) continue;
+
+    heading.replaceChildren(button(column, () => change({ column, isReversed: column === list.column && !list.isReversed })));
+    if (column === list.column) heading.setAttribute('aria-sort', list.isReversed ? 'descending' : 'ascending');
+  }
+  return element;
+}
+
+/** @param {Host} host */
+function buttons(host) {
+  const isOpen = ['Open', 'Observed'].includes(host.hostState?.protection ?? '');
+
+  return [isOpen && writingButton('Protect…', () => protect(host), host.name), writingButton('Labels…', () => label(host), `of ${host.name}`)];
+}
+
+/** @param {Host} host */
+const protect = ({ name }) =>
+  showForm({
+    title: `Protect ${name}`,
+    fields: values => [
+      h('p', 'This closes all ports except those of SSH and the cluster.'),
+      field(values, 'allow', 'Ports that stay open for everybody', { hint: 'https, 8080/tcp', choices: state.facts.services }),
+      field(values, 'label', 'Labels', { hint: 'role=web', choices: labelChoices() }),
+      field(values, 'ssh-from', 'SSH only from', { hint: 'anywhere' }),
+      checkbox(values, 'observe', 'Close nothing yet, and only record what would be denied'),
     ],
-    drift?.lastChange && `Another program has changed the rules, and they were restored at ${drift.lastRepair}: ${drift.lastChange}`,
-  ].filter(Boolean);
-}
+    words: values => ['protect', name, ...['allow', 'label', 'ssh-from'].flatMap(flag => listFlags(values, flag)), ...switchFlag(values, 'observe')],
+  });
 
 /**
- * @param {string} host
- * @param {Report} report
- * @param {WithTiers | Error | false} answer
+ * `undo` does not restore the labels of a host that is not protected, so each change of a label brings its own opposite.
+ * @param {Host} host
  */
-function tiersDetail(host, report, answer) {
-  const ontoggle = (/** @type {Event} */ event) => {
-    const { open } = /** @type {HTMLDetailsElement} */ (event.target);
-    if (open === showsTiers) return;
-    showsTiers = open;
-    state.refresh();
-  };
-  const sheets = answer && report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host, endpoint, report, answer instanceof Error ? [] : (answer.hosts[0].tiers ?? [])));
-  return Boolean(report.endpoints?.length) && h('details', { open: showsTiers, ontoggle }, h('summary', 'Details for authors of YAML'), h('.stack', sheets));
+function label({ name }) {
+  const title = `Labels of ${name}`;
+  const present = state.labels.get(name) ?? new Map();
+  const restore = (/** @type {string} */ key) => (present.has(key) ? ['label', name, `${key}=${present.get(key)}`] : ['label', name, key, '--remove']);
+  const item = (/** @type {[string, string]} */ [key, value]) =>
+    h('li.title', code(`${key}=${value}`), proposeButton('Remove…', { title, words: ['label', name, key, '--remove'], undo: restore(key) }, `${key}=${value}`));
+
+  showForm({
+    title,
+    fields: values => [present.size > 0 && h('ul.form', [...present].map(item)), field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true })],
+    words: ({ label = '' }) => ['label', name, label.trim()].filter(Boolean),
+    undo: ({ label }) => restore(label.trim().split('=')[0]),
+  });
 }
 
-/**
- * @param {string} host
- * @param {EndpointReport} endpoint
- * @param {Report} report
- * @param {EndpointTiers[]} tiers
- */
-function endpointSheet(host, endpoint, report, tiers) {
-  const labels = ownLabels([state.endpoints.get(host)?.find(stored => stored.metadata.name === endpoint.name)?.metadata ?? {}]);
-  const interfaces = endpoint.interfaces?.map(name => (name === '*' ? 'all interfaces' : name)).join(', ') || 'no interface';
-  const failsafes = (/** @type {string} */ name) => report.settings?.find(setting => setting.name === name)?.value.replaceAll(':', ' ').replaceAll(',', ', ') || 'none';
-  const id = (/** @type {Reference} */ { kind, namespace, name }) => `${kind}/${namespace ?? ''}/${name}`;
-  // No packet meets the tiers of an endpoint without an interface.
-  const own = endpoint.interfaces && tiers.find(listed => id(listed.endpoint) === id(endpoint));
-  const profiles = endpoint.profiles ?? [];
-  return sheet(
-    [code(interfaces), ' ', h('code.dim', endpoint.name)],
-    h('span.dim', [...labels].map(label => label.join('=')).join(', ')),
-    endpoint.reason && h('p.callout', endpoint.reason),
-    h(
-      '.halves',
-      h('', h('p.dim.lead', 'Ingress: packets that arrive'), own ? path(failsafes('failsafeInboundHostPorts'), own.ingress, profiles) : reportedPolicies(endpoint, endpoint.ingressPolicies)),
-      h('', h('p.dim.lead', 'Egress: packets that leave'), own ? path(failsafes('failsafeOutboundHostPorts'), own.egress, profiles) : reportedPolicies(endpoint, endpoint.egressPolicies)),
-    ),
-  );
-}
+/** @param {Values} values */
+const tokenFlags = values => [...listFlags(values, 'label'), ...switchFlag(values, 'restricted')];
 
-/**
- * The way of a packet through the tiers, as the node has calculated it.
- * @param {string} failsafes
- * @param {TierOrder} order
- * @param {string[]} profiles
- */
-function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profiles) {
-  const content = (/** @type {ListedTier} */ { name, policies, morePolicies }) => [
-    h('h3', 'Tier ', code(name)),
-    policies.map(policy => h('', name === LOCAL_TIER ? code(policy.name) : link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name)))),
-    morePolicies > 0 && h('p.dim', `and ${morePolicies} more`),
+function addHost() {
+  const title = 'Add a host';
+  const fields = [
+    h('p', 'Install appliance on the new host first. The command for it works once, within an hour.'),
+    field({}, 'label', 'Labels, with which the host is protected when it joins', { hint: 'role=web', choices: labelChoices() }),
+    checkbox({}, 'restricted', 'Restricted: root on this host cannot change the cluster'),
   ];
-  const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';
-  return h(
-    'ol.path',
-    station('', 'pass', h('h3', 'Failsafe ports, and those of the cluster'), h('p.dim', failsafes)),
-    reached.map(tier => station('', 'pass', content(tier), (!denyingTier || tier !== reached.at(-1)) && h('p.dim', 'Other packets go on'))),
-    !denyingTier && profiles.length > 0 && station('', 'pass', h('h3', 'Profiles'), h('p', code(profiles.join(', ')))),
-    station('.stop', isObserved ? 'staged' : 'deny', h('h3', end), reached.length === 0 && h('p.dim', 'No policy selects this direction.')),
-    afterPass.map(tier => station('.off', 'warn', content(tier), h('p', 'Only a Pass rule leads here: tier ', code(denyingTier ?? ''), ' denies first.'))),
-  );
-}
+  const form = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields));
 
-/**
- * The policies in the last report, without a statement about their effect.
- * @param {EndpointReport} endpoint
- * @param {string[]} policies
- * @returns {Content}
- */
-function reportedPolicies({ unlistedPolicies }, policies = []) {
-  if (unlistedPolicies) return h('p.dim', 'Too many policies to list.');
-  if (policies.length === 0) return h('p.dim', 'No policy selects this direction.');
-  return [policies.slice(0, DRAWN_MAX).map(name => h('', code(name))), policies.length > DRAWN_MAX && h('p.dim', `and ${policies.length - DRAWN_MAX} more`)];
+  form.onsubmit = async event => {
+    event.preventDefault();
+    const { error, output = '' } = await act('token', { words: tokenFlags(valuesOf(form)) });
+    showDialog(title, error ? problem(error) : h('pre', withoutCtl(output)));
+  };
+  showDialog(title, form, h('button', { type: 'submit', form: 'form' }, 'Get the command'));
 }

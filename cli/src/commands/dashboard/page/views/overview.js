@@ -58,10 +58,10 @@ function hostsAnswer() {
 
 function clusterAnswer() {
   const { quorum, members, alarms } = state.cluster;
-  if (!quorum) return answer('deny', 'The cluster has no quorum', `${voters().long}. Hosts keep their rules; nothing can be changed.`);
+  if (!quorum) return answer('deny', 'Too few hosts answer', `${voters().long}. Hosts keep their rules; nothing can be changed.`);
   const leader = members.find(member => member.leader);
   const isWhole = alarms.length === 0 && members.every(member => member.role !== 'voter' || member.reachable);
-  return answer(isWhole ? 'ok' : 'warn', isWhole ? 'The cluster is healthy' : 'The cluster has a quorum', `${voters().long}. `, leader && [code(leader.name), ' leads.']);
+  return answer(isWhole ? 'ok' : 'warn', isWhole ? 'The cluster is healthy' : 'The cluster works, but needs a look', `${voters().long}. `, leader && [code(leader.name), ' leads.']);
 }
 
 /** @param {Traffic | Error} denied */
@@ -79,16 +79,16 @@ function hostsTable() {
       h('.ico', icon(host.icon), h('span', link(['hosts', host.name], code(host.name)), h(host.icon === 'ok' ? 'span.hide' : '.dim', ` ${host.text}`))),
       roleText(host),
       h('td.nw', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
-      h('td.num', host.enforcedRevision ? code(`r${host.enforcedRevision}`) : 'not known'),
+      h('td.num', host.enforcedRevision ? String(host.enforcedRevision) : 'not known'),
     ),
   );
-  return [table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Report', '#Enforces'], rows), all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host'))];
+  return [table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Report', '#Has change'], rows), all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host'))];
 }
 
 /** @param {import('../api.js').Revision} revision */
 function change(revision) {
   const { metadata, spec } = revision;
-  return row(h('td.nw', link(['changes', metadata.name], code(`r${metadata.name}`))), [code(summary(revision)), spec.reason && h('.clamp', spec.reason), h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`)]);
+  return row(h('td.nw', link(['changes', metadata.name], { 'aria-label': `Change ${metadata.name}` }, metadata.name)), [code(summary(revision)), spec.reason && h('.clamp', spec.reason), h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`)]);
 }
 
 /** @param {RuleUsage | Error} unused */
@@ -107,7 +107,6 @@ const empty = () =>
   h(
     '.empty',
     h('h1', { tabindex: -1 }, 'No host is protected yet'),
-    h('p', `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. This closes the ports of a host, except for SSH, HTTPS and the cluster:`),
-    h('pre', `appliance protect ${state.cluster.members[0].name} --allow https --confirm 10m`),
-    h('p.dim', 'With ', h('code.nw', '--confirm'), ' the change reverts by itself unless you keep it. To watch first what would be denied, use ', h('code.nw', '--observe'), '.'),
+    h('p', `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. `, link(['hosts'], 'Choose a host to protect'), ', or run this command. It closes all ports except those of SSH, HTTPS and the cluster:'),
+    h('pre', `appliance protect ${state.cluster.members[0].name} --allow https`),
   );

@@ -120,7 +120,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
       isAllowed ? 'ok' : 'deny',
       [isAllowed ? 'Allowed' : 'Denied', cause],
       h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
-      step?.policy && step.revision && h('p.dim', `It was last changed in r${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
+      step?.policy && step.revision && h('p.dim', `It was last changed in change ${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
     before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),

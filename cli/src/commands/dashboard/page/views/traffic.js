@@ -6,7 +6,7 @@
 import { traffic } from '../api.js';
 import { button, code, h, icon, row, search, segments, select, table } from '../dom.js';
 import { DENIED, VERDICTS, actions, ends, missingHosts, service, spark, tag } from '../flows.js';
-import { decisionText, duration, many, number, shellWord } from '../format.js';
+import { PERIODS, decisionText, duration, many, number, periodText, shellWord } from '../format.js';
 import { state } from '../frame.js';
 
 const FLOWS_MAX = 500;
@@ -19,7 +19,7 @@ const RESULTS = {
   staged: { label: 'Would deny', verdicts: ['WouldDeny'], command: 'drops --verdict would-deny' },
 };
 
-const filter = { text: '', result: 'denied', groups: 'rule', host: '', isPaused: false };
+const filter = { text: '', result: 'denied', groups: 'rule', host: '', seconds: '900', isPaused: false };
 
 /** @type {{request: string, answer: Traffic | Error, time: number} | undefined} */
 let last;
@@ -34,10 +34,10 @@ const change = values => (Object.assign(filter, values), state.refresh());
 export async function trafficView(kind) {
   if (kind === 'staged' && !last?.request.includes(kind)) filter.result = 'staged';
   const [{ verdicts, command }, scans] = [RESULTS[filter.result], kind === 'scans'];
-  const request = [kind, filter.result, filter.host].join();
+  const request = [kind, filter.result, filter.host, filter.seconds].join();
   // Typing and grouping need no new data.
   if (last?.request !== request || (!filter.isPaused && performance.now() - last.time > 5000)) {
-    last = { request, answer: await traffic(filter.host ? [filter.host] : [], { verdicts, scans, limit: FLOWS_MAX }), time: performance.now() };
+    last = { request, answer: await traffic(filter.host ? [filter.host] : [], { verdicts, scans, seconds: Number(filter.seconds), limit: FLOWS_MAX }), time: performance.now() };
   }
   const { answer } = last;
   const words = filter.text.toLowerCase().split(/\s+/);
@@ -45,12 +45,12 @@ export async function trafficView(kind) {
   const flows = answer instanceof Error ? [] : answer.flows.filter(flow => words.every(word => text(flow).includes(word)));
   const content = [
     h('h1', { tabindex: -1 }, 'Traffic'),
-    h('p.dim', answer instanceof Error ? answer.message : `${many(flows.length, 'flow')} in the last ${duration(answer.seconds)}${filter.isPaused ? ', paused' : ''}`),
+    h('p.dim', answer instanceof Error ? answer.message : `${many(flows.length, 'flow')} in ${periodText(filter.seconds)}${filter.isPaused ? ', paused' : ''}`),
     tools(),
-    h('.sheet', flows.length > 0 ? flowTable(flows) : h('.empty', h('h2', 'No flow matches'), h('p', 'Nothing in the last 15 minutes fits this filter.'))),
+    h('.sheet', flows.length > 0 ? flowTable(flows) : h('.empty', h('h2', 'No flow matches'), h('p', `Nothing in ${periodText(filter.seconds)} fits this filter.`))),
     !(answer instanceof Error) && [footnote(answer), missingHosts(answer)],
   ];
-  return { content, command: [command, filter.host && shellWord(filter.host), scans && '--scans'].filter(Boolean).join(' '), isPaused: filter.isPaused };
+  return { content, command: [command, filter.host && shellWord(filter.host), scans && '--scans', `--since ${Number(filter.seconds) / 60}m`].filter(Boolean).join(' '), isPaused: filter.isPaused };
 }
 
 const tools = () =>
@@ -58,6 +58,7 @@ const tools = () =>
     '.tools',
     search('Host, address, port or rule', filter.text, text => change({ text })),
     segments('Result', filter.result, Object.entries(RESULTS).map(([value, { label }]) => [value, label]), result => change({ result })),
+    h('label', 'Last', select('seconds', filter.seconds, PERIODS, seconds => change({ seconds }))),
     h('label', 'Group by', select('groups', filter.groups, [['rule', 'rule'], ['host', 'host'], ['', 'nothing']], groups => change({ groups }))),
     h('label', 'Host', select('host', filter.host, [['', 'all'], ...state.cluster.members.map(({ name }) => /** @type {[string, string]} */ ([name, name]))], host => change({ host }))),
     button(filter.isPaused ? 'Resume' : 'Pause', () => change({ isPaused: !filter.isPaused })),

@@ -1,0 +1,89 @@
+//! Whether a change can lock anybody out, so that it should be tried first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::effects::narrowed_ssh::{self, SshServer};
+use appliance_analysis::tracer::Tracer;
+use appliance_planner::protect::SshSearch;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::protection::{SSH_PORT, Ssh};
+use appliance_resources::{AnyResource, Kind};
+
+/// The ways in which a change can cut off SSH or a client of the API, as sentences.
+pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Vec<String> {
+    let mut risks = Vec::new();
+    if !before.of_kind(Kind::ClusterAccess).eq(after.of_kind(Kind::ClusterAccess)) {
+        risks.push("it changes who can reach the ports of the cluster".to_owned());
+    }
+
+    // A host has found the ports of its first protection itself.
+    let earlier = settings(before);
+    let mut later = settings(after);
+    let mut members = BTreeMap::new();
+    for endpoint in after.of_kind(Kind::HostEndpoint) {
+        let AnyResource::HostEndpoint(endpoint) = endpoint else { continue };
+        let host = &endpoint.spec.node;
+        let search: &mut SshSearch = members.entry(host.clone()).or_default();
+
+        if earlier.get(host).is_none_or(|ssh| ssh.ports.is_empty()) {
+            search.found.extend(later.remove(host).into_iter().flat_map(|ssh| ssh.ports));
+        }
+    }
+
+    let hosts = first_names(narrowed_hosts(before, after, members, may_continue), NAMED_MAX);
+    if !hosts.is_empty() {
+        risks.push(format!("fewer clients can reach SSH on {hosts} afterwards"));
+    }
+    risks
+}
+
+/// Those of the `members` at which the change denies a client of SSH that was allowed.
+pub(crate) fn narrowed_hosts(
+    before: &Tracer,
+    after: &Tracer,
+    members: BTreeMap<String, SshSearch>,
+    may_continue: &dyn Fn() -> bool,
+) -> BTreeSet<String> {
+    // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
+    let mut servers = servers(before, after, members);
+    servers.retain(|_, server| server.depends_on_rules);
+
+    if servers.is_empty() {
+        BTreeSet::new()
+    } else {
+        narrowed_ssh::hosts(before, after, &servers, may_continue)
+    }
+}
+
+/// Only those `members` that were asked have found ports.
+fn servers(
+    before: &Tracer,
+    after: &Tracer,
+    members: BTreeMap<String, SshSearch>,
+) -> BTreeMap<String, SshServer> {
+    let (mut earlier, mut later) = (settings(before), settings(after));
+    let mut servers = BTreeMap::new();
+    for (host, search) in members {
+        let (earlier, later) =
+            (earlier.remove(&host).unwrap_or_default(), later.remove(&host).unwrap_or_default());
+        let mut ports: BTreeSet<u16> = search.found.into_iter().chain(earlier.ports).collect();
+        if ports.is_empty() {
+            ports.insert(SSH_PORT);
+        }
+        ports.extend(search.session);
+        let depends_on_rules = later.is_restricted() || !ports.is_subset(&later.ports);
+        servers.insert(host, SshServer { ports, depends_on_rules });
+    }
+    servers
+}
+
+fn settings(policy: &Tracer) -> BTreeMap<String, Ssh> {
+    let of_host = |object: &AnyResource| match object {
+        AnyResource::FelixConfiguration(own) => {
+            Some((own.metadata.name.strip_prefix(NODE_PREFIX)?.to_owned(), Ssh::of(own)))
+        }
+        _ => None,
+    };
+    policy.of_kind(Kind::FelixConfiguration).filter_map(of_host).collect()
+}

@@ -1,0 +1,243 @@
+//! The commands behind the buttons of the page.
+//!
+//! Each command is a `ctl` process of its own. So it has the checks of the terminal, and a confirmation has a new connection. The page
+//! sends the words of a command, and only those in [`COMMANDS`] and [`FLAGS`] pass.
+
+use std::ffi::OsString;
+use std::io;
+use std::process::{Output, Stdio};
+
+use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use super::changes::is_name;
+use crate::client::Client;
+use crate::client::api_path::object_path;
+use crate::error::ClientError;
+
+const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
+
+/// The commands of the page, each with the flags with which it makes its change at once and asks nothing.
+const COMMANDS: [(&str, &[&str]); 11] = [
+    ("allow", &[]),
+    ("deny", &[]),
+    ("port-forward", &[]),
+    ("masquerade", &[]),
+    ("block", &[]),
+    ("unblock", &[]),
+    ("label", &[]),
+    ("unprotect", &[]),
+    ("protect", &["--now"]),
+    ("undo", &["--now"]),
+    ("rollback", &["--now"]),
+];
+
+/// None of these names a file, a URL or another cluster, and none skips a check.
+const FLAGS: &str = "--from= --to= --on= --out-on= --at= --for= --comment= --limit= --instead-of= --reason= --list= --label= --allow= \
+    --ssh-from= --out --forward --no-limit --reject --no-reject --masquerade --remove --observe --restricted";
+
+/// The warnings of a change that can lock somebody out.
+const RISKS: [WarningReason; 3] =
+    [WarningReason::CutsOffOperator, WarningReason::NarrowsSsh, WarningReason::NotChecked];
+
+/// In the output of `--impact`, the messages of the command end here.
+const START_OF_IMPACT: &str = "Endpoints with other verdicts";
+
+/// Runs `ctl` with the connection of the page.
+pub(super) struct Actions {
+    /// The arguments with which `ctl` reaches the same node.
+    pub(super) connection: Vec<OsString>,
+}
+
+impl Actions {
+    /// The result of a button, in which `error` says why it has failed. `None` for another request.
+    pub(super) async fn act(
+        &self,
+        client: &Client,
+        action: &str,
+        body: &Value,
+    ) -> Option<Result<Value, ClientError>> {
+        let name = || body["name"].as_str().filter(|name| is_name(name));
+
+        let result = match action {
+            "preview" => self.preview(&command(body)?).await,
+            "run" => self.run(&command(body)?, body["trial"] == true).await,
+            "token" => self.text(&[&["token", "create", "--uses=1"], &words(body)?[..]].concat(), "").await,
+            "keep" => self.text(&["trial", "confirm", name()?], "").await,
+            "revert" => self.text(&["trial", "abort", name()?], "").await,
+            "enforce" => return self.enforce(client, name()?, body["namespace"].as_str()).await,
+            _ => return None,
+        };
+        Some(result.map_err(ClientError::Output))
+    }
+
+    /// What `--impact --json` prints, with the reasons for a trial in `needsTrial`.
+    async fn preview(&self, command: &[&str]) -> io::Result<Value> {
+        let mut result = self.json(&[command, &["--impact"]].concat()).await?;
+        let output = result["output"].as_str().unwrap_or_default();
+
+        result["output"] =
+            output.split(START_OF_IMPACT).next().unwrap_or_default().replace(" (dry run)\n", "\n").into();
+        result["needsTrial"] = reasons_for_trial(&result).into();
+        Ok(result)
+    }
+
+    /// The rules can have changed since the preview, so a change without a trial is checked again.
+    async fn run(&self, command: &[&str], on_trial: bool) -> io::Result<Value> {
+        let (_, direct) = COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
+        let yes: &[&str] = if command[0] == "protect" { &["--yes"] } else { &[] };
+        if on_trial {
+            return self.json(&[command, yes, &ON_TRIAL].concat()).await;
+        }
+
+        let preview = self.preview(command).await?;
+        if !preview["error"].is_null() || preview["needsTrial"] != json!([]) {
+            return Ok(preview);
+        }
+        self.json(&[command, yes, direct].concat()).await
+    }
+
+    async fn enforce(
+        &self,
+        client: &Client,
+        name: &str,
+        namespace: Option<&str>,
+    ) -> Option<Result<Value, ClientError>> {
+        let namespace = namespace.filter(|namespace| is_name(namespace)).map(str::to_owned);
+        let kind =
+            if namespace.is_some() { Kind::StagedNetworkPolicy } else { Kind::StagedGlobalNetworkPolicy };
+        let staged =
+            match client.get(&object_path(&ResourceKey { kind, namespace, name: name.to_owned() })).await {
+                Ok(staged) => AnyResource::from_value(staged, Unknown::Keep).ok()?,
+                Err(error) => return Some(Err(error)),
+            };
+
+        let reason = format!("enforce the staged policy {name}");
+        let arguments = [&["apply", "-f", "-", "--reason", &reason][..], &ON_TRIAL].concat();
+        Some(
+            self.text(&arguments, &staged.as_enforced()?.to_value().to_string())
+                .await
+                .map_err(ClientError::Output),
+        )
+    }
+
+    /// A mistake in the arguments ends `ctl` before it prints JSON.
+    async fn json(&self, arguments: &[&str]) -> io::Result<Value> {
+        let output = self.ctl(&[arguments, &["--json"]].concat(), "").await?;
+
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!({"error": text(&output.stderr)})))
+    }
+
+    async fn text(&self, arguments: &[&str], input: &str) -> io::Result<Value> {
+        let output = self.ctl(arguments, input).await?;
+
+        Ok(if output.status.success() {
+            json!({"output": text(&output.stdout)})
+        } else {
+            json!({"error": text(&output.stderr)})
+        })
+    }
+
+    async fn ctl(&self, arguments: &[&str], input: &str) -> io::Result<Output> {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("appliance").arg("ctl").args(&self.connection).args(arguments);
+
+        let mut process =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        if let Some(mut stdin) = process.stdin.take() {
+            stdin.write_all(input.as_bytes()).await?;
+        }
+        process.wait_with_output().await
+    }
+}
+
+/// The words of a request, if they begin with one of the [`COMMANDS`].
+fn command(body: &Value) -> Option<Vec<&str>> {
+    let words = words(body)?;
+    let is_known = COMMANDS.iter().any(|(name, _)| words.first() == Some(name));
+
+    // With a kind as its first word, `label` would change any object.
+    let names_kind =
+        words.first() == Some(&"label") && words.iter().filter(|word| !word.starts_with('-')).count() > 3;
+    (is_known && !names_kind).then_some(words)
+}
+
+/// The words of a request, if it has only known flags. A value follows its flag after `=`, so it cannot be taken for another one.
+fn words(body: &Value) -> Option<Vec<&str>> {
+    let words: Vec<&str> = body["words"].as_array()?.iter().map(Value::as_str).collect::<Option<_>>()?;
+    let is_known = |word: &&str| {
+        !word.starts_with('-') || FLAGS.split(' ').any(|flag| word.split_inclusive('=').next() == Some(flag))
+    };
+
+    words.iter().all(is_known).then_some(words)
+}
+
+/// The node names the risks for everybody, and the warnings those for the user of the page.
+fn reasons_for_trial(preview: &Value) -> Vec<String> {
+    if preview["changed"] != true {
+        return Vec::new();
+    }
+
+    let of_node = Vec::deserialize(&preview["impact"]["needsTrial"]);
+    let mut reasons = of_node
+        .unwrap_or_else(|_| vec!["the node is too old to tell whether it can lock anybody out".to_owned()]);
+
+    let warnings = Vec::<CommandWarning>::deserialize(&preview["warnings"]).unwrap_or_default();
+    if warnings.iter().any(|warning| RISKS.contains(&warning.reason)) {
+        reasons.push("it may lock you out, as the warning says".to_owned());
+    }
+    reasons
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passes(line: &str) -> bool {
+        command(&json!({"words": Vec::from_iter(line.split(' '))})).is_some()
+    }
+
+    #[test]
+    fn page_can_run_only_its_own_commands() {
+        for line in ["allow 80/tcp --from=role=web --comment=-f", "label db1 role --remove", "undo 7"] {
+            assert!(passes(line), "{line}");
+        }
+        for line in [
+            "",
+            "delete node db1",
+            "label gnp mine role=db",
+            "allow 80 -f /etc/shadow --list=x",
+            "block --list=x --url=https://example.org",
+            "allow 80 --server=x",
+            "allow 80 --skip-tests=x",
+            "allow 80 --comment",
+            "label gnp mine --remove role",
+            "protect --now",
+            "allow -- 80",
+        ] {
+            assert!(!passes(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn change_is_tried_unless_the_node_has_found_no_risk() {
+        let reasons = |mut preview: Value| {
+            preview["changed"] = true.into();
+            reasons_for_trial(&preview).len()
+        };
+        let warning = |reason: &str| json!({"impact": {"needsTrial": []}, "warnings": [{"reason": reason, "message": "x"}]});
+
+        assert_eq!(reasons(warning("OpensMore")), 0);
+        assert_eq!(reasons(warning("CutsOffOperator")), 1);
+        assert_eq!(reasons(json!({"impact": {"needsTrial": ["x"]}})), 1);
+        assert_eq!(reasons(json!({"impact": {}})), 1);
+    }
+}

@@ -1,0 +1,79 @@
+// The fields of the forms in the dialog, and the values that they complete.
+
+/** @import {Content} from './dom.js' */
+
+import { propose } from './commands.js';
+import { code, h } from './dom.js';
+import { commandLine } from './format.js';
+import { showDialog, state } from './frame.js';
+
+/** @typedef {Record<string, string>} Values The text of each field by its name. A checked box has `on`. */
+
+/**
+ * @typedef {{title: string, values?: Values, fields: (values: Values) => Content, words: (values: Values) => string[],
+ *   undo?: (values: Values) => string[], redrawnBy?: string}} Form
+ */
+
+/** The labels that hosts have, as `role=web`. */
+export const labelChoices = () => [...new Set([...state.labels.values()].flatMap(labels => [...labels].map(label => label.join('='))))].sort();
+
+/** What `--to` and `--at` take. */
+export const hostChoices = () => ['all', ...labelChoices(), ...state.members.keys()];
+
+/**
+ * @param {Values} values
+ * @param {string} name
+ * @param {string} label
+ * @param {{hint?: string, choices?: string[], required?: boolean}} [options]
+ */
+export function field(values, name, label, { hint, choices, required } = {}) {
+  const list = choices && `choices-${name}`;
+  const input = h('input.mono', { name, value: values[name] ?? '', placeholder: hint, list, required, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+
+  return [h('label', label, input), choices && h('datalist', { id: list }, choices.map(value => h('option', { value })))];
+}
+
+/** @type {(values: Values, name: string, label: string) => Content} */
+export const checkbox = (values, name, label) => h('label.check', h('input', { type: 'checkbox', name, checked: name in values }), label);
+
+/** @type {(values: Values, name: string, label: string, choices: [value: string, label: string][]) => Content} */
+export const menu = (values, name, label, choices) =>
+  h('label', label, h('select', { name }, choices.map(([value, text]) => h('option', { value, selected: value === values[name] }, text))));
+
+/**
+ * The flags for a field with a list. Blanks separate the values of a repeated flag, unless they stand beside a comma.
+ * @param {Values} values
+ * @param {string} name
+ */
+export const listFlags = (values, name) => (values[name] ?? '').replace(/\s*,\s*/g, ',').split(/\s+/).filter(Boolean).map(value => `--${name}=${value}`);
+
+/** @type {(values: Values, name: string) => string[]} */
+export const textFlag = (values, name) => (values[name]?.trim() ? [`--${name}=${values[name].trim()}`] : []);
+
+/** @type {(values: Values, name: string) => string[]} */
+export const switchFlag = (values, name) => (name in values ? [`--${name}`] : []);
+
+/** @param {HTMLFormElement} form */
+export const valuesOf = form => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
+
+/**
+ * Shows a form for one command. Its next step is the preview.
+ * @param {Form} form
+ */
+export function showForm(form) {
+  const { title, values = {}, fields, words, undo, redrawnBy } = form;
+  const command = h('p.remedy', code(commandLine(words(values))));
+  const element = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields(values), command));
+
+  element.oninput = event => {
+    const typed = valuesOf(element);
+    if (event.target instanceof HTMLSelectElement && event.target.name === redrawnBy) showForm({ ...form, values: typed });
+    else command.replaceChildren(code(commandLine(words(typed))));
+  };
+  element.onsubmit = event => {
+    event.preventDefault();
+    const typed = valuesOf(element);
+    propose({ title, words: words(typed), undo: undo?.(typed), back: () => showForm({ ...form, values: typed }) });
+  };
+  showDialog(title, element, h('button', { type: 'submit', form: 'form' }, 'Preview'));
+}

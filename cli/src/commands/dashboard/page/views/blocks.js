@@ -1,0 +1,98 @@
+// The blocked addresses and lists, and whether and why one address is blocked.
+
+/** @import {Page} from '../app.js' */
+/** @import {Block, Exposures} from '../rules.js' */
+
+import { orError, query } from '../api.js';
+import { proposeButton } from '../commands.js';
+import { address, code, h, icon, pages, row, sheet, table } from '../dom.js';
+import { blockAddress } from '../flows.js';
+import { many, number, shellWord, time } from '../format.js';
+import { valuesOf } from '../forms.js';
+import { state, writingButton } from '../frame.js';
+
+/** @typedef {{net: string, list?: string, owner?: string, expires?: string, change?: {revision: number, author: string, time: string, reason?: string}}} Cause */
+/** @typedef {{address: string, blocked: boolean, blocks: Cause[], notes?: string[]}} BlockedAddress */
+
+const PAGE = 100;
+
+let offset = 0;
+
+/**
+ * @param {string} [searched]
+ * @returns {Promise<Page>}
+ */
+export async function blocksView(searched = '') {
+  /** @type {Promise<Exposures>} */
+  const listed = query('exposures', { tiers: true });
+  const [{ blocks, moreBlocks }, found] = await Promise.all([listed, searched && explain(searched)]);
+  if (offset >= blocks.length) offset = 0;
+
+  const rows = blocks.slice(offset, offset + PAGE).map(blockRow);
+  const content = [
+    h('.title', h('h1', { tabindex: -1 }, 'Blocks'), writingButton('Block an address…', () => blockAddress(searched))),
+    h('p.dim', 'A block drops all packets from an address on all hosts, also those for SSH.'),
+    searchForm(searched),
+    h(
+      '.stack',
+      found,
+      sheet(
+        `${many(blocks.length + moreBlocks, 'block')} in force`,
+        moreBlocks > 0 && h('span.dim', `The list has the first ${number(blocks.length)}; the search finds all.`),
+        rows.length > 0 && table('.dense', 'Blocks', ['Blocked', 'Ends', ''], rows),
+        pages(offset, PAGE, blocks.length, value => ((offset = value), state.refresh())),
+      ),
+    ),
+  ];
+  return { content, command: searched ? `status ${shellWord(searched)}` : 'status -o wide' };
+}
+
+/** @param {string} searched */
+function searchForm(searched) {
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    const typed = valuesOf(/** @type {HTMLFormElement} */ (event.target)).address.trim();
+    location.hash = address(typed ? ['blocks', typed] : ['blocks']);
+  };
+
+  const input = h('input', { type: 'search', name: 'address', value: searched, placeholder: '203.0.113.7', 'aria-label': 'Address' });
+  return h('form.tools', { onsubmit }, input, h('button', 'Is it blocked?'));
+}
+
+/** @param {string} searched */
+async function explain(searched) {
+  /** @type {BlockedAddress | Error} */
+  const answer = await orError(query('exposures', { address: searched }));
+  if (answer instanceof Error) {
+    return sheet('No answer', null, h('p', /IP address syntax/.test(answer.message) ? `${searched} is not an IP address.` : answer.message));
+  }
+
+  const title = [icon(answer.blocked ? 'deny' : 'ok'), ` ${answer.address} is ${answer.blocked ? 'blocked' : 'not blocked'}`];
+  const block = !answer.blocked && writingButton('Block…', () => blockAddress(answer.address), answer.address);
+  return sheet(title, block, answer.blocks.length > 0 && table('.dense', 'Causes', ['Why', 'Ends', ''], answer.blocks.map(causeRow)), answer.notes?.map(note => h('p.dim', note)));
+}
+
+/** @param {Cause} cause */
+function causeRow({ net, list, owner, expires, change }) {
+  const what = list ? ['is in the list ', code(list)] : owner ? ['is banned by ', code(owner)] : 'has a block';
+  const origin = change ? `by ${change.author} in change ${change.revision}, ${time(new Date(change.time))}${change.reason ? `: ${change.reason}` : ''}` : 'on trial';
+
+  return row([code(net), ' ', what, h('.dim', origin)], end(expires), h('.do', unblockButton(list ?? net, Boolean(list))));
+}
+
+/** @param {Block} block */
+const blockRow = ({ name, list, entries, expires }) =>
+  row([list && 'the list ', code(name), entries > 1 && h('span.dim', ` ${many(entries, 'entry', 'entries')}`)], end(expires), h('.do', unblockButton(name, list)));
+
+/** @param {string} [expires] */
+const end = expires => (expires ? time(new Date(expires)) : 'never');
+
+/**
+ * @param {string} name
+ * @param {boolean} isList
+ */
+function unblockButton(name, isList) {
+  const what = isList ? `the list ${name}` : name;
+
+  return proposeButton('Unblock…', { title: `Unblock ${what}`, words: ['unblock', isList ? `--list=${name}` : name] }, what);
+}

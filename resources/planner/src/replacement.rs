@@ -1,0 +1,56 @@
+//! `--instead-of`: removes one rule and adds another in the same change, so that no packet meets both or neither.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::ResourceKey;
+use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec, RuleSpec};
+
+use crate::plan::{Operation, Plan};
+use crate::source::PlanError;
+
+/// The command that removes the rule which `spec` replaces.
+pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<CommandSpec, String> {
+    let rules = [&spec.allow, &spec.deny].into_iter().flatten().map(|rule| rule.remove);
+    let nat = [&spec.port_forward, &spec.masquerade].into_iter().flatten().map(|rule| rule.remove);
+    if spec.local || rules.chain(nat).next() != Some(false) {
+        return Err("--instead-of is only for a command that adds a rule to the cluster".to_owned());
+    }
+
+    let rule = |rule: &RuleSpec| RuleSpec {
+        remove: true,
+        for_seconds: None,
+        limit: None,
+        reject: None,
+        ..rule.clone()
+    };
+    let nat = |rule: &NatSpec| NatSpec { remove: true, for_seconds: None, ..rule.clone() };
+    Ok(CommandSpec {
+        allow: replaced.allow.as_ref().map(rule),
+        deny: replaced.deny.as_ref().map(rule),
+        port_forward: replaced.port_forward.as_ref().map(nat),
+        masquerade: replaced.masquerade.as_ref().map(nat),
+        ..CommandSpec::default()
+    })
+}
+
+/// Joins two plans for the same state. An object that both have stays as the new rule needs it.
+pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError> {
+    if !removal.steps.iter().any(|step| step.operation == Operation::Delete) {
+        return Err("nothing was changed, because the rule in --instead-of does not exist; `appliance ctl status` lists the rules".to_owned().into());
+    }
+
+    // A step that only reads must not keep an object, such as the forward that the new rule finds in its place.
+    let is_kept = |key: &ResourceKey| {
+        added.steps.iter().any(|step| step.key == *key && step.operation != Operation::Read)
+    };
+    let dropped =
+        BTreeSet::from_iter(removal.steps.iter().map(|step| &step.key).filter(|key| is_kept(key)).cloned());
+    removal.steps.retain(|step| !dropped.contains(&step.key));
+    added.steps.retain(|step| removal.steps.iter().all(|other| other.key != step.key));
+
+    if removal.is_change() {
+        added.messages.splice(..0, removal.messages);
+    }
+    added.steps.append(&mut removal.steps);
+    Ok(added)
+}

@@ -1,0 +1,242 @@
+// Manages a new cluster by clicks alone, with real packets after each step. The tests share the cluster, and run in this order.
+
+const assert = require('node:assert/strict');
+const { after, before, describe, it } = require('node:test');
+
+const { checkLooks, launch, open, setLook } = require('./browser.js');
+const { Cluster, HOSTS, eventually } = require('./cluster.js');
+
+let cluster, browser, page;
+
+const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
+const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click({ timeout: 60_000 });
+const go = (view, where = page) => where.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: view }).click();
+const dialog = () => page.getByRole('dialog');
+const tableRow = (table, name) => page.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
+const expectOpen = (from, to, port, isOpen) => eventually(`${from} to ${to}:${port} to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches(from, to, port)) === isOpen);
+
+/** Fills the open form, and asks for its preview. */
+async function preview(fields) {
+  for (const [label, text] of Object.entries(fields)) await dialog().getByLabel(label, { exact: true }).fill(text);
+  await click('Preview');
+}
+
+async function save(label = 'Save') {
+  await click(label, dialog());
+  await dialog().waitFor({ state: 'hidden', timeout: 60_000 });
+}
+
+describe('changes on the page', () => {
+  before(async () => {
+    [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
+    page = await open(browser, await cluster.dashboard());
+  });
+
+  after(async () => {
+    await browser?.close();
+    cluster?.stop();
+  });
+
+  it('lets a viewer change nothing', async () => {
+    const viewer = await open(browser, await cluster.dashboard('viewer'));
+    for (const view of ['Hosts', 'Rules', 'Blocks']) {
+      await go(view, viewer);
+      await viewer.getByRole('heading', { name: view, exact: true }).waitFor();
+      assert.ok((await viewer.locator('main button.writes').count()) > 0);
+      assert.equal(await viewer.locator('main button.writes:enabled').count(), 0, view);
+    }
+
+    // The node refuses what the disabled buttons would send.
+    const revision = () => cluster.ctl('export');
+    const before = revision();
+    const act = (action, body) => viewer.evaluate(async ([action, body]) => (await import('/commands.js')).act(action, body), [action, body]);
+    for (const line of ['protect db1', 'label db1 role=db', 'allow 5432/tcp --to=db1', 'block 203.0.113.9', 'port-forward 81 --to=:80 --at=db1']) {
+      for (const trial of [false, true]) assert.ok((await act('run', { words: line.split(' '), trial })).error, line);
+    }
+    assert.ok((await act('token', { words: [] })).error);
+    assert.equal(revision(), before);
+    await viewer.close();
+  });
+
+  it('protects and labels three hosts', async () => {
+    await page.getByRole('link', { name: 'Choose a host to protect' }).click();
+    await tableRow('Hosts', /db1 not protected 10\.0\.1\.21 .*443\/tcp/);
+
+    await click('Protect… db1');
+    await checkLooks('form of protect', page);
+    await preview({});
+    await sees(/Will be closed:.*5432\/tcp/);
+    await checkLooks('preview of protect', page);
+    assert.ok(await cluster.reaches('laptop', 'db1', 5432));
+    await save();
+    await expectOpen('laptop', 'db1', 5432, false);
+    assert.ok(await cluster.reaches('laptop', 'db1', 22));
+
+    await click('Labels… of db1');
+    await preview({ 'Add or change one label': 'role=db' });
+    await save();
+    for (const host of ['web1', 'web2']) {
+      await click(`Protect… ${host}`);
+      await preview({ Labels: 'role=web', 'Ports that stay open for everybody': 'https' });
+      await save();
+      await expectOpen('internet', host, 9100, false);
+      assert.ok(await cluster.reaches('internet', host, 443));
+    }
+    await tableRow('Hosts', /db1 protected 10\.0\.1\.21 role=db 22\/tcp /);
+  });
+
+  it('searches and sorts the hosts', async () => {
+    const names = async expected => eventually(expected, async () => (await page.locator('.fleet tbody td:first-child').allInnerTexts()).join() === expected);
+    await click('Address');
+    await names('web1,web2,db1');
+    await click('Address');
+    await names('db1,web2,web1');
+    await page.getByRole('searchbox').fill('role=web');
+    await names('web2,web1');
+    await page.getByRole('searchbox').fill('');
+  });
+
+  it('opens the database for the web servers', async () => {
+    await go('Rules');
+    await click('Add a rule…');
+    const choices = await dialog().locator('datalist option').evaluateAll(options => options.map(option => option.value));
+    for (const choice of ['postgresql', 'role=web', 'db1']) assert.ok(choices.includes(choice), choice);
+
+    await preview({ 'Port or service': 'postgrsql', From: 'role=web', To: 'role=db', Comment: "<b>the shop's orders</b>" });
+    await dialog().getByRole('alert').waitFor();
+    await click('Back');
+    await dialog().getByText('More options').click();
+    await checkLooks('form of a rule', page);
+    await preview({ 'Port or service': 'postgresql' });
+    await sees('appliance allow postgresql --from role=web --to role=db');
+    await sees(/^Opens 5432\/tcp on db1 from 10\.0\.1\.11/);
+    await save();
+
+    await expectOpen('web1', 'db1', 5432, true);
+    assert.equal(await cluster.reaches('laptop', 'db1', 5432), false);
+    await tableRow('Rules', /^allow 5432\/tcp --from role=web --to role=db <b>the shop's orders<\/b> 1 host root/);
+    const text = await page.locator('main').innerText();
+    assert.equal(text.match(/5432/g).length, 1);
+    assert.doesNotMatch(text, /order |Tier|allow-/);
+  });
+
+  it('changes a rule in one step, which one click undoes', async () => {
+    await click('Change… allow 5432/tcp --from role=web --to role=db');
+    await preview({ From: 'web2', Comment: '' });
+    await sees(/^Closes 5432\/tcp on db1 from 10\.0\.1\.11/);
+    await save();
+    await expectOpen('web1', 'db1', 5432, false);
+    assert.ok(await cluster.reaches('web2', 'db1', 5432));
+    await checkLooks('saved change', page);
+
+    await click('Undo');
+    await expectOpen('web1', 'db1', 5432, true);
+    assert.deepEqual(cluster.ctl('export').match(/allow 5432.*/g), ["allow 5432/tcp --from role=web --to role=db --comment '<b>the shop'\\''s orders</b>'"]);
+  });
+
+  it('adds, changes and removes a port forward with the keyboard', async () => {
+    await page.getByRole('button', { name: 'Add a rule…' }).press('Enter');
+    await page.keyboard.type('F');
+    for (const text of ['81/tcp', ':9100', 'web2']) {
+      await page.keyboard.press('Tab');
+      await page.keyboard.type(text);
+    }
+    await page.keyboard.press('Enter');
+    await dialog().getByRole('button', { name: 'Save' }).press('Enter');
+    await expectOpen('laptop', 'web2', 81, true);
+
+    await click('Change… port-forward 81/tcp --to :9100 --at web2');
+    await preview({ Target: ':9101' });
+    await save();
+    await expectOpen('laptop', 'web2', 81, false);
+
+    await click('Remove… port-forward 81/tcp --to :9101 --at web2');
+    await save();
+    assert.doesNotMatch(cluster.ctl('export'), /port-forward/);
+  });
+
+  it('blocks an address from its traffic, says why, and unblocks it', async () => {
+    await go('Traffic');
+    await page.getByRole('combobox', { name: 'Last' }).selectOption({ label: 'hour' });
+    await click('Block… 10.0.9.7');
+    await preview({ Reason: 'guesses passwords' });
+    await save();
+    await expectOpen('laptop', 'web1', 443, false);
+
+    await go('Blocks');
+    await page.getByRole('searchbox').fill('10.0.9.7');
+    await click('Is it blocked?');
+    await tableRow('Causes', /10\.0\.9\.7 has a block by root in change \d+.*guesses passwords/);
+    await click('Unblock… 10.0.9.7');
+    await save();
+    await expectOpen('laptop', 'web1', 443, true);
+    await sees('10.0.9.7 is not blocked');
+
+    await click('Block an address…');
+    await preview({ 'Address or network': HOSTS.web2 });
+    await dialog().getByRole('alert').waitFor();
+    await click('Cancel');
+  });
+
+  it('removes a rule, and finds that change in the history', async () => {
+    await go('Rules');
+    await click('Remove… allow 443/tcp --to web2');
+    await sees(/^Closes 443\/tcp on web2/);
+    await save();
+    await expectOpen('internet', 'web2', 443, false);
+
+    await go('Changes');
+    await page.getByRole('searchbox').fill('PASSWORDS');
+    await eventually('one change', async () => (await page.locator('.pick a').allInnerTexts()).map(text => text.split('\n')[0]).join() === 'block 10.0.9.7');
+  });
+
+  it('tries a change that narrows SSH, and says beforehand how to keep it', async () => {
+    cluster.ctl('protect db1 --yes --ssh-from 10.0.2.0/24');
+    cluster.ctl('allow ssh --from role=web --to db1 --wait');
+    await go('Rules');
+    await click('Remove… allow 22/tcp --from role=web --to db1');
+    await sees('fewer clients can reach SSH on db1');
+    await sees('sudo appliance trial confirm', dialog());
+    await checkLooks('preview of a trial', page);
+    await save('Start the trial');
+    await expectOpen('web1', 'db1', 22, false);
+    await sees(/^sudo appliance trial confirm t-/);
+    await click('Revert now');
+    await expectOpen('web1', 'db1', 22, true);
+
+    // A label can do the same.
+    await setLook(page, { width: 1280, colorScheme: 'light' });
+    await go('Hosts');
+    await click('Labels… of web2');
+    await click('Remove… role=web');
+    await sees('fewer clients can reach SSH on db1');
+    await click('Cancel');
+  });
+
+  it('gives the command for a new host', async () => {
+    await click('Add a host…');
+    await dialog().getByLabel(/^Restricted/).check();
+    await click('Get the command');
+    await sees(/appliance join 10\.0\.1\.11:6443 --token at1\./);
+    await click('Close');
+    assert.match(cluster.ctl('token list -o json'), /"restricted": true/);
+  });
+
+  it('tries each change if the cluster requires that, and keeps it from another machine', async () => {
+    cluster.ctl('apply -f -', { input: JSON.stringify({ apiVersion: 'appliance/v1', kind: 'SafetySettings', metadata: { name: 'default' }, spec: { requireTrial: true } }) });
+    assert.deepEqual(page.problems, []);
+    page = await open(browser, await cluster.dashboard('admin'));
+
+    await go('Rules');
+    await click('Add a rule…');
+    await preview({ 'Port or service': '7300/tcp', To: 'db1' });
+    await sees('the settings of this cluster require a trial');
+    assert.equal(await dialog().getByText('trial confirm').count(), 0);
+    await save('Start the trial');
+    await click('Keep…');
+    await click('Keep');
+    await eventually('the stored rule', () => cluster.ctl('export').includes('allow 7300/tcp --to db1'));
+    assert.ok(await cluster.reaches('laptop', 'db1', 7300));
+    assert.deepEqual(page.problems, []);
+  });
+});
