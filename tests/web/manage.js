@@ -10,10 +10,16 @@ let cluster, browser, page;
 
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
 const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click({ timeout: 60_000 });
-const go = (view, where = page) => where.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: view }).click();
 const dialog = () => page.getByRole('dialog');
 const tableRow = (table, name) => page.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
 const expectOpen = (from, to, port, isOpen) => eventually(`${from} to ${to}:${port} to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches(from, to, port)) === isOpen);
+
+/** Waits for the view, because the one before it can have fields with the same names. */
+async function go(view, where = page) {
+  const link = where.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: view });
+  await link.click();
+  await link.and(where.locator('[aria-current]')).waitFor({ timeout: 60_000 });
+}
 
 /** Fills the open form, and asks for its preview. */
 async function preview(fields) {

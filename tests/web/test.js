@@ -158,9 +158,9 @@ describe('the page', () => {
     await allow(page).click();
     await sees('Opens 5432/tcp on db1 from 10.0.9.7');
     await button('Save').click();
-    await eventually('the laptop to reach the database', () => cluster.reaches('laptop', 'db1', 5432));
-    assert.equal(await cluster.reaches('backup', 'db1', 5432), false);
     await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);
+    assert.ok(await cluster.reaches('laptop', 'db1', 5432));
+    assert.equal(await cluster.reaches('backup', 'db1', 5432), false);
     assert.equal(await allow(page).count(), 0);
     await button('Undo').click();
     await eventually('the laptop to be denied', async () => !(await cluster.reaches('laptop', 'db1', 5432)));
@@ -324,7 +324,7 @@ describe('the page', () => {
       await large.getByLabel('Group by').selectOption({ label: key });
       await tableRow('The map as a table', key === 'each host' ? /^z\d+ / : new RegExp(`^${key}=`), large);
       const [edges, groups] = await Promise.all(['.edge', '.group'].map(part => large.locator(`.map ${part}`).count()));
-      assert.ok(edges >= 10 && edges <= 24 && groups <= 20, `${key}: ${edges} edges, ${groups} groups`);
+      assert.ok(edges >= groups / 2 && edges <= 24 && groups > 2 && groups <= 10, `${key}: ${edges} edges, ${groups} groups`);
       await sees(new RegExp(`The picture has ${edges} of [\\d,]+ lines`), large);
     }
     await sees('3,000 less important flows', large);

@@ -65,27 +65,30 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
     }
 }
 
+/// The large futures are boxed, because an unoptimised build gives each arm its own space on the stack.
 async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
-        Command::Protect(args) => firewall::protect::protect(&args, env).await,
-        Command::Unprotect(args) => firewall::protect::unprotect(&args, env).await,
+        Command::Protect(args) => Box::pin(firewall::protect::protect(&args, env)).await,
+        Command::Unprotect(args) => Box::pin(firewall::protect::unprotect(&args, env)).await,
         Command::Import(args) => Box::pin(firewall::import::run(&args, env)).await,
         Command::Allow(args) => {
-            firewall::rule::allow(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+            Box::pin(firewall::rule::allow(&args, replaced(args.rule.instead_of.as_deref(), env)?, env)).await
         }
         Command::Deny(args) => {
-            firewall::rule::deny(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+            Box::pin(firewall::rule::deny(&args, replaced(args.rule.instead_of.as_deref(), env)?, env)).await
         }
         Command::PortForward(args) => {
-            firewall::nat::port_forward(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+            Box::pin(firewall::nat::port_forward(&args, replaced(args.rule.instead_of.as_deref(), env)?, env))
+                .await
         }
         Command::Masquerade(args) => {
-            firewall::nat::masquerade(&args, replaced(args.rule.instead_of.as_deref(), env)?, env).await
+            Box::pin(firewall::nat::masquerade(&args, replaced(args.rule.instead_of.as_deref(), env)?, env))
+                .await
         }
-        Command::Block(args) => firewall::block::block(&args, env).await,
-        Command::Unblock(args) => firewall::block::unblock(&args, env).await,
-        Command::NeverBlock(args) => firewall::list::never_block(&args, env).await,
-        Command::Refresh(args) => firewall::list::refresh(&args, env).await,
+        Command::Block(args) => Box::pin(firewall::block::block(&args, env)).await,
+        Command::Unblock(args) => Box::pin(firewall::block::unblock(&args, env)).await,
+        Command::NeverBlock(args) => Box::pin(firewall::list::never_block(&args, env)).await,
+        Command::Refresh(args) => Box::pin(firewall::list::refresh(&args, env)).await,
         Command::Status(args) => firewall::status::run(&args, env).await,
         Command::Services(args) => firewall::services::run(&args, env),
         Command::Export => firewall::rules_file::export(env).await,
@@ -93,7 +96,7 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Report(args) => firewall::report::run(&args, env).await,
         Command::Drops(args) => firewall::flows::drops(&args.filter, env).await,
         Command::Flows(args) => firewall::flows::flows(&args.filter, env).await,
-        Command::Suggest(args) => firewall::suggest::run(&args, env).await,
+        Command::Suggest(args) => Box::pin(firewall::suggest::run(&args, env)).await,
         Command::Unused(args) => firewall::unused::run(&args, env).await,
         Command::Dashboard(args) => dashboard::run(&args, env).await,
         Command::Create(args) => {
@@ -124,12 +127,12 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Delete(args) => delete::run(&args, env).await,
         Command::Get(args) => get::run(&args, env).await,
         Command::Patch(args) => patch::run(&args, env).await,
-        Command::Label(args) => label::run(&args, env).await,
+        Command::Label(args) => Box::pin(label::run(&args, env)).await,
         Command::Edit(args) => edit::run(&args, env).await,
         Command::Diff(args) => diff::run(&args, env).await,
         Command::History(args) => history::run(&args, env).await,
         Command::Blame(args) => blame::run(&args, env).await,
-        Command::Rollback(args) => rollback::run(&args, env).await,
+        Command::Rollback(args) => Box::pin(rollback::run(&args, env)).await,
         Command::Undo(args) => Box::pin(rollback::undo(&args, env)).await,
         Command::Trial(verb) => trial::run(verb, env).await,
         Command::Describe(args) => describe::run(&args, env).await,

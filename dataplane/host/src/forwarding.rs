@@ -44,6 +44,11 @@ pub fn is_on_for_ipv6() -> bool {
     number("ipv6", "all", "forwarding") != 0
 }
 
+/// Whether the module br_netfilter sends bridged IPv4 packets through the hooks for routed ones.
+pub fn filters_bridges() -> bool {
+    fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables").is_ok_and(|text| text.trim() != "0")
+}
+
 /// The setting of one interface. Once `ip_forward` is set, each flag belongs to whoever has set it.
 pub fn of(interface: &str) -> Forwarding {
     if number("ipv4", interface, "forwarding") == 0 {

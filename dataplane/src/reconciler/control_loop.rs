@@ -361,7 +361,7 @@ impl<N: Nft> ControlLoop<N> {
     }
 
     /// Adjusts the host to the NAT in the table, which the kernel must have.
-    pub(super) fn support_nat(&mut self) -> Result<(), NftError> {
+    pub(super) fn sync_forwarding_and_conntrack(&mut self) -> Result<(), NftError> {
         let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return Ok(()) };
 
         let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
@@ -412,7 +412,7 @@ impl<N: Nft> ControlLoop<N> {
         {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) {
-            match self.support_nat() {
+            match self.sync_forwarding_and_conntrack() {
                 Err(error) => self.on_failed(&error),
                 Ok(()) if self.reporter.revision() != self.revision => self.reporter.unchanged(self.revision),
                 Ok(()) => {}

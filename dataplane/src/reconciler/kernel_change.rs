@@ -69,7 +69,7 @@ impl<N: Nft> ControlLoop<N> {
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
         self.live_trace.after_change(&mut self.enforcer).await?;
-        self.support_nat()
+        self.sync_forwarding_and_conntrack()
     }
 
     /// Whether the kernel accepts the policy without the chains of the learner.

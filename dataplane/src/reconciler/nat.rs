@@ -22,7 +22,7 @@ use crate::rule_renderer::nat::Guard;
 pub(super) struct NatHost {
     interfaces: Interfaces,
     /// Whether no interface has our tag. Then a host without NAT needs no further look at its settings.
-    is_untouched: bool,
+    has_no_tag: bool,
     /// The NAT that the conntrack entries were last compared with.
     compared: Vec<Nat>,
 }
@@ -35,11 +35,11 @@ impl NatHost {
     /// The guard that the table needs for this NAT, which includes that of a trial.
     pub(super) fn guard(&mut self, all: &[&Nat]) -> Option<Guard> {
         let is_needed = all.iter().any(|nat| nat.needs_forwarding(Family::V4));
-        if self.is_untouched && !is_needed {
+        if self.has_no_tag && !is_needed {
             return None;
         }
-        self.is_untouched = !is_needed && !self.interfaces.keys().any(|name| forwarding::is_tagged(name));
-        if self.is_untouched || forwarding::is_global() {
+        self.has_no_tag = !is_needed && !self.interfaces.keys().any(|name| forwarding::is_tagged(name));
+        if self.has_no_tag || forwarding::is_global() {
             return None;
         }
 
@@ -47,7 +47,7 @@ impl NatHost {
         for (name, interface) in &self.interfaces {
             if forwarding::of(name) == Forwarding::On {
                 guard.forwarding.insert(name.clone());
-            } else if interface.kind == "bridge" {
+            } else if interface.kind == "bridge" && forwarding::filters_bridges() {
                 guard.bridges.insert(name.clone());
             }
         }
@@ -56,7 +56,7 @@ impl NatHost {
 
     /// Switches the forwarding of each interface on or off. The kernel must have the table with this guard.
     pub(super) fn switch_forwarding(&self, all: &[&Nat], guard: Option<&Guard>) -> io::Result<()> {
-        if self.is_untouched {
+        if self.has_no_tag {
             return Ok(());
         }
 

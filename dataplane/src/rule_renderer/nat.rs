@@ -51,7 +51,8 @@ const LOOPBACK_NETS: [IpNet; 2] = [
 pub struct Guard {
     /// The interfaces that forward because the administrator wants that.
     pub(crate) forwarding: BTreeSet<String>,
-    /// With the module br_netfilter, the packets between the ports of a bridge meet the hook for forwarded ones.
+    /// With the module br_netfilter, the packets between the ports of a bridge meet the hook for forwarded ones. No rule can tell them
+    /// from packets that are routed back to the same bridge, so this is empty without that module.
     pub(crate) bridges: BTreeSet<String>,
 }
 
@@ -71,12 +72,12 @@ pub(super) fn render(table: &mut Table<'_>) {
         translate_sources(table, &forwards, &to_targets, &masqueraded);
     }
     if forwards_packets || table.options.guard.is_some() {
-        check_forwarded(table, &to_targets, &masqueraded);
+        add_forward_chain(table, &to_targets, &masqueraded);
     }
 }
 
 fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
-    let mut rules = Vec::from_iter(kept_ports(table));
+    let mut rules = reserved_ports(table);
     rules.extend(by_port(table, forwards, 0..=u16::MAX));
     add_chain(table, PORTS, None, rules);
 
@@ -93,21 +94,29 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
     add_chain(table, "nat-output", Some(Hook::nat(HookPoint::Output, DESTINATION_PRIORITY)), rules);
 }
 
-/// The command refuses a forward for these ports, but a label or another SSH port can bring the two together later.
-fn kept_ports(table: &Table<'_>) -> Option<Rule> {
-    let mut ports = table.options.always_open.inbound.clone();
-    if table.structure.protected.is_some() {
-        let failsafes = table.structure.settings.failsafe_inbound.iter();
-        ports.extend(failsafes.filter(|open| open.protocol == TCP).map(|open| open.port));
-    }
-    if ports.is_empty() {
-        return None;
+/// The command refuses a forward for the ports of SSH and the cluster, but a host can get one later, through a label or a new SSH port.
+///
+/// A failsafe port is reserved only for its own clients. The forward allows the port for its clients too, so these must be translated,
+/// or they would reach the SSH server in spite of `--ssh-from`.
+fn reserved_ports(table: &Table<'_>) -> Vec<Rule> {
+    let reserve = |port: u16, mut clients: Vec<Expr>| {
+        clients.extend([protocol(TCP), destination_ports(&(port..=port))]);
+        with("SSH and the cluster", &clients, Expr::accept())
+    };
+    let mut rules =
+        Vec::from_iter(table.options.always_open.inbound.iter().map(|port| reserve(*port, Vec::new())));
+    if table.structure.protected.is_none() {
+        return rules;
     }
 
-    let ports = ports.into_iter().map(|port| PortRange { min: port, max: port }).collect();
-    let exprs =
-        vec![protocol(TCP), Expr::Port { side: Side::Destination, op: Op::Eq, ports }, Expr::accept()];
-    Some(Rule::new("SSH and the cluster", exprs))
+    for open in table.structure.settings.failsafe_inbound.iter().filter(|open| open.protocol == TCP) {
+        let mut clients =
+            Vec::from_iter(open.interface.iter().map(|pattern| Expr::interfaces(Side::Source, pattern)));
+        clients.extend(open.net.into_iter().flat_map(source_in));
+
+        rules.push(reserve(open.port, clients));
+    }
+    rules
 }
 
 /// The rules for the forwards that have some of these ports. Adds the chains to which the rules lead.
@@ -231,8 +240,9 @@ fn translate_sources(
     add_chain(table, TO_TARGET, None, rules);
 }
 
-/// A tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. So the MSS is clamped.
-fn check_forwarded(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Vec<Expr>)]) {
+/// Clamps the MSS, because a tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. With a
+/// [`Guard`], the chain also drops the IPv4 packets that no NAT rule needs.
+fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Vec<Expr>)]) {
     let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
 
     if let Some(guard) = &table.options.guard {
@@ -269,16 +279,21 @@ fn clients(nat: &Nat) -> Vec<Vec<Expr>> {
 
     let mut alternatives = Vec::new();
     for net in Family::ALL.into_iter().flat_map(|family| nat.clients(family)) {
-        let mut matches = vec![Expr::NfProto(Family::of(&net))];
-        if net.prefix_len() > 0 {
-            matches.push(Expr::Address { side: Side::Source, op: Op::Eq, net });
-        }
+        let mut matches = source_in(net);
         matches.extend(lifetime.iter().flatten().cloned());
 
         alternatives
             .extend(interfaces.iter().map(|interface| interface.iter().chain(&matches).cloned().collect()));
     }
     alternatives
+}
+
+fn source_in(net: IpNet) -> Vec<Expr> {
+    let mut matches = vec![Expr::NfProto(Family::of(&net))];
+    if net.prefix_len() > 0 {
+        matches.push(Expr::Address { side: Side::Source, op: Op::Eq, net });
+    }
+    matches
 }
 
 /// `Table::add_chain` would report the dropped packets as denied by the policy.

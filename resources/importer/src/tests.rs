@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use appliance_planner::text::rule_arguments;
+use appliance_planner::text::{nat_arguments, rule_arguments};
 use expect_test::expect;
 
 use crate::{Host, System, read_file, translate};
@@ -42,6 +42,8 @@ fn import(files: &[(&str, &str)], skipped: &str) -> Result<String, String> {
     lines.extend(import.batch.block.iter().map(|block| format!("block {}", block.addresses.join(","))));
     lines.extend(import.batch.deny.iter().map(|rule| rule_arguments("deny", rule).join(" ")));
     lines.extend(import.batch.allow.iter().map(|rule| rule_arguments("allow", rule).join(" ")));
+    lines.extend(import.batch.port_forward.iter().map(|rule| nat_arguments("port-forward", rule).join(" ")));
+    lines.extend(import.batch.masquerade.iter().map(|rule| nat_arguments("masquerade", rule).join(" ")));
     lines.extend(
         import
             .batch
@@ -65,13 +67,13 @@ fn usual_rules_become_commands_however_the_file_is_saved() {
     let clean = import(&[("rules.v4", RULES)], "").unwrap();
     expect![[r#"
         ssh from 192.0.2.0/25,::/0
-        allow 8443/tcp --on eth0 --from 0.0.0.0/0 --to h --comment published
         allow 9100/tcp --from 192.0.2.0/25 --to h
         allow 80/tcp --from 0.0.0.0/0 --to h --comment the shop
         allow 443/tcp --from 0.0.0.0/0 --to h --comment the shop
         allow 53/udp --on wg* --from 0.0.0.0/0 --to h --limit 5/1s
         allow any --from ::/0 --to h
-        allow any --forward --from ::/0 --at h"#]]
+        allow any --forward --from ::/0 --at h
+        port-forward 8443/tcp --to 10.0.1.2:443 --on eth0 --at h"#]]
     .assert_eq(&clean);
     for text in [
         RULES.replace('\n', " \r\n"),
@@ -153,6 +155,19 @@ fn rules_of_programs_stay_with_them_and_open_nothing() {
 }
 
 #[test]
+fn masquerading_for_everybody_makes_no_relay_of_a_host_that_does_not_forward() {
+    let is_converted = |clients: &str| {
+        let text = format!(
+            "*filter\n:INPUT DROP\nCOMMIT\n*nat\n-A POSTROUTING {clients} -o eth0 -j MASQUERADE\nCOMMIT\n"
+        );
+        import(&[("rules.v4", &text)], "").unwrap().contains("masquerade")
+    };
+
+    assert!(is_converted("-s 10.8.0.0/24"));
+    assert!(!is_converted(""));
+}
+
+#[test]
 fn rules_for_too_many_commands_stay_ordered() {
     let rules: String =
         (1..=6_000).map(|port| format!("-A INPUT -p udp --dport {port} -j ACCEPT\n")).collect();
@@ -164,7 +179,10 @@ fn published_port_does_not_open_its_target_to_denied_clients() {
     let rules = "-A FORWARD -s 192.0.2.0/24 -j DROP\n-A FORWARD -j ACCEPT\nCOMMIT
         *nat\n-A PREROUTING -p tcp --dport 81 -j DNAT --to 10.0.1.2:80\nCOMMIT\n*filter";
     let result = of_rules(rules, "").unwrap();
-    assert!(result.contains("deny 81/tcp --from 192.0.2.0/24") && !result.contains("10.0.1.2"), "{result}");
+    let opens_target = |line: &str| line.starts_with("allow") && line.contains("10.0.1.2");
+
+    assert!(result.contains("deny 81/tcp --from 192.0.2.0/24"), "{result}");
+    assert!(!result.lines().any(opens_target), "{result}");
 }
 
 #[test]
@@ -242,7 +260,9 @@ fn placeholder_is_a_syntax_error_that_cannot_be_skipped() {
 #[test]
 fn zone_keeps_ssh_everywhere_and_needs_no_order() {
     let zone = |name: &str, ports: &str| {
-        format!(":{name} -\n-A {name} -p tcp -m multiport --dports {ports} -j ACCEPT\n-A {name} -j DROP\n")
+        format!(
+            ":{name} -\n-A {name} -p icmp -j ACCEPT\n-A {name} -p tcp -m multiport --dports {ports} -j ACCEPT\n-A {name} -j DROP\n"
+        )
     };
     let dispatch = "-A INPUT -i eth0 -g public\n-A INPUT -i eth1 -g inner\n-A INPUT -i wg0 -j ACCEPT\n-A INPUT -g public";
     let of_zones = |inner: &str| {

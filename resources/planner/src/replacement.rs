@@ -39,7 +39,7 @@ pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError
         return Err("nothing was changed, because the rule in --instead-of does not exist; `appliance ctl status` lists the rules".to_owned().into());
     }
 
-    // A step that only reads must not keep an object, such as the forward that the new rule finds in its place.
+    // If the new plan writes or keeps an object, its deletion is dropped. A read does not prevent the deletion.
     let is_kept = |key: &ResourceKey| {
         added.steps.iter().any(|step| step.key == *key && step.operation != Operation::Read)
     };
@@ -50,6 +50,7 @@ pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError
 
     if removal.is_change() {
         added.messages.splice(..0, removal.messages);
+        removal.warnings.into_iter().for_each(|warning| added.warn(warning.reason, warning.message));
     }
     added.steps.append(&mut removal.steps);
     Ok(added)

@@ -101,12 +101,15 @@ impl Request {
         if let Request::Replacement { added, .. } = self { added } else { self }
     }
 
-    fn instead_of(self, spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+    fn instead_of(mut self, spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
         let Some(replaced) = &spec.instead_of else { return Ok(self) };
         let removal = replacement::removal(spec, replaced)?;
 
         let removed =
             Request::for_cluster(&removal, defaults).map_err(|why| format!("--instead-of: {why}"))?;
+        if let (Request::Rules(added), Request::Rules(removed)) = (&mut self, &removed) {
+            added.replaced = removed.ids()?.iter().map(RuleId::key).collect();
+        }
         Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
     }
 
@@ -341,6 +344,7 @@ impl Defaults<'_> {
             option,
             end,
             list,
+            replaced: Vec::new(),
             own_host: None,
             with_local_rules: Default::default(),
             removes: spec.remove,

@@ -1,7 +1,8 @@
 //! Our own NAT in the network of a host. A host reports only the NAT of other programs, because ours follows from the policy.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
+
+use ipnet::IpNet;
 
 use super::host::HostNetwork;
 use crate::address::Family;
@@ -18,15 +19,41 @@ pub const OWN_NAT_TABLE: &str = "inet appliance";
 pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding=1, and net.ipv6.conf.INTERFACE.accept_ra=2 for each interface \
     that gets its address or route from a router";
 
+/// A TCP port of SSH or of the cluster, which no forward takes from these clients.
+pub struct ReservedPort {
+    /// The port.
+    pub port: u16,
+    /// The network of the clients. `None` for all.
+    pub net: Option<IpNet>,
+    /// The pattern of their interface. `None` for all.
+    pub interface: Option<String>,
+}
+
+impl ReservedPort {
+    fn conditions(&self) -> Vec<NatCondition> {
+        let mut conditions =
+            vec![NatCondition::Protocols(vec![TCP]), NatCondition::Ports(vec![(self.port, self.port)])];
+        conditions.extend(self.net.map(|net| NatCondition::Source(vec![net])));
+        conditions.extend(self.interface.clone().map(NatCondition::Interface));
+        conditions
+    }
+}
+
 impl HostNetwork {
-    /// The same network with this NAT, whose rules come before those of other programs. No forward takes the TCP ports in `kept`.
+    /// The same network with this NAT, whose rules come before those of other programs.
     #[must_use]
-    pub fn with_own_nat(&self, all: Vec<Nat>, kept: &BTreeSet<u16>) -> HostNetwork {
-        let own = all.iter().flat_map(|nat| nat.forward().map(|forward| self.rules_of(nat, forward, kept)));
+    pub fn with_own_nat(&self, all: Vec<Nat>, reserved: &[ReservedPort]) -> HostNetwork {
+        let own =
+            all.iter().flat_map(|nat| nat.forward().map(|forward| self.rules_of(nat, forward, reserved)));
         let others = self.nat.iter().filter(|rule| rule.table != OWN_NAT_TABLE).cloned();
         let nat = own.flatten().chain(others).collect();
 
         HostNetwork { nat, own_nat: all, ..self.clone() }
+    }
+
+    /// The interface at which the packets for the target of a forward leave. `None` without a route.
+    pub fn interface_to(&self, target: IpAddr) -> Option<&str> {
+        self.leaving(None, target, target).first().copied()
     }
 
     /// Whether the kernel forwards this packet. If the host does not forward IPv4 by itself, it does so only for our NAT.
@@ -57,9 +84,8 @@ impl HostNetwork {
     /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs
     /// IPv6 only if that interface has a private IPv6 address.
     pub fn lacks_ipv6_forwarding(&self, nat: &Nat) -> bool {
-        let has_client = |(name, net): (&str, ipnet::IpNet)| {
-            net.addr().is_ipv6() && nat.has_client(Some(name), net.addr())
-        };
+        let has_client =
+            |(name, net): (&str, IpNet)| net.addr().is_ipv6() && nat.has_client(Some(name), net.addr());
         let is_meant = nat.forward().is_some() || !nat.from.is_empty() || self.links().any(has_client);
 
         !self.forwards_ipv6 && nat.needs_forwarding(Family::V6) && is_meant
@@ -87,7 +113,7 @@ impl HostNetwork {
     }
 
     /// One rule for each arriving interface.
-    fn rules_of(&self, nat: &Nat, forward: &PortForward, kept: &BTreeSet<u16>) -> Vec<NatRule> {
+    fn rules_of(&self, nat: &Nat, forward: &PortForward, reserved: &[ReservedPort]) -> Vec<NatRule> {
         let mut conditions = vec![
             NatCondition::Local,
             NatCondition::Protocols(forward.protocols.clone()),
@@ -98,15 +124,11 @@ impl HostNetwork {
             conditions.push(NatCondition::Source(nat.from.clone()));
         }
 
-        let kept = kept.iter().filter(|port| forward.has_port(TCP, **port));
-        let unless =
-            Vec::from_iter(kept.map(|port| {
-                vec![NatCondition::Protocols(vec![TCP]), NatCondition::Ports(vec![(*port, *port)])]
-            }));
+        let reserved = reserved.iter().filter(|reserved| forward.has_port(TCP, reserved.port));
+        let unless = Vec::from_iter(reserved.map(ReservedPort::conditions));
 
         let remote = forward.address.filter(|to| !self.is_own(*to));
-        let interface =
-            remote.map(|to| self.leaving(None, to, to).first().copied().unwrap_or(ANY).to_owned());
+        let interface = remote.map(|to| self.interface_to(to).unwrap_or(ANY).to_owned());
         let target = Some(NatTarget { address: forward.address, port: forward.port, interface });
 
         let rule = NatRule { table: OWN_NAT_TABLE.to_owned(), conditions, unless, target };

@@ -20,7 +20,7 @@ mod rules;
 mod rules_file;
 mod safe_changes;
 mod saved_blocks;
-mod ssh_search;
+pub(crate) mod ssh_search;
 mod ssh_sessions;
 
 use appliance_tests::ctl::CommandOutput;

@@ -14,7 +14,7 @@ use super::fleet::cluster;
 use super::{assert_has, change, ctl};
 
 /// Restarts a node with this text as its `sshd_config`.
-pub(super) fn configure_sshd(node: &mut Node, text: &str) -> TempDir {
+pub(crate) fn configure_sshd(node: &mut Node, text: &str) -> TempDir {
     let etc = tempfile::tempdir().expect("a directory");
     fs::create_dir(etc.path().join("ssh")).expect("a directory");
     fs::write(etc.path().join("ssh/sshd_config"), text).expect("written");

@@ -1,10 +1,11 @@
 //! NAT with the other features: trials, the history, the rules file, the views, denials and blocks.
 
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::packets::tcp;
+use appliance_tests::packets::{Listeners, tcp};
 
 use super::{Gateway, INNER};
 use crate::firewall::assert_has;
+use crate::firewall::ssh_search::configure_sshd;
 
 const FORWARD: &str = "port-forward 8080/tcp --to 198.51.100.2:443";
 
@@ -131,4 +132,44 @@ fn no_forward_takes_ssh_or_the_cluster() {
     gateway.change(&format!("port-forward 8055/tcp --to {INNER}:80"));
     gateway.change("protect --yes --ssh-port 22,8055");
     assert!(tcp(&gateway.p0.namespace, gateway.outside(), 8055));
+
+    // The forward allows its port, which must not open an SSH server that is only for some clients.
+    for (clients, is_client) in [
+        (format!("--ssh-from {}", gateway.p0.ipv4), true),
+        ("--ssh-from 192.0.2.77".to_owned(), false),
+        ("--ssh-from any --ssh-on eth1".to_owned(), false),
+    ] {
+        gateway.change(&format!("protect --yes --ssh-port 22,8055 {clients}"));
+        assert_eq!(tcp(&gateway.p0.namespace, gateway.outside(), 8055), is_client, "{clients}");
+
+        let trace = gateway.ctl(&format!("trace {} {}:8055", gateway.p0.ipv4, gateway.outside()));
+        assert_eq!(trace.out.contains(INNER), !is_client, "{clients}: {}", trace.out);
+    }
+}
+
+#[test]
+fn forward_for_all_hosts_or_a_label_spares_an_ssh_server_on_any_port() {
+    let mut gateway = Gateway::new();
+    let _server = Listeners::new(&gateway.r1.namespace, &[2222]);
+    let _settings = configure_sshd(&mut gateway.0.node, "Port 2222");
+    assert_has(&gateway.ctl("label h1 role=gateway").success(), &["h1"]);
+
+    for at in ["all", "role=gateway"] {
+        let refusal =
+            |port: u16| gateway.ctl(&format!("port-forward {port}/tcp --to {INNER} --at {at}")).failure();
+        assert_has(&refusal(2222), &["the SSH server of h1"]);
+        assert_has(&refusal(22), &["the SSH server of"]);
+    }
+}
+
+#[test]
+fn name_of_a_derived_policy_is_reserved() {
+    let gateway = Gateway::new();
+    let policy =
+        "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {name: appliance-nat-web}}";
+
+    assert_has(
+        &gateway.node.ctl_with(&["apply", "-f", "-"], policy).failure(),
+        &["reserved", "NatPolicy(web)"],
+    );
 }

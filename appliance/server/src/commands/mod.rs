@@ -76,12 +76,11 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     match request.main_part() {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
         Request::Rules(rules) => rules.with_local_rules = local_rules::hosts_with_rules(api).await?,
-        Request::Nat(rules, facts) => *facts = facts_for_nat(api, call, rules.hosts_to_ask()).await?,
+        Request::Nat(rules, facts) => *facts = facts_for_nat(api, call, &[rules]).await?,
         Request::Sync(file) => {
             sync::add_members(api, call, file).await?;
             if file.nat().next().is_some() {
-                let hosts = file.nat().flat_map(NatRules::hosts_to_ask).collect();
-                file.facts = facts_for_nat(api, call, hosts).await?;
+                file.facts = facts_for_nat(api, call, &Vec::from_iter(file.nat())).await?;
             }
         }
         Request::Rollback(rollback) => {
@@ -239,13 +238,10 @@ async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHo
 }
 
 /// Asks these hosts for their SSH ports, which no forward may take. A viewer, who can only compare a file, gets the stored ports.
-async fn facts_for_nat(
-    api: &Api,
-    call: &Call<'_>,
-    mut hosts: BTreeSet<String>,
-) -> Result<HostFacts, ApiError> {
+async fn facts_for_nat(api: &Api, call: &Call<'_>, rules: &[&NatRules]) -> Result<HostFacts, ApiError> {
     let members = api.cluster().records.members_local()?;
-    hosts.retain(|host| members.iter().any(|member| member.name == *host));
+    let mut hosts = BTreeSet::from_iter(members.into_iter().map(|member| member.name));
+    hosts.retain(|host| rules.iter().any(|rules| rules.needs_ssh_ports_of(host)));
 
     let mut ssh = BTreeMap::new();
     if !hosts.is_empty() && transaction::authorise(call).is_ok() {

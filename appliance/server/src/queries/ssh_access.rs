@@ -17,7 +17,7 @@ pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> 
         risks.push("it changes who can reach the ports of the cluster".to_owned());
     }
 
-    // A host has found the ports of its first protection itself.
+    // For a host that this change protects for the first time, the SSH ports are those in its new configuration.
     let earlier = settings(before);
     let mut later = settings(after);
     let mut members = BTreeMap::new();

@@ -38,7 +38,7 @@ const COMMANDS: [(&str, &[&str]); 11] = [
 
 /// None of these names a file, a URL or another cluster, and none skips a check.
 const FLAGS: &str = "--from= --to= --on= --out-on= --at= --for= --comment= --limit= --instead-of= --reason= --list= --label= --allow= \
-    --ssh-from= --out --forward --no-limit --reject --no-reject --masquerade --remove --observe --restricted";
+    --ssh-from= --out --forward --reject --masquerade --remove --observe --restricted";
 
 /// The warnings of a change that can lock somebody out.
 const RISKS: [WarningReason; 3] =

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::labels::NAMESPACE;
 use appliance_resources::nat::{Nat, NatPolicies};
+use appliance_resources::network::ReservedPort;
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::protection::endpoint_key;
@@ -173,16 +174,16 @@ impl ClusterPolicy {
     }
 
     /// The TCP ports that a protected host keeps open, and that no forward takes.
-    pub(crate) fn ssh_ports_of(&self, node: &str) -> BTreeSet<u16> {
+    pub(crate) fn reserved_ports_of(&self, node: &str) -> Vec<ReservedPort> {
         if self.objects.get(&endpoint_key(node)).is_none() {
-            return BTreeSet::new();
+            return Vec::new();
         }
 
         self.settings(node)
             .failsafe_inbound
             .iter()
             .filter(|open| open.protocol == TCP)
-            .map(|open| open.port)
+            .map(|open| ReservedPort { port: open.port, net: open.net, interface: open.interface.clone() })
             .collect()
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::network::{HostNetwork, is_internal_bridge_address};
+use appliance_resources::network::{HostNetwork, ReservedPort, is_internal_bridge_address};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::protection::Scope;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
@@ -110,9 +110,11 @@ impl Topology {
             return None;
         }
 
-        let mut kept = policy.ssh_ports_of(node);
-        kept.extend(self.members.get(node).iter().flat_map(|member| &member.always_open.inbound));
-        Some(network.with_own_nat(nat, &kept))
+        let cluster_ports = self.members.get(node).into_iter().flat_map(|member| &member.always_open.inbound);
+        let mut reserved = policy.reserved_ports_of(node);
+        reserved.extend(cluster_ports.map(|port| ReservedPort { port: *port, net: None, interface: None }));
+
+        Some(network.with_own_nat(nat, &reserved))
     }
 
     fn network_of<'a>(&'a self, member: &'a Member) -> &'a HostNetwork {

@@ -76,14 +76,13 @@ fn new_packets(rule: &Rule) -> Vec<&Condition> {
 /// Tailscale marks the packets that arrive at its interface, and accepts the marked packets in the next rule.
 fn follow_mark_of_tailscale(chain: &mut Chain) {
     let is_about_mark = |rule: &Rule| rule.origin.text.contains("mark");
-    let marks_interface = |rule: &&Rule| {
-        is_about_mark(rule) && matches!(rule.conditions[..], [Condition::In(Field::Arriving, _)])
-    };
-    let Some(interface) = chain.rules.iter().find(marks_interface).map(|rule| rule.conditions.clone()) else {
+    let is_interface = |condition: &&Condition| matches!(condition, Condition::In(Field::Arriving, _));
+    let marking = chain.rules.iter().filter(|rule| rule.target != Target::Accept && is_about_mark(rule));
+    let Some(interface) = marking.flat_map(|rule| &rule.conditions).find(is_interface).cloned() else {
         return;
     };
 
     for rule in chain.rules.iter_mut().filter(|rule| rule.target == Target::Accept && is_about_mark(rule)) {
-        rule.conditions.clone_from(&interface);
+        rule.conditions = vec![interface.clone()];
     }
 }

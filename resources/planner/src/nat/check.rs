@@ -92,6 +92,7 @@ pub(super) fn hosts<'a>(rule: &NatRule, fleet: &'a Fleet<'_>) -> Result<Vec<&'a 
 pub(super) fn refuse_lock_out(
     forward: &PortForward,
     hosts: &[&Host],
+    has_later_hosts: bool,
     facts: &HostFacts,
 ) -> Result<(), String> {
     let refuse = |port: u16, owner: String| {
@@ -108,8 +109,8 @@ pub(super) fn refuse_lock_out(
             return refuse(port, format!("the SSH server of {}", host.name));
         }
     }
-    if hosts.is_empty() && forward.has_port(TCP, SSH_PORT) {
-        return refuse(SSH_PORT, "the SSH server of each host that gets the label".to_owned());
+    if has_later_hosts && forward.has_port(TCP, SSH_PORT) {
+        return refuse(SSH_PORT, "the SSH server of each host that gets this rule later".to_owned());
     }
     taken(&facts.cluster_ports).map_or(Ok(()), |port| refuse(port, "the cluster".to_owned()))
 }
@@ -216,8 +217,8 @@ impl Check<'_> {
         match &self.nat.action {
             NatAction::Masquerade(out_on) => self.interfaces(out_on),
             NatAction::Forward(forward) => {
-                self.earlier_owners(forward, listening);
-                forward.address.into_iter().for_each(|target| self.way_to(forward, target));
+                self.warn_of_shadowed_ports(forward, listening);
+                forward.address.into_iter().for_each(|target| self.explain_return_path(forward, target));
             }
         }
 
@@ -264,7 +265,7 @@ impl Check<'_> {
     }
 
     /// Our forward comes before the DNAT rules of other programs, and before the host's own services.
-    fn earlier_owners(&mut self, forward: &PortForward, listening: Option<&BTreeSet<(u8, u16)>>) {
+    fn warn_of_shadowed_ports(&mut self, forward: &PortForward, listening: Option<&BTreeSet<(u8, u16)>>) {
         let host = self.host;
         let ports = ports_text(forward);
 
@@ -291,13 +292,13 @@ impl Check<'_> {
     }
 
     /// Says which address the target sees, because a reply that takes another way back is lost without a sign.
-    fn way_to(&mut self, forward: &PortForward, target: IpAddr) {
+    fn explain_return_path(&mut self, forward: &PortForward, target: IpAddr) {
         let host = self.host;
         if !self.network.is_described() || self.network.is_own(target) {
             return;
         }
 
-        let Some(leaving) = self.network.leaving(None, target, target).first().copied() else {
+        let Some(leaving) = self.network.interface_to(target) else {
             return self.plan.warn(WarningReason::NoMatch, format!("{host} has no route to {target}"));
         };
         if self.network.is_group(target) {
@@ -331,7 +332,7 @@ impl Check<'_> {
         }
 
         let target = self.nat.forward().and_then(|forward| forward.address);
-        let leaving = target.and_then(|target| self.network.leaving(None, target, target).first().copied());
+        let leaving = target.and_then(|target| self.network.interface_to(target));
         if self.network.forward_filters.contains(DOCKER) {
             let mut commands =
                 vec!["iptables -I DOCKER-USER -m conntrack --ctstate DNAT,SNAT -j ACCEPT".to_owned()];

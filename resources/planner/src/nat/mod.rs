@@ -42,13 +42,13 @@ pub struct HostFacts {
 }
 
 impl NatRules {
-    /// The named hosts that the caller should ask for their SSH ports.
-    pub fn hosts_to_ask(&self) -> BTreeSet<String> {
+    /// Whether the caller should ask this host for its SSH ports. Only the plan knows the labels, so a rule with labels asks all hosts.
+    pub fn needs_ssh_ports_of(&self, host: &str) -> bool {
         let has_tcp =
             |rule: &&NatRule| rule.nat.forward().is_some_and(|forward| forward.protocols.contains(&TCP));
-        let added = self.rules.iter().filter(|rule| !self.removes && has_tcp(rule));
+        let mut added = self.rules.iter().filter(|rule| !self.removes && has_tcp(rule));
 
-        added.flat_map(|rule| rule.at.names.iter().cloned()).collect()
+        added.any(|rule| rule.has_later_hosts() || rule.at.names.contains(host))
     }
 
     pub(crate) fn end(&self) -> Option<Time> {
@@ -89,7 +89,7 @@ impl NatRules {
         let hosts = check::hosts(first, fleet)?;
 
         for forward in self.rules.iter().filter_map(|rule| rule.nat.forward()) {
-            check::refuse_lock_out(forward, &hosts, facts)?;
+            check::refuse_lock_out(forward, &hosts, first.has_later_hosts(), facts)?;
         }
         Ok(())
     }

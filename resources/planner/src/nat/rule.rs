@@ -51,6 +51,11 @@ impl NatRule {
         (rule.key() == object.key() && rule.spec() == policy.spec).then_some(rule)
     }
 
+    /// Whether a host can get the rule later, by joining the cluster or through a label.
+    pub(super) fn has_later_hosts(&self) -> bool {
+        self.at.all || !self.at.labels.is_empty()
+    }
+
     pub(crate) fn key(&self) -> ResourceKey {
         self.key_for(self.target(), self.nat.end.is_some())
     }

@@ -59,6 +59,8 @@ pub struct Rules {
     pub(crate) comment: Option<String>,
     /// The comments for rules that would have none, by the text of their ports.
     pub(crate) port_comments: BTreeMap<String, String>,
+    /// The rules in `--instead-of`. One that the command adds again keeps neither its option nor its end.
+    pub(crate) replaced: Vec<ResourceKey>,
     /// The caller can add this before it plans.
     pub own_host: Option<Box<OwnHost>>,
     /// The hosts that have local rules, which are not in the store. The caller adds them.
@@ -75,6 +77,8 @@ struct Wanted<'a> {
     /// `None` leaves the option of an existing rule.
     option: Option<RuleOption>,
     end: Option<Time>,
+    /// Whether the option and the end of an existing rule are forgotten.
+    replaces: bool,
 }
 
 impl Rules {
@@ -89,6 +93,7 @@ impl Rules {
             removes: false,
             comment: None,
             port_comments: BTreeMap::new(),
+            replaced: Vec::new(),
             own_host: None,
             with_local_rules: BTreeSet::new(),
         }
@@ -166,6 +171,7 @@ impl Rules {
                 let wanted = Wanted {
                     option: self.option,
                     end: self.end,
+                    replaces: self.replaced.contains(&id.key()),
                     comment: self.comment.as_deref(),
                     default_comment: self.port_comments.get(&id.ports.to_string()).map(String::as_str),
                 };
@@ -304,7 +310,7 @@ pub(crate) fn add_unless_permanent(
             plan,
             id,
             ends,
-            Wanted { option: None, end: None, comment: None, default_comment },
+            Wanted { option: None, end: None, replaces: false, comment: None, default_comment },
             now,
         );
     };
@@ -327,7 +333,9 @@ fn add(
     let key = id.key();
     let stored = source.get(&key)?;
     let mut periods = stored.as_ref().map(Periods::of).unwrap_or_default();
-    if let Some(stored) = &stored
+    if wanted.replaces {
+        periods = Periods::default();
+    } else if let Some(stored) = &stored
         && stored.policy() != Some(&id.spec(ends, &periods)?)
     {
         let command = id.command();

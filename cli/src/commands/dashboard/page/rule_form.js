@@ -29,7 +29,7 @@ export function changeRule(command, expires) {
   const values = parse(command);
   if (expires) values.for = `${Math.max(1, Math.round((Date.parse(expires) - Date.now()) / 60000))}m`;
 
-  showForm({ title: 'Change a rule', values, fields, words: typed => [...words(typed), ...clearedOptions(values, typed), `--instead-of=${command}`], redrawnBy: 'kind' });
+  showForm({ title: 'Change a rule', values, fields, words: typed => [...words(typed), ...clearedComment(values, typed), `--instead-of=${command}`], redrawnBy: 'kind' });
 }
 
 /**
@@ -79,15 +79,11 @@ function words(values) {
 }
 
 /**
- * A command keeps the options that it does not name.
+ * A command without a comment keeps the stored one.
  * @param {Values} before
  * @param {Values} after
  */
-function clearedOptions(before, after) {
-  const isCleared = (/** @type {string} */ name) => before.kind === after.kind && before[name] && !after[name]?.trim();
-
-  return Object.entries({ comment: '--comment=', limit: '--no-limit', reject: '--no-reject' }).filter(([name]) => isCleared(name)).map(([, flag]) => flag);
-}
+const clearedComment = (before, after) => (before.comment && !after.comment?.trim() ? ['--comment='] : []);
 
 /** @param {Values} values */
 function fields(values) {

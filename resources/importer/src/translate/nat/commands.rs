@@ -135,6 +135,15 @@ pub(super) fn of_masquerading(
         unnamed.into_iter().all(|field| part.packets[field] == all[field])
     };
     if !host.network.forwards_ipv4 {
+        // Such a rule has no effect now. As a command, it would switch forwarding on and make the host a relay for everybody.
+        let is_for_everybody = |part: &Part| {
+            let all = Packets::all(part.family);
+            [Field::Arriving, Field::Source].into_iter().all(|field| part.packets[field] == all[field])
+        };
+        if parts.iter().any(is_for_everybody) {
+            return None;
+        }
+
         notes.insert(
             "This host does not forward IPv4 now, and `masquerade` switches that on for its connections."
                 .to_owned(),
@@ -171,6 +180,7 @@ pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec>
             spec.out_on = Some(out_on.unwrap_or_else(|| vec!["any".to_owned()]));
         }
 
+        // Each part has few sources, but several parts together can have more than one command takes.
         for nets in nets.chunks(NAT_SOURCES_MAX) {
             let from = needs_from.then(|| nets.iter().map(net_text).collect());
             specs.push(NatSpec { from, ..spec.clone() });

@@ -41,8 +41,7 @@ impl Piece {
         }
 
         // A file can come from a host with other routes. Then only the rules for all interfaces apply.
-        let leaving =
-            host.network.leaving(None, target, target).first().map(|name| interfaces::matching(name));
+        let leaving = host.network.interface_to(target).map(interfaces::matching);
         let mut packets = self.packets.with(Field::Destination, Ranges::of(address));
         packets[Field::Leaving] = leaving.unwrap_or_else(|| Ranges::of([0_u8]));
         if ports.is_some() {
