@@ -274,8 +274,6 @@ pub enum Expr {
     SetLabel(u8),
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,
-    /// `fib saddr type local`: the source address belongs to this host.
-    OwnSource,
     /// `ct original proto-dst 8080`: the destination port before NAT. Needs a match on the protocol before it.
     OriginalPort(PortRange),
     /// `fib daddr type local`: the destination address belongs to this host.

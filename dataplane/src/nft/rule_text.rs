@@ -60,7 +60,6 @@ fn expr(expr: &Expr) -> String {
         Expr::HasLabel(bit) => format!("ct label {bit}"),
         Expr::SetLabel(bit) => format!("ct label set {bit}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
-        Expr::OwnSource => "fib saddr type local".to_owned(),
         Expr::OriginalPort(ports) => format!("ct original proto-dst {}", port_range(ports)),
         Expr::OwnDestination => "fib daddr type local".to_owned(),
         Expr::Reply => "ct direction reply".to_owned(),

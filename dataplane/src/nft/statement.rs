@@ -124,7 +124,6 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         }
         Expr::SetLabel(bit) => Statement::Mangle(stmt::Mangle { key: ct("label"), value: number(*bit) }),
         Expr::ForeignSource => compare(address_type(FibFlag::Saddr), Op::NotEq, text("local")),
-        Expr::OwnSource => compare(address_type(FibFlag::Saddr), Op::Eq, text("local")),
         Expr::OwnDestination => compare(address_type(FibFlag::Daddr), Op::Eq, text("local")),
         Expr::Reply => compare(ct("direction"), Op::Eq, text("reply")),
         Expr::FirstPacket => compare(and(ct("status"), text("confirmed")), Op::Eq, number(0_u32)),

@@ -219,7 +219,7 @@ fn translate_sources(
         return;
     }
 
-    let mut rules = vec![with("from this host", &[Expr::OwnSource], Expr::Masquerade)];
+    let mut rules = Vec::new();
     for name in &table.structure.routed_interfaces {
         rules.push(with("from the network of the target", &at_both_sides(name), Expr::Masquerade));
     }
@@ -237,6 +237,10 @@ fn translate_sources(
             rules.push(with(&nat.name, &matches, Expr::Masquerade));
         }
     }
+
+    // The host's own packets have no arriving interface. Nor have those that the module br_netfilter sends on within their bridge.
+    rules.push(with("from another network", &[Expr::interfaces(Side::Source, ANY)], Expr::ret()));
+    rules.push(with("from this host, or within a bridge", &[], Expr::Masquerade));
     add_chain(table, TO_TARGET, None, rules);
 }
 

@@ -115,7 +115,6 @@ fn every_statement() -> Vec<Expr> {
         Expr::SetLabel(97),
         Expr::ForeignSource,
         Expr::OwnDestination,
-        Expr::OwnSource,
         Expr::ClampMss,
         Expr::Masquerade,
         Expr::Reply,
@@ -195,7 +194,6 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::SetLabel(_) => "set label",
         Expr::ForeignSource => "foreign source",
         Expr::OwnDestination => "own destination",
-        Expr::OwnSource => "own source",
         Expr::OriginalPort(_) => "original port",
         Expr::TranslateDestination { .. } => "translate destination",
         Expr::Masquerade => "masquerade",
@@ -230,7 +228,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 51;
+pub(crate) const VARIANTS: usize = 50;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

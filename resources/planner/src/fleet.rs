@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::protection::{self, SSH_PORT, Ssh};
 use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
@@ -12,6 +13,19 @@ use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kin
 use crate::plan::{Operation, Plan};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
+
+/// What is known about the SSH server of a host.
+#[derive(Clone, Debug, Default)]
+pub struct SshSearch {
+    /// Its ports. Empty if the host was not asked, or does not answer.
+    pub found: Vec<u16>,
+    /// All TCP ports on which the host listens.
+    pub listening: Vec<u16>,
+    /// The port of the user's session, if that is on this host.
+    pub session: Option<u16>,
+    /// The network of the host, if it has answered.
+    pub network: Option<HostNetwork>,
+}
 
 pub(crate) struct Fleet<'a> {
     pub(crate) source: &'a dyn Source,

@@ -19,6 +19,7 @@ use appliance_resources::{
 use ipnet::IpNet;
 
 use crate::batch::Batch;
+pub use crate::fleet::SshSearch;
 use crate::fleet::{self, Fleet};
 use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
@@ -58,19 +59,6 @@ pub struct Protect {
     /// Whether the hosts lose the labels that the request does not have.
     pub(crate) replaces_labels: bool,
     pub(crate) batch: Option<Box<Batch>>,
-}
-
-/// What is known about the SSH server of a host.
-#[derive(Clone, Debug, Default)]
-pub struct SshSearch {
-    /// Its ports. Empty if the host was not asked, or does not answer.
-    pub found: Vec<u16>,
-    /// All TCP ports on which the host listens.
-    pub listening: Vec<u16>,
-    /// The port of the user's session, if that is on this host.
-    pub session: Option<u16>,
-    /// The network of the host, if it has answered.
-    pub network: Option<HostNetwork>,
 }
 
 /// The stored objects that a protection builds on.

@@ -7,7 +7,6 @@ use super::{
     definition::{Cell, KindInfo, NAME, Writers, always},
     kind,
 };
-use crate::protection::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use crate::{
     number,
     schema::{object, string_enum},
@@ -16,6 +15,12 @@ use crate::{
 
 /// The order of a tier without `order`, and of the tier `default`.
 pub const DEFAULT_TIER_ORDER: f64 = 1_000_000.0;
+
+/// The tier of `allow --forward`.
+pub const FORWARD_TIER: &str = "ctl-forward";
+
+/// The [`FORWARD_TIER`] comes after `default`, so that the policies of users come first, as for any `allow`.
+pub const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
 
 kind! {
     /// A group of policies. Tiers are evaluated in their order.

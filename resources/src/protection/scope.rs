@@ -3,6 +3,7 @@
 //! A guest is a container or a virtual machine behind a bridge of the host.
 
 use crate::HostEndpoint;
+pub use crate::kinds::tier::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use crate::packet::{LOOPBACK, TCP, UDP};
 use crate::rule::interface;
 
@@ -14,8 +15,6 @@ pub const GUESTS: &str = "appliance/guests";
 
 /// The tier of `deny`.
 pub const DENY_TIER: &str = "ctl-deny";
-/// The tier of `allow --forward`.
-pub const FORWARD_TIER: &str = "ctl-forward";
 /// The tier of the rules with `--local`. It is never stored.
 pub const LOCAL_TIER: &str = "ctl-local";
 
@@ -64,9 +63,6 @@ impl Scope {
         from == Bridge::Containers || !self.filters_guests
     }
 }
-
-/// The [`FORWARD_TIER`] comes after `default`, so that the policies of users come first, as for any `allow`.
-pub const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
 
 /// A bridge for the guests of this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

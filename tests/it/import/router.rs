@@ -57,11 +57,25 @@ impl Router {
         &round() | &round()
     }
 
+    /// The import announces that a port forward applies at all addresses of the host. These are the probes that pass because of that.
+    fn at_other_address(&self, passing: &BTreeSet<Probe>, output: &str) -> Vec<Probe> {
+        let is_forwarded = |(_, destination, service): &&Probe| {
+            let Service::Tcp(port) = service else { return false };
+            *destination == self.hosts.r1.ipv4 && output.contains(&format!("port-forward {port}/tcp "))
+        };
+        let is_outside = |(client, ..): &&Probe| *client != self.hosts.p1.ipv4;
+
+        let forwarded = passing.iter().filter(is_forwarded).filter(is_outside);
+        forwarded.map(|(client, _, service)| (*client, [198, 51, 100, 1].into(), *service)).collect()
+    }
+
     /// Imports with these arguments, and runs the printed steps while packets flow. Returns the output of the import.
     pub(super) fn switch(&self, arguments: &str) -> String {
-        let (before, import) =
-            (self.passing(), format!("appliance import --yes --now --wait --ssh-port 22 {arguments}"));
+        let mut before = self.passing();
+        let import = format!("appliance import --yes --now --wait --ssh-port 22 {arguments}");
         let output = self.shell(&import).success();
+        before.extend(self.at_other_address(&before, &output));
+
         let history = || self.shell("appliance history").success();
         let first = history();
         let _ = self.shell(&import).success();

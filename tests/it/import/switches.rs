@@ -24,6 +24,7 @@ COMMIT
 -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
 -A DOCKER ! -i eth1 -p tcp --dport 7003 -j DNAT --to-destination 198.51.100.2:7001
 -A POSTROUTING -s 198.51.100.2 -o eth0 -j MASQUERADE
+-A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 172.17.0.1
 COMMIT
 END
 ";
@@ -172,7 +173,12 @@ fn ufw_ends_and_containers_bans_and_nat_go_on() {
     let saved = router
         .shell("unshare --net sh -ec 'iptables-restore --noflush /etc/appliance-import/nat.*; iptables-save'")
         .success();
-    assert!(saved.contains("MASQUERADE") && !saved.contains("DOCKER"), "{saved}");
+    assert!(saved.contains("SNAT") && !saved.contains("DOCKER"), "{saved}");
+
+    // Otherwise the old rule would apply again when the user removes its command.
+    let in_kernel = router.shell("iptables-save -t nat").success();
+    assert!(output.contains("masquerade --on eth1") && !in_kernel.contains("MASQUERADE"), "{in_kernel}");
+    assert!(in_kernel.contains("SNAT") && in_kernel.contains("DOCKER"), "{in_kernel}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn open_host_forwards_only_for_nat_and_only_while_it_has_some() {
     let (p0, p1) = (&gateway.p0, &gateway.p1);
     let said = gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
 
-    assert_has(&said, &["Forwarded: 8080/tcp of h1", "switches it on for IPv4", "sees the real clients"]);
+    assert_has(&said, &["Forwarded: 8080/tcp of h1", "switches IPv4 forwarding on", "sees the real clients"]);
     assert!(tcp(&p0.namespace, gateway.outside(), 8080));
     assert!(!tcp(&p0.namespace, p1.ipv4.into(), 443) && !tcp(&p1.namespace, p0.ipv4.into(), 443));
 

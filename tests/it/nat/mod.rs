@@ -88,8 +88,10 @@ impl Deref for Gateway {
 
 /// The address with which a connection arrives at [`SERVER_PORT`] of the server. `None` if it does not.
 fn seen_as(client: &Host, address: IpAddr, port: u16, server: &Host) -> Option<String> {
-    let listener =
-        server.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, SERVER_PORT))).expect("a port");
+    // A process that another test is starting can hold the previous listener for a moment.
+    let bind = || server.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, SERVER_PORT)));
+    let listener = eventually("the port of the server", bind, Result::is_ok).expect("a port");
+
     let connect = || TcpStream::connect_timeout(&SocketAddr::new(address, port), ATTEMPT);
     let _stream = client.namespace.inside(connect).ok()?;
 

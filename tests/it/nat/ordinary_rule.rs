@@ -163,6 +163,16 @@ fn forward_for_all_hosts_or_a_label_spares_an_ssh_server_on_any_port() {
 }
 
 #[test]
+fn forward_is_not_called_useless_because_another_rule_allows_its_port_first() {
+    let gateway = Gateway::protected();
+    gateway.change("allow 8080/tcp --limit 100/1s");
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
+
+    let status = gateway.ctl("status -o json").success();
+    assert!(status.contains("port-forward 8080/tcp") && !status.contains("isHidden"), "{status}");
+}
+
+#[test]
 fn name_of_a_derived_policy_is_reserved() {
     let gateway = Gateway::new();
     let policy =

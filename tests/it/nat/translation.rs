@@ -3,8 +3,9 @@
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use appliance_tests::eventually::eventually_true;
+use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets::{self, tcp, udp};
+use appliance_tests::workloads;
 
 use super::{Gateway, INNER, INNER6, seen_as};
 use crate::firewall::assert_has;
@@ -29,6 +30,32 @@ fn forward_works_from_all_sides_for_both_ip_versions() {
     gateway.change(&format!("port-forward 8080/tcp --to {INNER}:80 --masquerade"));
     assert_eq!(seen_as(p0, gateway.outside(), 8080, p1).as_deref(), Some("198.51.100.1"));
     assert_eq!(seen_as(p0, gateway.outside6(), 8080, p1), Some(p0.ipv6.to_string()));
+}
+
+#[test]
+fn bridge_has_a_hairpin_and_routes_nothing_else() {
+    let gateway = Gateway::new();
+    let guest =
+        workloads::attach(&gateway.r1, "vnet0", ([198, 51, 100, 3].into(), "fd98::3".parse().unwrap()));
+    gateway.shell(
+        "ip link add br0 up type bridge
+        for port in eth1 vnet0; do ip address flush dev $port; ip route flush dev $port; ip link set $port master br0; done
+        ip address add 198.51.100.1/24 dev br0; ip address add 169.254.1.1/32 dev br0",
+    );
+
+    // The file exists only if the kernel has the module br_netfilter.
+    let setting = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+    let filter_bridges = |value: u8| gateway.shell(&format!("[ ! -e {setting} ] || echo {value} >{setting}"));
+    filter_bridges(0);
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:80"));
+
+    // All packets of the guest go to its gateway.
+    let through_forward = || seen_as(&guest, gateway.outside(), 8080, &gateway.p1);
+    eventually("the hairpin", through_forward, |seen| seen.as_deref() == Some("198.51.100.1"));
+    assert!(!tcp(&guest.namespace, gateway.p1.ipv4.into(), 443));
+
+    filter_bridges(1);
+    assert_eq!(through_forward().as_deref(), Some("198.51.100.1"));
 }
 
 #[test]

@@ -56,7 +56,10 @@ pub(crate) fn run(args: &ListServices, env: &mut Environment) -> Result<ExitStat
                 [row.name, &row.port_list(), &row.source, &row.notes.join(". ")].map(printable).into()
             };
             let table = Table::new(&["NAME", "PORTS", "SOURCE", "NOTES"], rows.iter().map(cells).collect());
-            env.console.out(&table.render());
+            let text = table.render();
+
+            // The notes are long, and the table would pad each line to their width.
+            env.console.out(&String::from_iter(text.lines().map(|line| format!("{}\n", line.trim_end()))));
         }
     }
     Ok(ExitStatus::Success)

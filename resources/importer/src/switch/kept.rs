@@ -11,10 +11,10 @@ use crate::read::nft_script::by_names;
 pub(super) const SUFFIX: &str = "_kept";
 
 /// The NAT rules that have become commands.
-type Converted<'a> = BTreeSet<&'a Origin>;
+type Converted = BTreeSet<Origin>;
 
 /// The input for `iptables-restore --noflush`. Empty if the table has no such rules.
-pub(super) fn of_iptables(table: &Table, converted: &Converted<'_>) -> String {
+pub(super) fn of_iptables(table: &Table, converted: &Converted) -> String {
     let chains = modifying_chains(&[table], converted);
     if chains.is_empty() {
         return String::new();
@@ -47,7 +47,7 @@ pub(super) fn of_iptables(table: &Table, converted: &Converted<'_>) -> String {
 }
 
 /// A table for `nft -f`, from the parts of one table for both IP versions. Empty if it has no such rules.
-pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted<'_>) -> String {
+pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> String {
     let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts, converted));
     let is_below_ip = parts[0].chains.is_empty();
     if modifying.is_empty() && !is_below_ip {
@@ -89,7 +89,7 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted<'_>)
 }
 
 /// The chains from which a packet can reach such a rule.
-fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted<'_>) -> BTreeSet<&'a str> {
+fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     loop {
         let count = found.len();

@@ -13,7 +13,7 @@ use appliance_planner::text::quoted;
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::network::HostNetwork;
 
-use crate::model::firewall::{Backend, Firewall, Rule, Table};
+use crate::model::firewall::{Backend, Firewall, Origin, Rule, Table};
 use crate::read::system::{Input, System};
 use crate::translate::ConvertedNat;
 
@@ -38,13 +38,16 @@ pub struct Switch {
     /// Lines for a shell.
     pub steps: Vec<String>,
     folder: PathBuf,
+    /// The NAT rules that have become commands.
+    converted: BTreeSet<Origin>,
 }
 
 impl Switch {
     /// The files with the NAT rules, without steps. They lack the rules that commands have replaced.
     pub fn new(firewall: &Firewall, converted: &[ConvertedNat], folder: &Path) -> Switch {
-        let converted = &BTreeSet::from_iter(converted.iter().map(|nat| &nat.origin));
-        let mut switch = Switch { folder: folder.to_owned(), ..Switch::default() };
+        let converted = &BTreeSet::from_iter(converted.iter().map(|nat| nat.origin.clone()));
+        let mut switch =
+            Switch { folder: folder.to_owned(), converted: converted.clone(), ..Switch::default() };
         for parts in firewall.tables.chunk_by(|one, next| one.backend == next.backend) {
             let (program, text) = match &parts[0].backend {
                 Backend::Iptables(program) => (
@@ -129,7 +132,7 @@ impl Switch {
                     "# The saved rules use ipset. Add an ExecStartPre that restores their sets to {path}."
                 ));
             }
-            // The NAT rules of iptables stay in the kernel until the reboot.
+            // The other NAT rules of iptables stay in the kernel until the reboot.
             self.steps.extend(self.nat.iter().filter(|command| command.starts_with("nft ")).cloned());
         }
         // firewalld and many scripts switch forwarding on. So does Docker, which then drops all that is not its own.
@@ -147,8 +150,8 @@ impl Switch {
         let mut has_own = false;
         for table in &firewall.tables {
             let script = match &table.backend {
-                Backend::Iptables(_) => denials::sed_script(table),
-                Backend::Shared(_) => denials::nft_script(table),
+                Backend::Iptables(_) => denials::sed_script(table, &self.converted),
+                Backend::Shared(_) => denials::nft_script(table, &self.converted),
                 Backend::Nft(_) => continue,
             };
             if script.is_empty() {

@@ -62,7 +62,9 @@ impl Commands {
             } else {
                 overriding.overlapping(&decision.packets).any(|later| later.verdict != decision.verdict)
             };
-            let is_command = !needs_order && has_flags(&decision.packets, route);
+            let is_of_nat =
+                decision.verdict == Verdict::ALLOW && nat.admits(direction, family, &decision.packets);
+            let is_command = !needs_order && (is_of_nat || has_flags(&decision.packets, route));
             if !is_command || decision.verdict != Verdict::ALLOW {
                 overriding.push(decision.clone());
             }
@@ -80,6 +82,19 @@ impl Commands {
         *self = extended;
         if taken.iter().any(|decision| is_for_groups(&decision.packets, route)) {
             findings.note("A rule for a multicast address also applies to the hosts that you protect later.");
+        }
+
+        let is_for_forward = |decision: &&Decision| {
+            direction == Direction::Incoming
+                && decision.allows()
+                && nat.admits(direction, family, &decision.packets)
+        };
+        for decision in ordered.iter().filter(is_for_forward) {
+            let ports = services::names(&decision.packets).unwrap_or_default().join(",");
+            findings.note(format!(
+                "The forward of {ports} also has an ordered rule, because it is open to clients that a later rule denies. If you remove \
+                 the forward, remove that rule too, or it opens the port of the host itself."
+            ));
         }
 
         ordered.reverse();

@@ -178,7 +178,7 @@ fn warn_of_other_forwards(
             if precedence(&other) < precedence(rule) {
                 plan.warn(
                     WarningReason::Overridden,
-                    format!("the rule `{command}` keeps the connections that both rules have"),
+                    format!("the rule `{command}` still applies to the connections that match both rules"),
                 );
             } else {
                 let time = if rule.nat.end.is_some() { " until it ends" } else { "" };
@@ -215,7 +215,10 @@ impl Check<'_> {
         self.interfaces(&self.nat.on);
 
         match &self.nat.action {
-            NatAction::Masquerade(out_on) => self.interfaces(out_on),
+            NatAction::Masquerade(out_on) => {
+                self.interfaces(out_on);
+                self.warn_of_clients_at_uplink();
+            }
             NatAction::Forward(forward) => {
                 self.warn_of_shadowed_ports(forward, listening);
                 forward.address.into_iter().for_each(|target| self.explain_return_path(forward, target));
@@ -223,9 +226,7 @@ impl Check<'_> {
         }
 
         if self.nat.needs_forwarding(Family::V4) && !self.network.forwards_ipv4 {
-            self.say(format!(
-                "Forwarding: {host} switches it on for IPv4, but only for the connections of NAT"
-            ));
+            self.say(format!("Forwarding: {host} switches IPv4 forwarding on, only for its NAT rules"));
         }
         if self.network.lacks_ipv6_forwarding(self.nat) {
             let message = format!(
@@ -256,11 +257,28 @@ impl Check<'_> {
                 matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>()
             {
                 let message = format!(
-                    "{pattern} of {} is a port of {}, where its packets arrive; name that",
-                    self.host, upper[0]
+                    "{pattern} of {} is a port of {upper}, so its packets arrive at {upper}; use that interface instead",
+                    self.host,
+                    upper = upper[0]
                 );
                 self.plan.warn(WarningReason::NoMatch, message);
             }
+        }
+    }
+
+    /// Somebody who swaps `--on` and `--out-on` opens the inner network to the outer one.
+    fn warn_of_clients_at_uplink(&mut self) {
+        let uplinks = self.network.routing.uplinks(Family::V4);
+        let has_clients =
+            |name: &&&str| self.nat.from.is_empty() && interface::admits(&self.nat.on, Some(name));
+
+        if let Some(uplink) = uplinks.iter().find(has_clients) {
+            let message = format!(
+                "{uplink} has the default route of {}, so this rule lets outside machines through the host. --on names the interface \
+                 of your own clients, and --out-on the one that leads to the internet",
+                self.host
+            );
+            self.plan.warn(WarningReason::OpensMore, message);
         }
     }
 
@@ -313,7 +331,7 @@ impl Check<'_> {
         } else if is_uplink {
             format!("Replies: {target} is behind {leaving}, so it sees the address of {host} instead of that of a client on {leaving}")
         } else {
-            format!("Replies: {target} sees the real clients, so its route to them must lead through {host}; otherwise add --masquerade")
+            format!("Replies: {target} sees the real clients, so it must send its replies through {host}. If it does not, add --masquerade")
         });
     }
 

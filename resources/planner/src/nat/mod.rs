@@ -15,9 +15,8 @@ use appliance_resources::nat::admission;
 use appliance_resources::packet::TCP;
 
 use self::rule::NatRule;
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, SshSearch};
 use crate::plan::{Plan, StatedRule};
-use crate::protect::SshSearch;
 use crate::rule::network::OwnHost;
 use crate::source::{PlanError, Source};
 
@@ -137,7 +136,11 @@ fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), Pl
     let mut others = Vec::new();
     let mut is_found = false;
     for key in rule.all_keys() {
-        let Some(stored) = source.get(&key)? else { continue };
+        let Some(stored) = source.get(&key)? else {
+            // The open trial can have the rule.
+            plan.depend_on(key, None);
+            continue;
+        };
         let earlier = NatRule::of(&stored);
         if let Some(other) = earlier.as_ref().filter(|earlier| !rule.names_target_of(earlier)) {
             others.push(format!("`{}`", other.command()));

@@ -11,7 +11,7 @@ use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface;
-use appliance_resources::{Action, PolicyType, ProtocolName};
+use appliance_resources::{Action, Kind, PolicyType, ProtocolName};
 use ipnet::IpNet;
 
 use super::id::{Ends, Forward, RuleId};
@@ -19,7 +19,7 @@ use crate::fleet::Fleet;
 use crate::peers::Peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
-use crate::source::PlanError;
+use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
 
 /// Upper limit for the addresses of a command that are compared with each host, and for its ports.
@@ -45,6 +45,8 @@ pub(super) struct NetworkCheck<'a> {
     hosts: Vec<Host<'a>>,
     /// Whether each of the hosts has described its network.
     knows_all: bool,
+    /// Whether the rules deny forwarded connections, and the cluster has NAT. A host forwards for NAT without `ip_forward`.
+    may_limit_nat: bool,
 }
 
 struct Host<'a> {
@@ -64,7 +66,11 @@ impl<'a> NetworkCheck<'a> {
         options: Vec<String>,
     ) -> Result<NetworkCheck<'a>, PlanError> {
         let selector = ends.parsed_selector()?;
-        let mut check = NetworkCheck { ids, ends, options, hosts: Vec::new(), knows_all: true };
+        let denies_forwarded = ids.iter().any(|id| id.forward.is_some() && id.action != Action::Allow);
+        let may_limit_nat = denies_forwarded && !in_force(fleet.source, Kind::NatPolicy, "")?.is_empty();
+
+        let mut check =
+            NetworkCheck { ids, ends, options, hosts: Vec::new(), knows_all: true, may_limit_nat };
         for host in fleet.hosts.iter().filter(|host| selector.matches(host.labels())) {
             let (network, listening) = if let Some(own) = own.filter(|own| own.name == host.name) {
                 (Cow::Borrowed(&own.network), own.listening.clone())
@@ -205,7 +211,7 @@ impl<'a> NetworkCheck<'a> {
         };
         let hosts = self.hosts.iter().filter(|host| !forwards(&host.network));
         let hosts = first_names(hosts.map(|host| host.name), NAMED_MAX);
-        if !hosts.is_empty() {
+        if !hosts.is_empty() && !self.may_limit_nat {
             let family = nets().next().map_or(Family::V4, Family::of);
             let setting = family.select("net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding");
             let message = format!(

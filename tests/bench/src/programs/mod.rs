@@ -9,6 +9,7 @@ mod edge;
 mod fleet;
 mod idle;
 mod large_sets;
+mod many_rules;
 mod names;
 mod nat;
 mod peers;
@@ -26,6 +27,7 @@ type Program = (&'static str, fn(&[String]));
 /// What `make bench` runs.
 pub(crate) const USUAL: &[Program] = &[
     ("peers", peers::run),
+    ("many-rules", many_rules::run),
     ("nat", nat::run),
     ("scaling", scaling::run),
     ("start", start::run),

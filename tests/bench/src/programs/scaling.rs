@@ -1,6 +1,6 @@
 //! Each everyday command and each kind of write, at a usual size and at ten times that. It flags time or memory above twelve times.
 //!
-//! Arguments select scenarios: objects endpoints rules bans import. Without arguments, all run.
+//! Arguments select scenarios: objects endpoints rules others bans import. Without arguments, all run.
 
 use std::fs;
 use std::path::Path;
@@ -107,6 +107,7 @@ const SCENARIOS: &[(&str, &[&[&str]])] = &[
             EVERYDAY,
         ],
     ),
+    ("others", &[&["sync -f others.rules --yes --wait"], EVERYDAY]),
     (
         "bans",
         &[

@@ -17,6 +17,7 @@ pub(super) fn write(directory: &Path, size: u32) {
         ("one.yaml", policy("one", "all()", 999)),
         ("list.txt", (0..50 * size).map(|number| format!("{}\n", address(0x3000_0000, number))).collect()),
         ("more.rules", format!("{rules}allow https --to all\n")),
+        ("others.rules", rules_for_other_hosts(5 * size)),
         ("firewall.rules", rules),
         ("rules.v4", iptables(5 * size)),
         ("ipsets", ipset(50 * size)),
@@ -76,6 +77,14 @@ fn rules_file(lines: u32) -> String {
         };
     }
     text
+}
+
+/// The same rules, but for hosts with another label. Blocks are for all hosts, so they are left out.
+fn rules_for_other_hosts(lines: u32) -> String {
+    let rules =
+        rules_file(lines).replace("--to role=web", "--to role=db").replace("--to all", "--to role=db");
+
+    rules.split_inclusive('\n').filter(|line| !line.starts_with("block")).collect()
 }
 
 /// Each port has five rules, which are far apart in the file. Every tenth port has a denial between two permissions.

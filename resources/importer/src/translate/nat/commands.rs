@@ -79,7 +79,7 @@ pub(super) fn of_forward(
     }
 
     notes.insert(
-        "A port forward applies at the addresses of the host, and not to connections that only pass through it. It also works for \
+        "A port forward applies at all addresses of the host, and not to connections that only pass through it. It also works for \
          clients in the network of its target."
             .to_owned(),
     );
