@@ -156,6 +156,7 @@ describe('the page', () => {
     assert.equal(await cluster.reaches('laptop', 'db1', 5432), false);
 
     await allow(page).click();
+    await sees('Would allow 5432/tcp from 10.0.9.7 to db1');
     await sees('Opens 5432/tcp on db1 from 10.0.9.7');
     await button('Save').click();
     await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);

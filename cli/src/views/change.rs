@@ -69,6 +69,13 @@ pub(crate) fn results(screen: Screen, messages: &[String], made: Made, now: Time
     page
 }
 
+/// A message of the node as it reads before the change is made.
+pub(crate) fn as_preview(message: &str) -> String {
+    let reworded = |(start, _, would): &(&str, &str, &str)| Some(format!("{would}{}", message.strip_prefix(start)?));
+
+    RESULTS.iter().find_map(reworded).unwrap_or_else(|| message.to_owned())
+}
+
 /// An import has listed its rules before it asks, so its result only says that they are there.
 pub(crate) fn without_imported_rules(messages: &[String]) -> Vec<String> {
     let is_rule = |message: &&String| IMPORTED_RULES.iter().any(|start| message.starts_with(start));

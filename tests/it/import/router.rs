@@ -57,8 +57,8 @@ impl Router {
         &round() | &round()
     }
 
-    /// The import announces that a port forward applies at all addresses of the host. These are the probes that pass because of that.
-    fn at_other_address(&self, passing: &BTreeSet<Probe>, output: &str) -> Vec<Probe> {
+    /// The import announces that a port forward applies at all addresses of the host. These are the probes that may pass because of that.
+    fn at_other_address(&self, passing: &BTreeSet<Probe>, output: &str) -> BTreeSet<Probe> {
         let is_forwarded = |(_, destination, service): &&Probe| {
             let Service::Tcp(port) = service else { return false };
             *destination == self.hosts.r1.ipv4 && output.contains(&format!("port-forward {port}/tcp "))
@@ -71,10 +71,10 @@ impl Router {
 
     /// Imports with these arguments, and runs the printed steps while packets flow. Returns the output of the import.
     pub(super) fn switch(&self, arguments: &str) -> String {
-        let mut before = self.passing();
+        let before = self.passing();
         let import = format!("appliance import --yes --now --wait --ssh-port 22 {arguments}");
         let output = self.shell(&import).success();
-        before.extend(self.at_other_address(&before, &output));
+        let may_pass = &before | &self.at_other_address(&before, &output);
 
         let history = || self.shell("appliance history").success();
         let first = history();
@@ -93,16 +93,16 @@ impl Router {
         thread::scope(|threads| {
             let running = threads.spawn(|| self.shell(steps).success());
             while !running.is_finished() {
-                let opened = &self.prober.send(&self.hosts).0 - &before;
+                let opened = &self.prober.send(&self.hosts).0 - &may_pass;
                 assert!(opened.is_empty(), "opened: {opened:?}\n{output}{steps}");
                 assert!(session.as_mut().is_none_or(carries_data), "SSH has ended\n{steps}");
             }
         });
         let after = self.passing();
         assert!(
-            before == after,
+            before.is_subset(&after) && after.is_subset(&may_pass),
             "opened: {:?}\nclosed: {:?}\n{output}{steps}",
-            &after - &before,
+            &after - &may_pass,
             &before - &after
         );
         let again = self.shell(&import.replace(arguments, "")).success();

@@ -18,6 +18,7 @@ use super::changes::is_name;
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::error::ClientError;
+use crate::views::change::as_preview;
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 
@@ -79,9 +80,10 @@ impl Actions {
     async fn preview(&self, command: &[&str]) -> io::Result<Value> {
         let mut result = self.json(&[command, &["--impact"]].concat()).await?;
         let output = result["output"].as_str().unwrap_or_default();
+        let messages = output.split(START_OF_IMPACT).next().unwrap_or_default().lines();
+        let messages = Vec::from_iter(messages.map(|line| as_preview(line.trim_end_matches(" (dry run)"))));
 
-        result["output"] =
-            output.split(START_OF_IMPACT).next().unwrap_or_default().replace(" (dry run)\n", "\n").into();
+        result["output"] = messages.join("\n").into();
         result["needsTrial"] = reasons_for_trial(&result).into();
         Ok(result)
     }

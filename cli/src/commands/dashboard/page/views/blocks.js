@@ -85,7 +85,7 @@ const blockRow = ({ name, list, entries, expires }) =>
   row([list && 'the list ', code(name), entries > 1 && h('span.dim', ` ${many(entries, 'entry', 'entries')}`)], end(expires), h('.do', unblockButton(name, list)));
 
 /** @param {string} [expires] */
-const end = expires => (expires ? time(new Date(expires)) : 'never');
+const end = expires => h('span.nw', expires ? time(new Date(expires)) : 'never');
 
 /**
  * @param {string} name
