@@ -300,10 +300,16 @@ fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
     Some(Rule::new("destination changed by NAT: policed in output-translated", exprs))
 }
 
-/// Accepts forwarded packets, and clears the mark of the others.
-fn accept_forwarded(table: &Table<'_>) -> [Rule; 2] {
+/// Accepts forwarded packets, and clears the mark of the others. The check of the source is a route lookup, so the packets of established
+/// connections, which this stage accepts anyway, skip it.
+fn accept_forwarded(table: &Table<'_>) -> [Rule; 3] {
     let bit = table.structure.settings.marks.translated;
+    let known = vec![Expr::Established, Expr::MarkClear(bit), Expr::accept()];
     let forwarded = vec![Expr::MarkClear(bit), Expr::ForeignSource, Expr::accept()];
     let clear = vec![Expr::clear_mark(bit)];
-    [Rule::new("forwarded packet", forwarded), Rule::new("clear the mark", clear)]
+    [
+        Rule::new(endpoint_chains::KNOWN, known),
+        Rule::new("forwarded packet", forwarded),
+        Rule::new("clear the mark", clear),
+    ]
 }

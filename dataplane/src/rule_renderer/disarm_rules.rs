@@ -31,7 +31,8 @@ pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec
 /// Adds the rule after the first rules of the chain that only accept known connections.
 pub(super) fn add_rule(chain: &mut Chain) {
     let accepts_known = |rule: &&Rule| match &rule.exprs[..] {
-        [Expr::Established | Expr::CtState(_), verdict] => *verdict == Expr::accept(),
+        [Expr::Established | Expr::CtState(_), verdict]
+        | [Expr::Established, Expr::MarkClear(_), verdict] => *verdict == Expr::accept(),
         _ => false,
     };
     let place = chain.rules.iter().take_while(accepts_known).count();
