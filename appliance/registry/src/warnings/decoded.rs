@@ -1,68 +1,132 @@
 //! Keeps the objects that the warnings have decoded. Otherwise each of many writes would decode the objects of all earlier ones.
+//!
+//! Network sets also have an index by label, because a file can have thousands of policies that each select a set of their own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::Kind;
 use appliance_storage::{Key, Reader, Revision};
 use serde::de::DeserializeOwned;
 
+use super::labelled::Labelled;
 use crate::bans::records::has_owner;
 use crate::changed_keys::changed_keys;
 
-/// The stored objects of some kinds, each with the fields of `T`. Clones share them.
-pub(crate) struct Decoded<T>(Arc<Mutex<BTreeMap<Kind, OfKind<T>>>>);
+/// The kinds with an index.
+pub(super) const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 
-struct OfKind<T> {
+/// The stored objects of some kinds, without bans. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Decoded(Arc<Mutex<BTreeMap<Kind, OfKind>>>);
+
+#[derive(Default)]
+struct OfKind {
     /// All changes up to this revision are included.
     revision: Revision,
-    objects: BTreeMap<Key, Object<T>>,
+    /// `None` for an object that is unread or unreadable.
+    objects: BTreeMap<Key, Option<Arc<Labelled>>>,
+    unread: BTreeSet<Key>,
+    /// The keys by the hash of a label and its value, which needs less memory than the two texts.
+    by_label: BTreeSet<(u64, Key)>,
+    hasher: RandomState,
 }
 
-enum Object<T> {
-    Unread,
-    Unreadable,
-    Read(Arc<T>),
-}
+impl Decoded {
+    /// The readable objects of a kind in the order of their keys. `None` if there are more than `max`, or after an error of the store.
+    pub(super) fn all(&self, reader: &Reader, kind: Kind, max: usize) -> Option<Vec<(Key, Arc<Labelled>)>> {
+        self.with_current(reader, kind, max, |known| {
+            known.objects.iter().filter_map(|(key, object)| Some((key.clone(), object.clone()?))).collect()
+        })
+    }
 
-impl<T: DeserializeOwned> Decoded<T> {
-    /// The readable objects of a kind in the order of their keys, without bans. `None` if there are more than `max`, or after an
-    /// error of the store.
-    pub(super) fn all(&self, reader: &Reader, kind: Kind, max: usize) -> Option<Vec<(Key, Arc<T>)>> {
+    /// Whether a set with this label and value passes a test. The test can get other sets too, so it must check the label itself.
+    pub(super) fn any_with_label(
+        &self,
+        reader: &Reader,
+        kind: Kind,
+        max: usize,
+        label: (&str, &str),
+        test: impl Fn(&Key, &Arc<Labelled>) -> bool,
+    ) -> bool {
+        let search = |known: &OfKind| {
+            let hash = known.hasher.hash_one(label);
+            let mut entries =
+                known.by_label.range((hash, Key::from(""))..).take_while(|(other, _)| *other == hash);
+
+            entries.any(|(_, key)| {
+                known.objects.get(key).and_then(Option::as_ref).is_some_and(|set| test(key, set))
+            })
+        };
+
+        self.with_current(reader, kind, max, search).unwrap_or(false)
+    }
+
+    fn with_current<T>(
+        &self,
+        reader: &Reader,
+        kind: Kind,
+        max: usize,
+        read: impl FnOnce(&OfKind) -> T,
+    ) -> Option<T> {
         // An update that has panicked has not changed the revision, so it is repeated.
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = kinds
-            .entry(kind)
-            .or_insert_with(|| OfKind { revision: Revision::ZERO, objects: BTreeMap::new() });
-        known.update(reader, kind);
+        let known = kinds.entry(kind).or_default();
+
+        known.note_changes(reader, kind);
         if known.objects.len() > max {
             return None;
         }
-        let mut all = Vec::with_capacity(known.objects.len());
-        for (key, object) in &mut known.objects {
-            if matches!(object, Object::Unread) {
-                let decoded = reader.get(key).ok()?.and_then(|record| decode(&record.value));
-                *object = decoded.map_or(Object::Unreadable, |decoded| Object::Read(Arc::new(decoded)));
-            }
-            if let Object::Read(decoded) = object {
-                all.push((key.clone(), Arc::clone(decoded)));
-            }
-        }
-        Some(all)
+
+        known.read_unread(reader, kind)?;
+        Some(read(known))
     }
 }
 
-impl<T> OfKind<T> {
-    fn update(&mut self, reader: &Reader, kind: Kind) {
+impl OfKind {
+    fn note_changes(&mut self, reader: &Reader, kind: Kind) {
         let (revision, keys) = changed_keys(reader, &[kind], self.revision, self.objects.keys());
+
         for key in keys {
+            self.unread.remove(&key);
+            if let Some(earlier) = self.objects.remove(&key).flatten() {
+                for entry in self.index_entries(&key, &earlier) {
+                    self.by_label.remove(&entry);
+                }
+            }
+
             if !has_owner(&key) && reader.contains(&key) {
-                self.objects.insert(reader.shared_key(key), Object::Unread);
-            } else {
-                self.objects.remove(&key);
+                let key = reader.shared_key(key);
+                self.unread.insert(key.clone());
+                self.objects.insert(key, None);
             }
         }
         self.revision = revision;
+    }
+
+    /// `None` after an error of the store.
+    fn read_unread(&mut self, reader: &Reader, kind: Kind) -> Option<()> {
+        while let Some(key) = self.unread.first().cloned() {
+            let object = reader.get(&key).ok()?.and_then(|record| decode::<Labelled>(&record.value));
+            if let Some(set) = &object
+                && SETS.contains(&kind)
+            {
+                self.by_label.extend(self.index_entries(&key, set));
+            }
+
+            self.unread.remove(&key);
+            self.objects.insert(key, object.map(Arc::new));
+        }
+        Some(())
+    }
+
+    fn index_entries(&self, key: &Key, object: &Labelled) -> Vec<(u64, Key)> {
+        let labels = object.metadata.labels.iter();
+
+        labels
+            .map(|(label, value)| (self.hasher.hash_one((label.as_str(), value.as_str())), key.clone()))
+            .collect()
     }
 }
 
@@ -77,17 +141,4 @@ pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     #[cfg(test)]
     DECODED.set(DECODED.get() + 1);
     serde_json::from_slice(value).ok()
-}
-
-// The derived implementations would require the same traits of `T`.
-impl<T> Default for Decoded<T> {
-    fn default() -> Decoded<T> {
-        Decoded(Arc::default())
-    }
-}
-
-impl<T> Clone for Decoded<T> {
-    fn clone(&self) -> Decoded<T> {
-        Decoded(Arc::clone(&self.0))
-    }
 }

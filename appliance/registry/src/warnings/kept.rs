@@ -1,10 +1,9 @@
 //! What the checks keep from one write to the next.
 
 use super::decoded::Decoded;
-use super::objects::Labelled;
 
 /// The decoded objects of one store.
 #[derive(Default)]
 pub struct Kept {
-    pub(super) labelled: Decoded<Labelled>,
+    pub(super) labelled: Decoded,
 }

@@ -9,6 +9,7 @@ mod decoded;
 pub(crate) mod endpoints;
 pub(crate) mod felix_configuration;
 mod kept;
+mod labelled;
 pub(crate) mod objects;
 mod relays;
 pub(crate) mod rules;

@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use appliance_dataplane::policy::{address_selector, endpoint_selector};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::{Kind, PolicySpec, Profile, Protocol, ResourceKey, Rule};
+use appliance_resources::selector::Restriction;
+use appliance_resources::{
+    Kind, PolicySpec, Profile, Protocol, ReportedAddresses, ResourceKey, Rule, Selector,
+};
 use serde::Deserialize;
 
 use super::objects::{Labelled, OBJECTS_MAX, Objects};
@@ -126,7 +129,7 @@ impl<'a> Matcher<'a> {
             for (index, rule) in rules.iter().enumerate() {
                 for (side, entity) in [("source", &rule.source), ("destination", &rule.destination)] {
                     let Some(selector) = address_selector(entity, key.namespace.as_deref()) else { continue };
-                    if !self.any(self.with_addresses(), |object| selector.matches(&object.metadata.labels)) {
+                    if !self.matches_address(&selector) {
                         warnings.push(format!(
                             "{key}: spec.{direction}[{index}] matches no packet at present, because its {side} selects no \
                              network set and no endpoint whose addresses are known (expectedIPs, or reported by its host)"
@@ -136,6 +139,35 @@ impl<'a> Matcher<'a> {
             }
         }
         warnings
+    }
+
+    fn matches_address(&self, selector: &Selector) -> bool {
+        let matches = |object: &Labelled| selector.matches(&object.metadata.labels);
+
+        self.matches_indexed_set(selector) || self.any(self.with_addresses(), matches)
+    }
+
+    /// Most rules name a network set by one label, which the index finds.
+    fn matches_indexed_set(&self, selector: &Selector) -> bool {
+        let matches = |set: &Arc<Labelled>| {
+            let set = Arc::clone(set).with_inherited_labels(&BTreeMap::new());
+            self.may_compare()
+                && set.has_addresses(&ReportedAddresses::default())
+                && selector.matches(&set.metadata.labels)
+        };
+
+        selector.restrictions().iter().any(|(label, restriction)| match restriction {
+            Restriction::OneOf(values) => values
+                .iter()
+                .any(|value| self.objects.has_set_with((label, value), COMPARED_OBJECTS_MAX, matches)),
+            Restriction::Present | Restriction::Absent => false,
+        })
+    }
+
+    /// The comparisons of a selector with an object so far.
+    #[cfg(test)]
+    pub(super) fn comparisons(&self) -> usize {
+        COMPARISONS_MAX - self.comparisons_left.get()
     }
 
     fn any(&self, objects: Option<&[Arc<Labelled>]>, matches: impl Fn(&Labelled) -> bool) -> bool {

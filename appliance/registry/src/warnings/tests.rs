@@ -5,7 +5,9 @@ use appliance_resources::{Kind, ResourceKey};
 use serde_json::{Value, json};
 
 use super::decoded::DECODED;
-use super::{Kept, SshPorts, after_write};
+use super::objects::Objects;
+use super::selectors::{self, Matcher};
+use super::{Kept, SshPorts, Written, after_write};
 use crate::options::DeleteOptions;
 use crate::testing::TestRegistry;
 use crate::write::Write;
@@ -44,6 +46,36 @@ async fn write_decodes_as_many_objects_after_many_writes_as_after_few() {
         decoded.push(DECODED.get());
     }
     assert!(decoded[2] > 0 && decoded[2..].iter().all(|count| *count == decoded[2]), "{decoded:?}");
+}
+
+#[tokio::test]
+async fn policy_is_compared_only_with_the_sets_that_have_its_label() {
+    let node = TestRegistry::start().await;
+    let kept = Kept::default();
+    let key = ResourceKey::global(Kind::GlobalNetworkPolicy, "p");
+    let check = || {
+        let objects = Objects::new(node.registry.reader(), &[]).with_decoded(&kept.labelled);
+        let matcher = Matcher::new(&objects);
+        (selectors::check(&objects, &Written([&key].into()), &matcher).len(), matcher.comparisons())
+    };
+    let put_set = async |number: usize, label: usize| {
+        let metadata = json!({"name": format!("s{number:02}"), "labels": {"set": label.to_string()}});
+        let spec = json!({"nets": ["10.0.0.0/8"]});
+        node.put_object(json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": metadata, "spec": spec})).await;
+    };
+
+    node.put("HostEndpoint", "e", json!({"node": "n1", "interfaceName": "eth0"})).await;
+    for number in 0..20 {
+        put_set(number, number).await;
+    }
+    let rule = json!({"action": "Allow", "source": {"selector": "set == '19'"}});
+    node.put("GlobalNetworkPolicy", "p", json!({"ingress": [rule]})).await;
+    assert_eq!(check(), (0, 2), "no warning, after one comparison with the endpoint and one with a set");
+
+    put_set(19, 0).await;
+    assert_eq!(check().0, 1, "the set has lost the label");
+    put_set(3, 19).await;
+    assert_eq!(check(), (0, 2));
 }
 
 #[tokio::test]
