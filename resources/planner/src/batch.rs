@@ -81,8 +81,7 @@ impl Batch {
         // Rules share their tiers.
         let mut keys = BTreeSet::new();
         plan.steps.retain(|step| keys.insert(step.key.clone()));
-        warn_of_other_policies(fleet, hosts, &keys, plan);
-        Ok(())
+        warn_of_other_policies(fleet, hosts, &keys, plan)
     }
 
     fn write_ordered(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
@@ -144,12 +143,13 @@ fn warn_of_other_policies(
     hosts: &[&Host],
     planned: &BTreeSet<ResourceKey>,
     plan: &mut Plan,
-) {
+) -> Result<(), PlanError> {
     let applies = |policy: &&AnyResource| {
         let selector = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok());
         selector.is_some_and(|selector| hosts.iter().any(|host| selector.matches(host.labels())))
     };
-    let others = fleet.policies.iter().filter(|policy| !planned.contains(&policy.key())).filter(applies);
+    let policies = fleet.policies(plan)?;
+    let others = policies.iter().filter(|policy| !planned.contains(&policy.key())).filter(applies);
     let names = first_names(others.map(as_command::name), NAMED_MAX);
     if !names.is_empty() {
         plan.warn(
@@ -157,4 +157,5 @@ fn warn_of_other_policies(
             format!("these earlier rules stay, and can open or close more: {names}"),
         );
     }
+    Ok(())
 }

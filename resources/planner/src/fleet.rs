@@ -32,7 +32,6 @@ pub(crate) struct Fleet<'a> {
     pub(crate) now: Time,
     /// One entry for each HostEndpoint, and one for each Node that is not protected.
     pub(crate) hosts: Vec<Host>,
-    pub(crate) policies: Vec<AnyResource>,
 }
 
 /// An endpoint with the settings of its host.
@@ -76,8 +75,12 @@ impl<'a> Fleet<'a> {
                 hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), true));
             }
         }
-        let policies = after(source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect();
-        Ok(Fleet { source, now, hosts, policies })
+        Ok(Fleet { source, now, hosts })
+    }
+
+    /// All policies after a plan. A cluster can have thousands, so a command for one rule must not read them.
+    pub(crate) fn policies(&self, plan: &Plan) -> Result<Vec<AnyResource>, PlanError> {
+        Ok(after(self.source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect())
     }
 }
 

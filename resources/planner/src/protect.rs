@@ -105,7 +105,7 @@ impl Protect {
         if !self.observe {
             fleet::warn_of_gaps(&own, &mut plan);
         }
-        ssh::check_earlier_rules(&fleet, &own, &mut plan);
+        ssh::check_earlier_rules(&fleet, &own, &mut plan)?;
         if let Some(batch) = &self.batch {
             batch.plan(&fleet, &own, &mut plan)?;
         }

@@ -108,12 +108,23 @@ impl Rollback {
         Ok(plan)
     }
 
-    /// The stored objects. Network sets can be large, and no object needs one, so they are read only if they can change.
+    /// The stored objects. Network sets can be large and policies many, so they are read only if they can change. All policies are read
+    /// before a change of a tier, which stays while one of them needs it.
     fn read(&self, source: &dyn Source) -> Result<Vec<AnyResource>, PlanError> {
-        let (keys, mut stored) = (self.keys(), Vec::new());
+        let mut keys = self.keys();
+        keys.iter_mut().for_each(|keys| keys.extend(protection::policies().map(|policy| policy.key())));
+
+        let changes_tier = keys.iter().flatten().any(|key| key.kind == Kind::Tier);
+        let is_read_by_key = |kind: Kind| match kind {
+            Kind::GlobalNetworkSet | Kind::NetworkSet => true,
+            Kind::GlobalNetworkPolicy | Kind::NetworkPolicy | Kind::NatPolicy => !changes_tier,
+            _ => false,
+        };
+
+        let mut stored = Vec::new();
         for kind in Kind::POLICY {
             match &keys {
-                Some(keys) if matches!(kind, Kind::GlobalNetworkSet | Kind::NetworkSet) => {
+                Some(keys) if is_read_by_key(kind) => {
                     for key in keys.iter().filter(|key| key.kind == kind) {
                         stored.extend(source.get(key)?);
                     }

@@ -10,6 +10,7 @@ use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector,
 use super::id::RuleId;
 use crate::fleet::{Fleet, Host};
 use crate::plan::Plan;
+use crate::source::PlanError;
 use crate::text::{NAMED_MAX, first_names};
 
 /// Checks an incoming Allow.
@@ -48,8 +49,12 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, plan: &mut Plan) {
 }
 
 /// Checks, for `protect`, whether earlier commands were meant to restrict SSH, or undo `--ssh-from`.
-pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) {
-    for policy in &fleet.policies {
+pub(crate) fn check_earlier_rules(
+    fleet: &Fleet<'_>,
+    hosts: &[&Host],
+    plan: &mut Plan,
+) -> Result<(), PlanError> {
+    for policy in &fleet.policies(plan)? {
         let Some(id) = RuleId::of_policy(policy)
             .filter(|id| id.direction == PolicyType::Ingress && id.forward.is_none())
         else {
@@ -97,6 +102,7 @@ pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut
             }
         }
     }
+    Ok(())
 }
 
 /// The command that restricts SSH as the author of a rule has meant it.

@@ -376,7 +376,7 @@ impl<'a> Planner<'a> {
         let fleet = Fleet::read(self.source, &self.plan, self.now)?;
         let changed = fleet.hosts.iter().filter(|host| host.is_of_protect() && hosts.contains(&host.name));
         let changed: Vec<_> = changed.collect();
-        ssh::check_earlier_rules(&fleet, &changed, &mut self.plan);
+        ssh::check_earlier_rules(&fleet, &changed, &mut self.plan)?;
         let enforcing: Vec<_> = fleet.hosts.iter().filter(|host| !host.is_open).collect();
         fleet::warn_of_gaps(&enforcing, &mut self.plan);
         for (rules, ends) in rules.iter().take(COMPARED_MAX) {

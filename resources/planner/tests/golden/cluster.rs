@@ -21,6 +21,11 @@ pub(crate) type Objects = BTreeMap<ResourceKey, AnyResource>;
 /// The new versions of some objects. `None` is a deletion.
 pub(crate) type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 
+thread_local! {
+    /// How often the plans of this thread have listed all policies.
+    pub(crate) static POLICY_LISTINGS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) objects: Objects,
@@ -139,6 +144,8 @@ impl Source for Cluster {
 
     /// Omits the bans, as the source of a node does.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
+        POLICY_LISTINGS.set(POLICY_LISTINGS.get() + usize::from(kind == Kind::GlobalNetworkPolicy));
+
         let of_kind = self.objects.values().filter(|object| object.kind() == kind && object.ban().is_none());
         Ok(of_kind.filter(|object| has_labels(object, labels)).cloned().collect())
     }

@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 use appliance_resources::command::Command;
 use expect_test::expect_file;
 
+use crate::cluster::POLICY_LISTINGS;
+use crate::script::Session;
 use crate::session::PlannerSession;
 
 #[test]
@@ -49,6 +51,27 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
     });
 
     assert!(missing.is_empty(), "no case plans a command with these fields: {missing:?}");
+}
+
+#[test]
+fn commands_for_one_rule_do_not_read_the_other_policies() {
+    let mut session = PlannerSession::default();
+    session.reset();
+    for (verb, arguments) in [("members", "web1"), ("protect", "web1"), ("allow", "80/tcp")] {
+        session.run(verb, arguments, "").unwrap();
+    }
+
+    let listings = |verb: &str, arguments: &str| {
+        POLICY_LISTINGS.set(0);
+        assert!(session.plan(verb, arguments).is_change(), "{verb} {arguments}");
+        POLICY_LISTINGS.get()
+    };
+    assert_eq!(listings("undo", "4"), 0);
+    assert_eq!(listings("allow", "81/tcp --from 192.0.2.1"), 0);
+    assert_eq!(listings("allow", "80/tcp --remove"), 0);
+    assert_eq!(listings("deny", "82/tcp"), 0);
+    assert_eq!(listings("port-forward", "83/tcp --to :84"), 0);
+    assert_eq!(listings("rollback", "3"), 1);
 }
 
 #[test]

@@ -83,6 +83,15 @@ impl Session for PlannerSession {
     }
 }
 
+impl PlannerSession {
+    /// Only plans a command.
+    pub(crate) fn plan(&self, verb: &str, arguments: &str) -> Plan {
+        let spec = decode(&command_line::parse(verb, arguments)).unwrap();
+
+        self.case.plan(&spec, &self.case.cluster).unwrap()
+    }
+}
+
 impl Case {
     /// Plans a command, and applies the plan to the store, the trial or the local objects.
     fn command(&mut self, spec: &Value) -> Result<Vec<String>, String> {
