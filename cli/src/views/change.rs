@@ -71,7 +71,8 @@ pub(crate) fn results(screen: Screen, messages: &[String], made: Made, now: Time
 
 /// A message of the node as it reads before the change is made.
 pub(crate) fn as_preview(message: &str) -> String {
-    let reworded = |(start, _, would): &(&str, &str, &str)| Some(format!("{would}{}", message.strip_prefix(start)?));
+    let reworded =
+        |(start, _, would): &(&str, &str, &str)| Some(format!("{would}{}", message.strip_prefix(start)?));
 
     RESULTS.iter().find_map(reworded).unwrap_or_else(|| message.to_owned())
 }
