@@ -370,7 +370,7 @@ impl<N: Nft> ControlLoop<N> {
         })?;
 
         let in_force = self.trials.rendered().map_or(&wanted.rendered, |(structure, _)| structure);
-        host.forget_old_translations(&in_force.nat, OffsetDateTime::now_utc().into());
+        host.forget_old_translations(&in_force.nat, time_now().into());
         Ok(())
     }
 
@@ -596,7 +596,7 @@ pub(super) fn now() -> String {
 pub(super) fn time_now() -> OffsetDateTime {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the report has the times of repairs, and of the end of a disarm"
+        reason = "the report has the times of repairs and of the end of a disarm, and a NAT rule can end"
     )]
     OffsetDateTime::now_utc()
 }

@@ -49,16 +49,19 @@ impl Prepared {
 
     /// Prepares the records of a revision. It ignores those that have no effect on packets.
     pub fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared, now: Time) -> Prepared {
-        let (mut hosts, mut records) = (Vec::new(), Records::new());
+        let mut hosts = Vec::new();
+        let mut objects = Vec::new();
         for record in all {
             if let Some(key) = object_key(&record.key) {
-                records.insert(key, record);
+                objects.push((key, record));
             } else if HOST_PREFIXES.iter().any(|prefix| record.key.as_bytes().starts_with(prefix.as_bytes()))
             {
                 hosts.push(record);
             }
         }
         hosts.sort_by(|one, other| one.key.cmp(&other.key));
+        let records = Records::from_iter(objects);
+
         let tracer = if earlier.hosts != hosts {
             let (reported, members) = decode_hosts(&hosts);
             let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));
@@ -136,11 +139,20 @@ pub fn object_key(key: &Key) -> Option<ResourceKey> {
 
 /// Decodes the objects that differ, and all objects of the kind `also`.
 fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
-    let deleted = before.keys().filter(|key| !after.contains_key(key)).map(|key| (key.clone(), None));
-    let written: Vec<_> = after
-        .iter()
-        .filter(|(key, record)| Some(key.kind) == also || before.get(key) != Some(record))
-        .collect();
+    // Both maps are sorted, so one pass finds the differences without a search for each key.
+    let mut earlier = before.iter().peekable();
+    let mut deleted = Vec::new();
+    let mut written = Vec::new();
+    for (key, record) in after {
+        deleted.extend(std::iter::from_fn(|| earlier.next_if(|(other, _)| *other < key)));
+
+        let same_key = earlier.next_if(|(other, _)| *other == key);
+        if Some(key.kind) == also || same_key.is_none_or(|(_, stored)| stored != record) {
+            written.push((key, record));
+        }
+    }
+    let deleted = deleted.into_iter().chain(earlier).map(|(key, _)| (key.clone(), None));
+
     // An object that cannot be read has no effect on the hosts either.
     let decode =
         |&(key, record): &(&ResourceKey, &Record)| (key.clone(), stored::decode(key, &record.value).ok());
