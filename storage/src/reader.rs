@@ -11,7 +11,7 @@ use crate::compaction::pins::Pin;
 use crate::compaction::retention;
 use crate::database::db::Db;
 use crate::error::Fatal;
-use crate::event::{Change, Outline, PastChange};
+use crate::event::{Change, Event, Outline, PastChange};
 use crate::history_hash::{HistoryHash, RevisionHash};
 use crate::key::Key;
 use crate::mvcc::history::{find_version, read_change, read_current, read_outline};
@@ -37,13 +37,32 @@ pub struct Stopped;
 impl Reader {
     /// Reads a record.
     pub fn get(&self, key: &Key) -> Result<Option<Record>, Fatal> {
+        self.read_record(key, |_, _| {})
+    }
+
+    /// Reads a small record that many requests need, such as a credential. Its value stays in memory as if it had just been
+    /// written. With [`get`](Self::get), each request would read it from disk once newer values have replaced it.
+    pub fn get_and_keep(&self, key: &Key) -> Result<Option<Record>, Fatal> {
+        self.read_record(key, |db, record| self.shared.keep_value(db, record))
+    }
+
+    fn read_record(
+        &self,
+        key: &Key,
+        after_disk_read: impl FnOnce(&Arc<Db>, &Record),
+    ) -> Result<Option<Record>, Fatal> {
         let (entry, db, _pin) = {
             let core = self.shared.read();
             core.db.failure()?;
             let Some(entry) = core.index.get(key) else { return Ok(None) };
             (entry.clone(), core.db.clone(), core.pin())
         };
-        read_current(&db, key, &entry).map(Some)
+
+        let record = read_current(&db, key, &entry)?;
+        if entry.value.is_none() {
+            after_disk_read(&db, &record);
+        }
+        Ok(Some(record))
     }
 
     /// Lists all records under a prefix in key order, with the revision of the list.
@@ -117,15 +136,22 @@ impl Reader {
         self.shared.read().index.key(&key).cloned().unwrap_or(key)
     }
 
-    /// The newest revision, and the keys that were written or deleted after another one. `None` if the watch cache does not have all of these changes.
-    pub fn recent_keys(&self, mut after: Revision) -> Option<(Revision, Vec<Key>)> {
-        let (newest, mut keys) = (self.revision(), Vec::new());
+    /// The newest revision, and the events after another one. `None` if the watch cache does not have all of them.
+    pub fn recent_events(&self, mut after: Revision) -> Option<(Revision, Vec<Arc<Event>>)> {
+        let newest = self.revision();
+        let mut events = Vec::new();
         while after < newest {
             let EventsAfter::Cached(changes) = self.shared.watch_cache.after(after) else { return None };
             after = changes.last()?.revision;
-            keys.extend(changes.iter().flat_map(|change| &change.events).map(|event| event.key.clone()));
+            events.extend(changes.iter().flat_map(|change| &change.events).cloned());
         }
-        Some((after, keys))
+        Some((after, events))
+    }
+
+    /// How often a snapshot has replaced the state. The new state can have another history with the same revisions, so a caller
+    /// that follows the changes must start again when this number changes.
+    pub fn restores(&self) -> u64 {
+        self.shared.read().restores
     }
 
     /// Whether the watch cache has all changes after a revision, and they have at most this size.

@@ -12,6 +12,7 @@ use crate::mvcc::index::Index;
 use crate::mvcc::sizes::HistorySizes;
 use crate::mvcc::state::State;
 use crate::options::{ClusterId, HistoryBounds, StoreOptions};
+use crate::record::Record;
 use crate::revision::Revision;
 use crate::snapshot_file::exports::Exports;
 use crate::snapshot_file::format::SnapshotHead;
@@ -28,6 +29,8 @@ pub(crate) struct Core {
     pub(crate) pins: Arc<Pins>,
     /// The cluster to which the store belongs.
     pub(crate) cluster: Option<ClusterId>,
+    /// How often a snapshot has replaced the state since the store was opened.
+    pub(crate) restores: u64,
 }
 
 impl Core {
@@ -38,7 +41,7 @@ impl Core {
         sizes: HistorySizes,
         cluster: Option<ClusterId>,
     ) -> Core {
-        Core { db, state, index, sizes, pins: Arc::default(), cluster }
+        Core { db, state, index, sizes, pins: Arc::default(), cluster, restores: 0 }
     }
 
     /// Returns a pin. While it exists, entries that are current or retained now are not purged.
@@ -104,6 +107,15 @@ impl Shared {
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Core> {
         self.core.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the value of a record in memory, which was read from `db`. It does nothing rather than wait for the lock.
+    pub(crate) fn keep_value(&self, db: &Arc<Db>, record: &Record) {
+        if let Ok(mut core) = self.core.try_write()
+            && Arc::ptr_eq(&core.db, db)
+        {
+            core.index.keep_value(record);
+        }
     }
 
     /// Commits rows. `purges` is true if some of the rows delete entries of the history.

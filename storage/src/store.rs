@@ -211,10 +211,13 @@ impl Store {
         let progress = progress(&state);
         {
             let _writing = self.shared.writing();
-            *self.shared.write() = Core::new(Arc::new(db), state, index, sizes, cluster);
+            let mut core = self.shared.write();
+            let restores = core.restores + 1;
+            *core = Core { restores, ..Core::new(Arc::new(db), state, index, sizes, cluster) };
+            // A reader that sees the new state must not find the changes of the old one.
+            self.shared.watch_cache.reset(progress);
         }
         (self.requests, self.chains, self.purge_queue) = (requests, chains, PurgeQueue::new(superseded));
-        self.shared.watch_cache.reset(progress);
         Ok(())
     }
 }

@@ -14,9 +14,9 @@ pub fn changed_keys<'a>(
     known: impl Iterator<Item = &'a Key>,
 ) -> (Revision, BTreeSet<Key>) {
     let prefixes: Vec<Key> = kinds.iter().map(|kind| Key::from(ResourceKey::prefix(*kind, None))).collect();
-    if let Some((newest, keys)) = reader.recent_keys(after) {
+    if let Some((newest, events)) = reader.recent_events(after) {
         let has_kind = |key: &Key| prefixes.iter().any(|prefix| key.starts_with(prefix));
-        return (newest, keys.into_iter().filter(has_kind).collect());
+        return (newest, events.iter().map(|event| event.key.clone()).filter(has_kind).collect());
     }
     let (newest, deleted) = (reader.revision(), known.filter(|key| !reader.contains(key)).cloned());
     (newest, prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after)).chain(deleted).collect())
@@ -55,8 +55,9 @@ mod tests {
         let changed = || changed_keys(&reader, &[Kind::Tier], after, known.iter());
         let expected = (reader.revision(), ["changed", "new", "deleted"].map(key).into());
         assert_eq!(changed(), expected);
-        assert!(reader.recent_keys(after).is_some());
+        assert!(reader.recent_events(after).is_some());
         apply(txn(vec![put("/other".into())]));
-        assert_eq!((reader.recent_keys(after), changed()), (None, (reader.revision(), expected.1)));
+        assert!(reader.recent_events(after).is_none());
+        assert_eq!(changed(), (reader.revision(), expected.1));
     }
 }

@@ -8,7 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use appliance_resources::Status;
-use tokio::task::JoinError;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::{JoinError, block_in_place};
 
 /// Time limit for one calculation: PolicyTests, an impact, a trace, or the cost of a change.
 const CALCULATION_TIME_MAX: Duration = Duration::from_secs(30);
@@ -56,6 +57,14 @@ struct Waiting(Arc<AtomicBool>);
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+/// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.
+pub fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => block_in_place(work),
+        _ => work(),
     }
 }
 

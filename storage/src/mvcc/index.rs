@@ -85,6 +85,14 @@ impl Index {
         self.evict();
     }
 
+    /// Puts the value of a record back into memory, unless the key has changed since the record was read.
+    pub(crate) fn keep_value(&mut self, record: &Record) {
+        let Some(entry) = self.entries.get(&record.key) else { return };
+        if entry.value.is_none() && entry.counters.at.revision == record.mod_revision {
+            self.put(record, entry.counters.at, entry.footprint);
+        }
+    }
+
     /// Adds or replaces a record without its value.
     pub(crate) fn put_without_value(&mut self, key: Key, counters: Counters, footprint: Footprint) {
         self.insert(&key, IndexEntry { counters, footprint, value: None });
@@ -146,6 +154,19 @@ mod tests {
         let cached: Vec<bool> = index.range(&Key::all()).map(|(_, entry)| entry.value.is_some()).collect();
 
         assert_eq!(cached, [false, true, true]);
+    }
+
+    #[test]
+    fn value_of_a_replaced_record_is_not_kept() {
+        let mut index = Index::new(100);
+        put(&mut index, "a", 2, 40);
+        let key = Key::from("a");
+        let old = index.get(&key).and_then(|entry| entry.record(&key)).unwrap();
+        put(&mut index, "a", 3, 101);
+
+        index.keep_value(&old);
+
+        assert_eq!(index.get(&key).map(|entry| entry.value.clone()), Some(None));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! the earlier entries of its chain ([`chains`]).
 
 pub(crate) mod chains;
+pub(crate) mod current;
 pub(crate) mod entry;
 pub(crate) mod history;
 pub(crate) mod index;

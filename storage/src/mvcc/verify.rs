@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::history_hash::{HistoryHash, RevisionHasher};
 use crate::key::Key;
 use crate::mvcc::chains::{Chains, Footprint, saturated};
+use crate::mvcc::current::CurrentRecords;
 use crate::mvcc::entry::{Entry, FirstEntryView, Location, Mutation, RevisionHead, Superseded};
 use crate::mvcc::index::Index;
 use crate::mvcc::sizes::HistorySizes;
@@ -181,10 +182,10 @@ impl<'a> RangeCheck<'a> {
 }
 
 /// Joins verified ranges in order, and builds the index from their entries.
-pub(crate) struct HistoryCheck<'a> {
+pub(crate) struct HistoryCheck<'a, I> {
     state: &'a State,
     position: Position,
-    history: CheckedHistory,
+    history: CheckedHistory<I>,
     /// The fingerprint of the records in the index.
     records: Fingerprint,
     /// The keys whose chain of deltas lacks an entry. The purge leaves such chains behind if it is interrupted.
@@ -193,18 +194,19 @@ pub(crate) struct HistoryCheck<'a> {
 
 /// What the store keeps in memory about a verified history.
 #[derive(Debug)]
-pub(crate) struct CheckedHistory {
-    pub(crate) index: Index,
+pub(crate) struct CheckedHistory<I = Index> {
+    pub(crate) index: I,
     pub(crate) superseded: VecDeque<Superseded>,
     pub(crate) chains: Chains,
     pub(crate) sizes: HistorySizes,
     pub(crate) has_deltas: bool,
 }
 
-impl<'a> HistoryCheck<'a> {
-    pub(crate) fn new(state: &'a State, cache_bytes: usize) -> HistoryCheck<'a> {
+impl<'a, I: CurrentRecords> HistoryCheck<'a, I> {
+    /// `index` must be empty.
+    pub(crate) fn new(state: &'a State, index: I) -> HistoryCheck<'a, I> {
         let history = CheckedHistory {
-            index: Index::new(cache_bytes),
+            index,
             superseded: VecDeque::new(),
             chains: Chains::default(),
             sizes: HistorySizes::new(state.first_retained()),
@@ -231,7 +233,7 @@ impl<'a> HistoryCheck<'a> {
     pub(crate) fn add_entry(&mut self, entry: CheckedEntry) -> Result<(), String> {
         let CheckedEntry { at, key, written, before, overhead_bytes } = entry;
         let CheckedHistory { index, superseded, chains, sizes, has_deltas } = &mut self.history;
-        let replaced = index.get(&key).map(|replaced| (replaced.counters, replaced.footprint));
+        let replaced = index.find(&key);
         let is_delta = written.as_ref().is_some_and(|written| written.delta_bytes.is_some());
         *has_deltas |= is_delta;
         let follows = replaced.map(|(counters, _)| counters.at) == before;
@@ -254,7 +256,7 @@ impl<'a> HistoryCheck<'a> {
             }
         }
         let Some(Written { counters, hash, value_bytes, delta_bytes }) = written else {
-            index.remove(&key);
+            index.delete(&key);
             superseded.push_back(Superseded { by: at.revision, entry: at, bytes: 0 });
             return Ok(());
         };
@@ -262,13 +264,13 @@ impl<'a> HistoryCheck<'a> {
             Some((delta_bytes, (_, base))) => base.with_delta(value_bytes as usize, delta_bytes as usize),
             None => Footprint::whole(value_bytes as usize),
         };
-        index.put_without_value(key, counters, footprint);
+        index.set(key, counters, footprint);
         self.records.add_hash(hash);
         Ok(())
     }
 
     /// Fails if the history does not agree with the state.
-    pub(crate) fn finish(self) -> Result<CheckedHistory, String> {
+    pub(crate) fn finish(self) -> Result<CheckedHistory<I>, String> {
         if let Some(key) = self.broken_chains.first() {
             return Err(format!("an entry that the value of {key} needs is missing"));
         }

@@ -1,8 +1,8 @@
 //! Reads and verifies snapshot files.
 //!
 //! The check covers every byte: the hash of the file, the checksum of each row, the history hash of each retained
-//! revision, and the fingerprint of the current records. A file that passes can be restored. The keys are kept in
-//! memory, but not the values.
+//! revision, and the fingerprint of the current records. A file that passes can be restored. The check keeps a few
+//! bytes for each key in memory, but no values.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -15,6 +15,7 @@ use crate::database::chunk::BlobReader;
 use crate::database::layout::Tree;
 use crate::error::SnapshotError;
 use crate::history_hash::HistoryHash;
+use crate::mvcc::current::{CurrentRecords, Digests};
 use crate::mvcc::verify::{CheckedHistory, HistoryCheck, Position, RangeCheck};
 use crate::options::ClusterId;
 use crate::revision::Revision;
@@ -62,7 +63,9 @@ impl SnapshotInfo {
 
 /// Reads a whole snapshot file and verifies it.
 pub fn inspect(file: &Path) -> Result<SnapshotInfo, SnapshotError> {
-    read_and_verify(file).map(|snapshot| SnapshotInfo::new(&snapshot.head, snapshot.bytes))
+    let snapshot = read_and_verify(file, Digests::default())?;
+
+    Ok(SnapshotInfo::new(&snapshot.head, snapshot.bytes))
 }
 
 /// Reads only the head of a snapshot file, and verifies nothing else.
@@ -84,17 +87,20 @@ pub(crate) fn has_valid_hash(file: &Path) -> bool {
 }
 
 /// A verified snapshot file.
-pub(crate) struct CheckedSnapshot {
+pub(crate) struct CheckedSnapshot<I> {
     pub(crate) head: SnapshotHead,
     pub(crate) bytes: u64,
-    pub(crate) history: CheckedHistory,
+    pub(crate) history: CheckedHistory<I>,
 }
 
-/// Reads and verifies a whole file.
-pub(crate) fn read_and_verify(file: &Path) -> Result<CheckedSnapshot, SnapshotError> {
+/// Reads and verifies a whole file. `index` must be empty.
+pub(crate) fn read_and_verify<I: CurrentRecords>(
+    file: &Path,
+    index: I,
+) -> Result<CheckedSnapshot<I>, SnapshotError> {
     let (mut frames, head) = FrameReader::new(open(file)?)?;
     let mut range = RangeCheck::new(&head.state, Position::first(&head.state));
-    let mut history = HistoryCheck::new(&head.state, 0);
+    let mut history = HistoryCheck::new(&head.state, index);
     let (mut rev, mut sm, mut requests) = (BlobReader::default(), BlobReader::default(), Requests::default());
     while let Frame::Row { tree, key, value } = frames.next()? {
         let checked = match tree {

@@ -112,7 +112,7 @@ impl Snapshot {
     /// Verifies the file. A damaged database may lose rows silently, and a file without them still has a correct hash.
     /// If the store relied on such a file, it would remove the log entries that can restore the rows.
     ///
-    /// This reads the file once, mostly from the page cache, and keeps an index of its keys in memory during that time.
+    /// This reads the file once, mostly from the page cache, and keeps a hash of each key in memory during that time.
     fn verify(&self, file: &Path) -> Result<(), SnapshotError> {
         match inspect::inspect(file) {
             Err(SnapshotError::Damaged(text)) if inspect::has_valid_hash(file) => {

@@ -27,6 +27,7 @@ use crate::{
     error::{Fatal, OpenError},
     mvcc::{
         history::read_first_entry,
+        index::Index,
         state::State,
         verify::{CheckedHistory, CheckedRange, HistoryCheck, Position, RangeCheck},
     },
@@ -107,7 +108,7 @@ fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedH
             thread.map_err(|error| format!("start a thread to verify the history: {error}"))?;
         }
         drop(sender);
-        let mut history = HistoryCheck::new(state, cache_bytes);
+        let mut history = HistoryCheck::new(state, Index::new(cache_bytes));
         in_order(results, ranges.len(), |range| Ok(history.add_range(range)?))?;
         Ok(history.finish()?)
     })

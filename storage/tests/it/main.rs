@@ -5,6 +5,7 @@ mod damage;
 mod large_values;
 mod model;
 mod new_cluster;
+mod reading;
 mod requests;
 mod scripts;
 mod snapshots;

@@ -381,3 +381,16 @@ fn snapshot_in_a_pipe_has_its_size() {
     let info = inspect(format!("/proc/self/fd/{}", pipe.as_raw_fd()).as_ref()).unwrap();
     assert_eq!(info.bytes, bytes.len() as u64);
 }
+
+#[test]
+fn readers_can_tell_that_a_snapshot_has_replaced_the_state() {
+    let mut fixture = Fixture::new();
+    fixture.apply(put_command("a", "of another history"));
+    let reader = fixture.reader();
+    assert_eq!(reader.restores(), 0);
+
+    restore(fixture.store(), &filled().snapshot_bytes()).unwrap();
+
+    assert_eq!(reader.restores(), 1);
+    assert!(reader.recent_events(Revision(2)).is_none());
+}

@@ -34,7 +34,7 @@ fn keys_of_a_revision_are_known_as_soon_as_the_revision() {
     let checks = thread::spawn(move || {
         let mut known = reader.revision();
         while known.0 <= REVISIONS {
-            (known, _) = reader.recent_keys(known).expect("no search of the whole index is needed");
+            (known, _) = reader.recent_events(known).expect("no search of the whole index is needed");
         }
     });
     for number in 0..REVISIONS {

@@ -71,7 +71,7 @@ pub fn node(name: &str, reason: &str) -> Author {
 
 /// The beginning of a text that the store accepts as a reason.
 pub fn shortened(reason: &str) -> String {
-    let mut ends = (0..=AUTHOR_FIELD_BYTES_MAX).rev();
+    let mut ends = (0..=AUTHOR_FIELD_BYTES_MAX.min(reason.len())).rev();
     ends.find_map(|end| reason.get(..end)).unwrap_or_default().to_owned()
 }
 

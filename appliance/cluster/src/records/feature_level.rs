@@ -169,7 +169,7 @@ pub fn supported() -> u32 {
 
 /// The level of the cluster, in the state of this member.
 pub fn of_cluster(reader: &Reader) -> Result<u32, Fatal> {
-    let record = reader.get(&Key::from(records::FEATURE_LEVEL))?;
+    let record = reader.get_and_keep(&Key::from(records::FEATURE_LEVEL))?;
     Ok(record.map_or(0, |record| level_of(&record.value)))
 }
 

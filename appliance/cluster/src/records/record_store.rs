@@ -236,7 +236,7 @@ pub fn get_local<T: DeserializeOwned>(
     reader: &Reader,
     key: &Key,
 ) -> Result<Option<Versioned<T>>, RecordStoreError> {
-    reader.get(key)?.map(decode).transpose()
+    reader.get_and_keep(key)?.map(decode).transpose()
 }
 
 /// The revision of the written records. It is older than the revision of the store if the write changed nothing.

@@ -19,12 +19,12 @@ use appliance_storage::{Key, Revision};
 use ipnet::IpNet;
 use tokio::time::{Instant, sleep};
 
-use super::command::off_runtime;
 use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::bans::records::net_in_key;
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
+use crate::parallel::off_runtime;
 use crate::registry::Registry;
 use crate::spared::{self, Owner};
 use crate::{open_trial, stored};

@@ -11,8 +11,6 @@ use appliance_resources::expiry::Time;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
 use appliance_storage::{Compare, Key, Op, Revision};
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::block_in_place;
 
 use super::plan::{Plan, Purpose, Refused};
 use super::transaction::{Action, Change};
@@ -20,6 +18,7 @@ use super::trial::TrialHosts;
 use super::{Outcome, Write, trial, trial_expiry};
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
+use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
 use crate::{expired_protection, open_trial};
 
@@ -168,14 +167,6 @@ fn with_line(error: ApiError, request: &Request) -> ApiError {
 
     let why = status.message.split_once(" is forbidden: ").map_or(status.message.as_str(), |(_, why)| why);
     Status { message: at_line(line, why), ..status.clone() }.into()
-}
-
-/// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.
-pub(super) fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => block_in_place(work),
-        _ => work(),
-    }
 }
 
 impl NewTrial {

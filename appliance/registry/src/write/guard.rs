@@ -296,7 +296,7 @@ pub fn is_tried(kind: Kind) -> bool {
 /// Whether the `SafetySettings` require trials from this user.
 pub fn requires_trials(reader: &Reader, user: &str) -> Result<bool, ApiError> {
     let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
-    let Some(record) = reader.get(&Key::from(key.path()))? else { return Ok(false) };
+    let Some(record) = reader.get_and_keep(&Key::from(key.path()))? else { return Ok(false) };
     let AnyResource::SafetySettings(settings) = Current::of(key.kind, record)?.resource else {
         return Ok(false);
     };

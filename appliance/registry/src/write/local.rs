@@ -14,10 +14,10 @@ use appliance_resources::{AnyResource, Kind, Status};
 use appliance_storage::{Key, Op};
 use tokio::time::Instant;
 
-use super::command::off_runtime;
 use super::{Write, own_blocks};
 use crate::error::ApiError;
 use crate::local_rules::LOCAL_OBJECTS_MAX;
+use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
 
 pub struct LocalCommand<'a> {

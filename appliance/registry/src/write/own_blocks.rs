@@ -14,8 +14,8 @@ use appliance_storage::{Key, Op, Reader};
 use ipnet::IpNet;
 
 use super::ClientAddresses;
-use super::command::off_runtime;
 use crate::error::ApiError;
+use crate::parallel::off_runtime;
 use crate::spared::{self, Owner};
 use crate::stored;
 

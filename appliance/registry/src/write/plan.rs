@@ -118,7 +118,7 @@ impl Plan {
             let after = self.changed.get(&key);
             let exists = match after {
                 Some(after) => *after != After::Deleted,
-                None => self.required.contains(&key) || reader.get(&key)?.is_some(),
+                None => self.required.contains(&key) || reader.contains(&key),
             };
             if !exists {
                 return Err(admission::missing_object(next, &needed));

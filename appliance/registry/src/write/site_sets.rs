@@ -12,10 +12,10 @@ use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Revision};
 
-use super::command::off_runtime;
 use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::error::ApiError;
+use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
 use crate::registry::Registry;
 
@@ -111,7 +111,10 @@ fn has_new_input(reader: &Reader, checked: Revision) -> bool {
     let endpoints = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let inputs = [sets(), endpoints, MEMBERS.into(), ABSENT.into(), NETWORKS.into(), OPEN_TRIAL.into()];
     let is_input = |key: &Key| inputs.iter().any(|prefix| key.starts_with(prefix));
-    reader.has_any(&sets()) && reader.recent_keys(checked).is_none_or(|(_, keys)| keys.iter().any(is_input))
+    reader.has_any(&sets())
+        && reader
+            .recent_events(checked)
+            .is_none_or(|(_, events)| events.iter().any(|event| is_input(&event.key)))
 }
 
 fn sets() -> Key {
