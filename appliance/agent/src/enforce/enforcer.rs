@@ -334,8 +334,7 @@ fn start_tasks(
 
     let file = context.data_dir.join(layout::DATAPLANE).join(layout::APPLIED);
     let (guard, recorder) = HistoryGuard::open(file, registry, context.member, shutdown.clone());
-    let (raft, reader) = (registry.raft().clone(), registry.reader().clone());
-    let syncer = Syncer::new(raft, reader, inputs, refusals, guard, last_enforced, context.removed);
+    let syncer = Syncer::new(registry, inputs, refusals, guard, last_enforced, context.removed);
     let syncer = if left_open::is_set(context.data_dir.path()) {
         tokio::spawn(syncer.run_without_policy())
     } else {

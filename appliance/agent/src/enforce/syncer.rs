@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use appliance_cluster::records::{ADDRESSES, feature_level};
 use appliance_consensus::{Raft, ReadError};
-use appliance_dataplane::Input;
+use appliance_dataplane::{Input, Update};
+use appliance_registry::bans::Bans;
 use appliance_registry::bans::records::has_owner;
-use appliance_registry::{bans, stored};
+use appliance_registry::parallel::off_runtime;
+use appliance_registry::registry::Registry;
+use appliance_registry::stored;
 use appliance_resources::host::state::lost_changes_message;
 use appliance_resources::{Kind, LostChanges, Refusal, ResourceKey};
-use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -48,6 +51,7 @@ enum State {
 pub(crate) struct Syncer {
     raft: Raft,
     reader: Reader,
+    bans: Bans,
     inputs: mpsc::Sender<Input>,
     refusals: watch::Sender<Refusals>,
     translator: Translator,
@@ -63,19 +67,21 @@ impl Syncer {
     /// Creates a syncer. [`Syncer::run`] starts it. `last_enforced` is the last enforced revision, if it is known, and
     /// `removed` whether this member was removed from its cluster.
     pub(crate) fn new(
-        raft: Raft,
-        reader: Reader,
+        registry: &Registry,
         inputs: mpsc::Sender<Input>,
         refusals: watch::Sender<Refusals>,
         guard: HistoryGuard,
         last_enforced: Option<u64>,
         removed: bool,
     ) -> Syncer {
+        let raft = registry.raft().clone();
+        let reader = registry.reader().clone();
         let trials = TrialEvents::new((raft.clone(), reader.clone()));
         let translator = Translator::default();
         Syncer {
             raft,
             reader,
+            bans: registry.bans().clone(),
             inputs,
             refusals,
             translator,
@@ -175,34 +181,36 @@ impl Syncer {
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
         let prefixes = stored::enforced_prefixes();
-        let (revision, mut records) = self.reader.list_again(&prefixes, |key| !has_owner(key), |_| None)?;
+        let (revision, records) = self.reader.list_again(&prefixes, |key| !has_owner(key), |_| None)?;
         if let Some(lost) = self.guard.check_list(self.is_current)? {
             return Ok(Some(State::Holding { lost }));
         }
 
-        // The addresses and the bans can be newer than `revision`. Then the watch repeats their last changes.
-        records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
-        // The records of all bans together would need more memory than the node.
-        let mut failure = None;
-        let mut owned = self.reader.keys(&bans::records::prefix());
-        owned.retain(has_owner);
-        self.reader.sort_for_reading(&mut owned);
-        let owned = owned.into_iter().filter_map(|key| {
-            self.reader.get(&key).unwrap_or_else(|error| {
-                failure = Some(error);
-                None
-            })
-        });
-        let updates = self.translator.on_list(records.into_iter().chain(owned));
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        self.guard.on_list(revision, &updates)?;
+        let updates = off_runtime(|| self.updates_of_list(revision, records))?;
 
         let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
         let listed =
             self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;
         Ok(listed.then_some(State::Listed { revision }))
+    }
+
+    /// Adds the addresses and the bans to a list. They can be newer than `revision`; then the watch repeats their last changes.
+    fn updates_of_list(
+        &mut self,
+        revision: Revision,
+        mut records: Vec<Record>,
+    ) -> Result<Vec<Update>, Fatal> {
+        records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
+        for key in self.bans.others(&self.reader)?.iter() {
+            records.extend(self.reader.get(key)?);
+        }
+        let mut updates = self.translator.on_list(records);
+
+        // Commands need the index of the bans too, so the store reads their records only once.
+        self.bans.for_each(&self.reader, |name, ban| updates.push(self.translator.on_ban(name, ban)))?;
+
+        self.guard.on_list(revision, &updates)?;
+        Ok(updates)
     }
 
     async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, Fatal> {

@@ -12,6 +12,7 @@ use appliance_cluster::records::reported_addresses;
 use appliance_dataplane::Update;
 use appliance_registry::bans;
 use appliance_registry::stored::{Unreadable, decode, is_enforced};
+use appliance_resources::blocks::ban::Ban;
 use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
 
@@ -53,6 +54,12 @@ impl Translator {
         updates.extend(missing.iter().filter_map(resource_key).map(Update::Deleted));
         updates.extend(silent.into_iter().map(no_addresses));
         updates
+    }
+
+    /// Returns the update for a ban of the list, after [`Translator::on_list`].
+    pub(crate) fn on_ban(&mut self, name: &str, ban: Ban) -> Update {
+        self.has_passed_bans = true;
+        Update::Ban { name: name.to_owned(), ban }
     }
 
     pub(crate) fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {

@@ -10,7 +10,7 @@ use appliance_resources::{Kind, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};
 use ipnet::IpNet;
 
-use super::records::{decode, has_owner, net_in_key};
+use super::records::{decode, has_owner, name, net_in_key};
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 
@@ -27,6 +27,8 @@ pub struct Bans(Arc<Mutex<Index>>);
 #[derive(Default)]
 struct Index {
     revision: Revision,
+    /// [`Reader::restores`] at that revision.
+    restores: u64,
     /// The keys share their memory with those of the store.
     bans: BTreeMap<Key, Entry>,
     /// The sets that have an owner in their name, but are no bans: networks, and what users have edited.
@@ -36,6 +38,12 @@ struct Index {
 struct Entry {
     revision: Revision,
     end: Time,
+}
+
+impl Entry {
+    fn ban(&self, key: &Key) -> Option<Ban> {
+        Some(Ban { net: net_in_key(key)?, end: (self.end != NEVER).then_some(self.end) })
+    }
 }
 
 /// The bans that have not ended.
@@ -48,8 +56,19 @@ pub struct InForce {
 
 impl Bans {
     /// The sets that have an owner in their name, but are no bans.
-    pub(crate) fn others(&self, reader: &Reader) -> Result<Arc<BTreeSet<Key>>, Fatal> {
+    pub fn others(&self, reader: &Reader) -> Result<Arc<BTreeSet<Key>>, Fatal> {
         Ok(Arc::clone(&self.current(reader)?.others))
+    }
+
+    /// Calls `each` with the name of each stored ban, also of those that have ended.
+    pub fn for_each(&self, reader: &Reader, mut each: impl FnMut(&str, Ban)) -> Result<(), Fatal> {
+        let index = self.current(reader)?;
+        for (key, entry) in &index.bans {
+            if let Some((name, ban)) = name(key).zip(entry.ban(key)) {
+                each(name, ban);
+            }
+        }
+        Ok(())
     }
 
     /// [`changed_keys`] without the bans, which are too many to read for each caller. A `known` key stays, because its set can have
@@ -111,10 +130,9 @@ impl Bans {
         let mut bans: Vec<_> =
             index.bans.iter().filter(|(key, entry)| now < entry.end && !replaced.contains(key)).collect();
         bans.sort_unstable_by_key(|(key, entry)| (Reverse(entry.revision), *key));
-        let ban = |(key, entry): &(&Key, &Entry)| {
-            Some(Ban { net: net_in_key(key)?, end: (entry.end != NEVER).then_some(entry.end) })
-        };
-        Ok(InForce { count: bans.len(), newest: bans.iter().take(limit).filter_map(ban).collect() })
+
+        let newest = bans.iter().take(limit).filter_map(|(key, entry)| entry.ban(key)).collect();
+        Ok(InForce { count: bans.len(), newest })
     }
 
     /// The bans that have ended, with their revisions.
@@ -130,7 +148,7 @@ impl Bans {
     }
 
     fn check_count(&self, reader: &Reader, ops: &[Op], limit: usize) -> Result<(), ApiError> {
-        // Nearly all writes end here, so a replica needs no index for them.
+        // Nearly all writes end here, without waiting for the index.
         if reader.records() + ops.len() as u64 <= limit as u64 {
             return Ok(());
         }
@@ -148,6 +166,11 @@ impl Bans {
     fn current(&self, reader: &Reader) -> Result<MutexGuard<'_, Index>, Fatal> {
         // An update that has panicked has not changed the revision, so it is repeated.
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let restores = reader.restores();
+        if index.restores != restores {
+            *index = Index { restores, ..Index::default() };
+        }
+
         let known = index.bans.keys().chain(index.others.iter());
         let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], index.revision, known);
         let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
@@ -163,12 +186,16 @@ impl Bans {
 
 impl Index {
     fn set(&mut self, key: Key, record: Option<Record>) {
-        self.bans.remove(&key);
         Arc::make_mut(&mut self.others).remove(&key);
-        let Some(record) = record else { return };
+        let Some(record) = record else {
+            self.bans.remove(&key);
+            return;
+        };
+
         if let Some(ban) = decode(&key, &record.value) {
             self.bans.insert(key, Entry { revision: record.mod_revision, end: ban.end.unwrap_or(NEVER) });
         } else {
+            self.bans.remove(&key);
             Arc::make_mut(&mut self.others).insert(key);
         }
     }
@@ -176,7 +203,7 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
-    use appliance_storage::Author;
+    use appliance_storage::{Author, Command, Store, StoreOptions};
 
     use super::*;
     use crate::testing::{TestRegistry, put_ban};
@@ -207,5 +234,35 @@ mod tests {
         };
         assert!(check(3, 3).is_ok() && check(2, 1).is_ok());
         assert!(check(3, 2).unwrap_err().to_string().contains("more than 2 bans"));
+    }
+
+    #[test]
+    fn index_starts_again_when_a_snapshot_has_another_history() {
+        let with_ban = |number| {
+            let directory = tempfile::tempdir().unwrap();
+            let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+            let mut store = Store::open(directory.path(), options).unwrap();
+            let then = vec![put_ban(number, Time(0))];
+            let write =
+                Command::Txn { author: Author::default(), compare: Vec::new(), then, otherwise: Vec::new() };
+            store.apply(&[(number.into(), Some(write))]).unwrap();
+            (directory, store)
+        };
+        let (_directory, mut store) = with_ban(1);
+        let (other_directory, other) = with_ban(2);
+        let reader = store.reader();
+        let bans = Bans::default();
+        let addresses = || {
+            let mut addresses = Vec::new();
+            bans.for_each(&reader, |_, ban| addresses.push(ban.net.to_string())).unwrap();
+            addresses
+        };
+        assert_eq!(addresses(), ["100.64.0.1/32"]);
+
+        let file = other_directory.path().join("copy");
+        other.snapshot().unwrap().save(&file).unwrap();
+        store.restore_from(&file).unwrap();
+
+        assert_eq!(addresses(), ["100.64.0.2/32"]);
     }
 }

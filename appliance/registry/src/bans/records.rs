@@ -84,7 +84,7 @@ pub(crate) fn is_change(reader: &Reader, op: &Op) -> bool {
             .is_ok_and(|stored| stored.is_none_or(|stored| decode(&stored.key, &stored.value).is_some()))
 }
 
-fn name(key: &Key) -> Option<&str> {
+pub(super) fn name(key: &Key) -> Option<&str> {
     ban_key::name_in_key(key.as_bytes())
 }
 

@@ -15,6 +15,7 @@ use appliance_storage::{Key, Record, Revision};
 use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::error::ApiError;
+use crate::parallel::off_runtime;
 use crate::registry::Registry;
 use crate::{bans, open_trial, stored};
 
@@ -63,9 +64,13 @@ impl Known {
         node_name: &str,
         now: Time,
     ) -> Result<(), ApiError> {
-        if registry.reader().revision() != self.revision {
+        if self.revision == Revision::ZERO {
+            // The first update reads all objects, and can take seconds.
+            off_runtime(|| self.update(registry))?;
+        } else if registry.reader().revision() != self.revision {
             self.update(registry)?;
         }
+
         let expired = self.objects.iter().filter(|(_, (_, end))| *end <= now);
         let edits = expired.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
         // Bans have a history of their own, so they do not share a revision with other objects.

@@ -14,7 +14,7 @@ use appliance_tests::api::Api;
 use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
-use appliance_tests::process::{disk, rss};
+use appliance_tests::process::{disk, peak_rss, rss};
 use serde_json::{Value, json};
 
 const OWNER: &str = "fail2ban web1 sshd";
@@ -78,10 +78,20 @@ fn in_force(mut node: Node) {
     let ban = |node: &Node, number| {
         milliseconds(|| drop(ctl(node, &format!("block 192.0.2.{number} --by bench --wait"))))
     };
-    print_row("one more ban is enforced, ms", median(|round| ban(&node, round)), None);
+    let later_ban = median(|round| ban(&node, round));
+    print_row("one more ban is enforced, ms", later_ban, None);
+    let peak = peak_rss(node.pid().expect("a running node"));
+    print_row("most memory so far, with exports of the store, MB", peak as f64 / 1e6, Some(200.0));
+
+    let target = Some((10.0 * later_ban).round());
     node.stop();
     node.run();
-    print_row("the first ban after a restart is enforced, ms", ban(&node, 200), None);
+    print_row("the first ban, sent as soon as the restarted node responds, ms", ban(&node, 200), target);
+
+    node.stop();
+    node.run();
+    node.wait_enforced();
+    print_row("the first ban, sent when the node has read its policy, ms", ban(&node, 201), target);
     print_row("memory after a restart, MB", memory_after_use(&node), Some(150.0));
 }
 
