@@ -18,8 +18,17 @@ pub enum Unreadable {
     Resource(String),
 }
 
+#[cfg(test)]
+thread_local! {
+    /// The records that this thread has decoded.
+    pub(crate) static DECODED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// Decodes a record, and sets defaults that older versions did not know.
 pub fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
+    #[cfg(test)]
+    DECODED.set(DECODED.get() + 1);
+
     let mut resource = match AnyResource::from_stored(key.kind, value) {
         Some(resource) => resource,
         None => decode_any(value)?,
@@ -101,6 +110,12 @@ pub(crate) fn is_block(key: &Key, value: &[u8]) -> bool {
         #[serde(default)]
         labels: Labels,
     }
+
+    // Most objects need not be parsed.
+    if !str::from_utf8(value).is_ok_and(|text| text.contains(BLOCK)) {
+        return false;
+    }
+
     let kind = key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
     kind == Some(Kind::GlobalNetworkSet)
         && serde_json::from_slice::<Set>(value).is_ok_and(|set| set.metadata.labels.contains_key(BLOCK))

@@ -82,7 +82,9 @@ impl IpSets {
             None => known.remove(&key),
         };
         if is_set {
-            self.is_outdated = true;
+            // Placing the network sets goes through all of them, which is needless for one that no rule uses.
+            let is_used = self.index.matched_by(&key).any(|id| self.uses.contains_key(id));
+            self.is_outdated |= is_used || self.placed.contains_key(&key);
             return;
         }
         let touched: BTreeSet<SetId> = changes.iter().map(|change| change.selector.clone()).collect();
@@ -414,6 +416,26 @@ mod tests {
         put(&mut sets, workload);
         assert_eq!(members(&mut sets, "ns"), ["10.65.0.2"]);
         assert_eq!(members(&mut sets, "fake"), [""; 0]);
+    }
+
+    #[test]
+    fn network_sets_are_placed_again_only_for_one_that_a_rule_uses() {
+        let mut sets = IpSets::default();
+        activate(&mut sets, [selector("web", "role == 'web'")]);
+        assert_eq!(members(&mut sets, "web"), [""; 0]);
+        let mut set = GlobalNetworkSet::default();
+        set.metadata.name = "n".to_owned();
+        set.spec.nets = vec!["10.0.0.0/24".to_owned()];
+
+        for (role, is_placed_again, count) in
+            [("db", false, 0), ("web", true, 1), ("db", true, 0), ("mail", false, 0)]
+        {
+            set.metadata.labels = Labels::from([("role".to_owned(), role.to_owned())]);
+            put(&mut sets, set.clone());
+
+            assert_eq!(sets.is_outdated, is_placed_again, "{role}");
+            assert_eq!(members(&mut sets, "web").len(), count, "{role}");
+        }
     }
 
     #[test]

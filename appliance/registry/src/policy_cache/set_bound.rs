@@ -26,6 +26,10 @@ const WITH_RULES: [Kind; 5] = [
     Kind::Profile,
 ];
 
+/// Upper limits for the writes whose costs are remembered until they are stored, and for the size of each.
+const CHECKED_MAX: usize = 256;
+const CHECKED_BYTES_MAX: usize = 4 * 1024;
+
 /// The stored objects, and what the last calculation says about them.
 #[derive(Default)]
 pub(super) struct Known {
@@ -37,6 +41,8 @@ pub(super) struct Known {
     /// The sum of the shares of all changes so far. Only its differences matter, so it may wrap.
     added: usize,
     last_calculation: Calculation,
+    /// The values that were checked and may be stored soon, with their costs. They need not be decoded again.
+    checked: BTreeMap<Key, (Vec<u8>, Arc<SetUse>)>,
 }
 
 /// With this, the next writes need no calculation, until their shares together could reach the limit.
@@ -132,11 +138,29 @@ impl Known {
             // Bans have a limit of their own.
             let record =
                 reader.get(&key)?.filter(|record| bans::records::decode(&key, &record.value).is_none());
-            let cost = record.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));
+            let cost = record.map(|record| self.cost_of_stored(&key, &record.value));
             self.set(key, cost.unwrap_or_default());
         }
         self.revision = revision;
         Ok(())
+    }
+
+    /// Remembers the cost of a value that a write is about to store.
+    pub(super) fn expect(&mut self, key: &Key, value: &[u8], cost: &Arc<SetUse>) {
+        // Dry runs and refused writes leave their values here.
+        if self.checked.len() >= CHECKED_MAX {
+            self.checked.clear();
+        }
+        if value.len() <= CHECKED_BYTES_MAX {
+            self.checked.insert(key.clone(), (value.to_vec(), Arc::clone(cost)));
+        }
+    }
+
+    fn cost_of_stored(&mut self, key: &Key, value: &[u8]) -> SetUse {
+        let checked = self.checked.remove(key).filter(|(checked, _)| checked == value);
+        let known = checked.and_then(|(_, cost)| Arc::into_inner(cost));
+
+        known.or_else(|| Some(decode(&object_key(key)?, value))).unwrap_or_default()
     }
 
     pub(super) fn set(&mut self, key: Key, cost: SetUse) {

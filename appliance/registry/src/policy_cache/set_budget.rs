@@ -109,7 +109,14 @@ impl SetBudget {
             return Ok(false);
         }
         known.update(reader, &self.bans)?;
-        Ok(known.surely_fits(&costs(changes)))
+
+        let costs = costs(changes);
+        for ((key, cost), changed) in costs.iter().zip(changes.values()) {
+            if let Changed::Encoded(value) = changed {
+                known.expect(key, value, cost);
+            }
+        }
+        Ok(known.surely_fits(&costs))
     }
 }
 
@@ -168,11 +175,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     use appliance_resources::{Kind, Unknown};
+    use appliance_storage::Author;
     use serde_json::json;
 
     use super::*;
     use crate::policy_cache::set_bound::tests::{policy, set};
-    use crate::testing::{TestRegistry, costly_policy};
+    use crate::testing::{TestRegistry, costly_policy, with_role};
 
     /// From about 1,400 pairs on, the totals alone do not show that the policy is within the limit.
     #[tokio::test]
@@ -198,6 +206,26 @@ mod tests {
             }
         }
         assert!((2..10).contains(&calculations.len()), "{calculations:?}");
+    }
+
+    #[tokio::test]
+    async fn written_set_is_decoded_once_for_its_cost() {
+        let node = TestRegistry::start().await;
+        let budget = SetBudget::new(Bans::default());
+        let decoded_before = stored::DECODED.get();
+
+        for number in 0..10 {
+            let key = ResourceKey::global(Kind::GlobalNetworkSet, format!("s{number}"));
+            let set = with_role("GlobalNetworkSet", &key.name, &json!({"nets": ["10.0.0.0/8"]}));
+            let ops = vec![Op::Put { key: Key::from(key.path()), value: set.to_string().into_bytes() }];
+            budget.check_write(node.registry.reader(), &ops).await.unwrap();
+            node.cluster.records.txn(Author::default(), Vec::new(), ops).await.unwrap();
+        }
+
+        // The first check also reads the default profile.
+        assert_eq!(stored::DECODED.get() - decoded_before, 10 + 1);
+        let stored = budget.known.lock().unwrap().propose(Vec::new()).before;
+        assert_eq!(Totals::of(&stored).networks, 9);
     }
 
     #[test]

@@ -187,7 +187,9 @@ fn writes(client: &Host, hosts: &[&Host]) -> Panel {
         });
         assert_eq!((ours.failed, theirs.failed), (0, 0), "failed writes");
         let title = format!("writes of {clients} clients, {members}");
-        print_at_least(&format!("{title}, in a second"), ours.rate, (1.3 * theirs.rate).round());
+        // With one client, both programs mostly wait for the disk.
+        let factor = if clients == 1 { 1.1 } else { 1.5 };
+        print_at_least(&format!("{title}, in a second"), ours.rate, (factor * theirs.rate).round());
         print_ratio("etcd", theirs.rate, ours.rate);
         let [ours_p99, their_p99] = [ours.p99, theirs.p99].map(|time| time.as_secs_f64() * 1e3);
         print_row("  their 99th percentile, ms", ours_p99, Some((100.0 * their_p99).round() / 100.0));
