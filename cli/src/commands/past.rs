@@ -17,8 +17,8 @@ use crate::object::{self, text};
 use crate::response::decode;
 
 /// Revisions in one request.
-const PAGE_REVISIONS: &str = "250";
-const PAGE_WITH_COMMANDS: &str = "25";
+const PAGE_REVISIONS: usize = 250;
+const PAGE_WITH_COMMANDS: usize = 25;
 
 /// Finds the revision for a number, a time, or a duration before now. A time means the last revision that was made until then.
 /// Clocks can be wrong, so this revision is printed.
@@ -74,6 +74,8 @@ pub(crate) struct Revisions<'a> {
     bans: Option<String>,
     /// Whether each revision has its commands. For these, the node reads its objects.
     pub(crate) with_commands: bool,
+    /// The size of the first page, if the caller will probably need only few revisions. One can have thousands of changes.
+    pub(crate) first_page: Option<usize>,
     page: std::vec::IntoIter<Value>,
     /// The continue token of the next page; empty for the first page, `None` after the last one.
     token: Option<String>,
@@ -98,6 +100,7 @@ impl Revisions<'_> {
             field_selector,
             bans,
             with_commands: false,
+            first_page: None,
             page: Vec::new().into_iter(),
             token: Some(String::new()),
         }
@@ -105,8 +108,10 @@ impl Revisions<'_> {
 
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
         if let Some(token) = self.token.take_if(|_| self.page.as_slice().is_empty()) {
+            let usual_page = if self.with_commands { PAGE_WITH_COMMANDS } else { PAGE_REVISIONS };
+            let limit = self.first_page.take().unwrap_or(usual_page).to_string();
             let query = [
-                ("limit", Some(if self.with_commands { PAGE_WITH_COMMANDS } else { PAGE_REVISIONS })),
+                ("limit", Some(limit.as_str())),
                 ("commands", self.with_commands.then_some("true")),
                 ("continue", Some(token.as_str())),
                 ("fieldSelector", self.field_selector.as_deref()),

@@ -56,6 +56,7 @@ pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatu
 /// The last change of policy by a user. Bans, downloads of lists, joins and ends of timed rules are no such changes.
 async fn last_change(client: &Client, env: &mut Environment) -> Result<u64, CommandError> {
     let mut history = Revisions::new(client, &Subject::Edits);
+    history.first_page = Some(1);
     while let Some(revision) = history.next().await? {
         let Revision { metadata, spec } = decode(&revision)?;
         let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));

@@ -103,5 +103,5 @@ fn unnamed(family: Family) -> u128 {
 }
 
 fn with_names(tracer: &Tracer) -> impl Iterator<Item = &AnyResource> {
-    tracer.of_kind(Kind::GlobalNetworkPolicy).filter(|policy| policy.rules().any(Rule::has_domains))
+    tracer.objects().with_names().filter(|object| object.kind() == Kind::GlobalNetworkPolicy)
 }

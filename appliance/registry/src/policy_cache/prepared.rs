@@ -32,19 +32,66 @@ pub struct Prepared {
     pub records: Records,
     /// The records of the members, of their addresses and of their networks.
     hosts: Vec<Record>,
+    /// If this copy has all stored objects: [`Reader::restores`] when it was read. The next copy then needs only the changes.
+    complete_since: Option<u64>,
     /// The last change that was tried, and its result. It often becomes the next revision.
     last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
 }
 
-/// The records of the objects, by key.
-pub type Records = BTreeMap<ResourceKey, Record>;
+/// The records of the objects, by key. Copies share the keys.
+pub type Records = BTreeMap<Arc<ResourceKey>, Record>;
 
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
     pub(crate) fn read(reader: &Reader, bans: &Bans, earlier: &Prepared) -> Result<Prepared, Fatal> {
+        if let Some(next) = earlier.with_recent_events(reader) {
+            return Ok(next);
+        }
+
+        let complete_since = Some(reader.restores());
         let (revision, records) =
             bans.list_others(reader, &prefixes(), |key| earlier.records.get(&object_key(key)?))?;
-        Ok(Prepared::new(revision, records, earlier, now(reader)))
+        Ok(Prepared { complete_since, ..Prepared::new(revision, records, earlier, now(reader)) })
+    }
+
+    /// The current state without a list of all objects. `None` if that is not possible, or if the hosts have changed.
+    fn with_recent_events(&self, reader: &Reader) -> Option<Prepared> {
+        let (revision, events) = reader.recent_events(self.revision)?;
+        if self.complete_since != Some(reader.restores()) || events.iter().any(|event| is_of_host(&event.key))
+        {
+            return None;
+        }
+
+        // The last event of each object counts. A ban is left out, like a deleted object.
+        let mut latest = BTreeMap::new();
+        for event in &events {
+            let record = event
+                .after
+                .as_ref()
+                .filter(|record| bans::records::decode(&record.key, &record.value).is_none());
+            latest.extend(object_key(&event.key).map(|key| (key, record)));
+        }
+        latest.retain(|key, record| self.records.get(key) != *record);
+
+        let mut records = self.records.clone();
+        for (key, record) in &latest {
+            match record {
+                Some(record) => records.insert(Arc::new(key.clone()), Record::clone(record)),
+                None => records.remove(key),
+            };
+        }
+
+        let changes = decode_changes(&Vec::from_iter(latest.iter().map(|(key, record)| (key, *record))));
+        let tracer = at_time(self.tracer_with(changes), now(reader));
+        let hosts = self.hosts.clone();
+        Some(Prepared {
+            revision,
+            tracer,
+            records,
+            hosts,
+            complete_since: self.complete_since,
+            last_change: Mutex::default(),
+        })
     }
 
     /// Prepares the records of a revision. It ignores those that have no effect on packets.
@@ -53,9 +100,8 @@ impl Prepared {
         let mut objects = Vec::new();
         for record in all {
             if let Some(key) = object_key(&record.key) {
-                objects.push((key, record));
-            } else if HOST_PREFIXES.iter().any(|prefix| record.key.as_bytes().starts_with(prefix.as_bytes()))
-            {
+                objects.push((Arc::new(key), record));
+            } else if is_of_host(&record.key) {
                 hosts.push(record);
             }
         }
@@ -66,14 +112,11 @@ impl Prepared {
             let (reported, members) = decode_hosts(&hosts);
             let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));
             Arc::new(earlier.tracer.with_hosts(&reported, members, changes))
-        } else if earlier.records != records {
-            let changes = changes(&earlier.records, &records, None);
-            earlier.tried(&changes).unwrap_or_else(|| Arc::new(earlier.tracer.with_changes(changes)))
         } else {
-            earlier.tracer.clone()
+            earlier.tracer_with(changes(&earlier.records, &records, None))
         };
-        let tracer = tracer.at(now).map_or(tracer, Arc::new);
-        Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
+        let tracer = at_time(tracer, now);
+        Prepared { revision, tracer, records, hosts, complete_since: None, last_change: Mutex::default() }
     }
 
     /// The same state with the stored bans of these addresses. The call blocks.
@@ -97,9 +140,19 @@ impl Prepared {
     /// The same state with changes that are not stored.
     pub fn with_changes(&self, changes: Changes) -> Prepared {
         let mut records = self.records.clone();
-        records.retain(|key, _| !changes.contains_key(key));
+        for key in changes.keys() {
+            records.remove(key);
+        }
+
         let (tracer, hosts) = (Arc::new(self.tracer.with_changes(changes)), self.hosts.clone());
-        Prepared { revision: self.revision, tracer, records, hosts, last_change: Mutex::default() }
+        Prepared {
+            revision: self.revision,
+            tracer,
+            records,
+            hosts,
+            complete_since: None,
+            last_change: Mutex::default(),
+        }
     }
 
     /// The policy after a write. It is kept for the revision of this write.
@@ -109,11 +162,27 @@ impl Prepared {
         tracer
     }
 
+    /// The policy after stored changes.
+    fn tracer_with(&self, changes: Changes) -> Arc<Tracer> {
+        if changes.is_empty() {
+            return Arc::clone(&self.tracer);
+        }
+        self.tried(&changes).unwrap_or_else(|| Arc::new(self.tracer.with_changes(changes)))
+    }
+
     /// The policy after these changes, if they were the last that were tried.
     fn tried(&self, changes: &Changes) -> Option<Arc<Tracer>> {
         let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, tracer)| tracer.clone())
     }
+}
+
+fn at_time(tracer: Arc<Tracer>, now: Time) -> Arc<Tracer> {
+    tracer.at(now).map_or(tracer, Arc::new)
+}
+
+fn is_of_host(key: &Key) -> bool {
+    HOST_PREFIXES.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
 }
 
 /// The time for rules and blocks that expire.
@@ -148,16 +217,22 @@ fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
 
         let same_key = earlier.next_if(|(other, _)| *other == key);
         if Some(key.kind) == also || same_key.is_none_or(|(_, stored)| stored != record) {
-            written.push((key, record));
+            written.push((&**key, Some(record)));
         }
     }
-    let deleted = deleted.into_iter().chain(earlier).map(|(key, _)| (key.clone(), None));
 
-    // An object that cannot be read has no effect on the hosts either.
-    let decode =
-        |&(key, record): &(&ResourceKey, &Record)| (key.clone(), stored::decode(key, &record.value).ok());
-    let decoded = in_parts(written.len(), |part| written[part].iter().map(decode).collect::<Vec<_>>());
-    decoded.into_iter().flatten().chain(deleted).collect()
+    let deleted = deleted.into_iter().chain(earlier).map(|(key, _)| (&**key, None));
+    decode_changes(&Vec::from_iter(deleted.chain(written)))
+}
+
+/// An object that cannot be read counts as deleted, because it has no effect on the hosts either.
+fn decode_changes(changed: &[(&ResourceKey, Option<&Record>)]) -> Changes {
+    let decode = |&(key, record): &(&ResourceKey, Option<&Record>)| {
+        (key.clone(), record.and_then(|record| stored::decode(key, &record.value).ok()))
+    };
+
+    let decoded = in_parts(changed.len(), |part| changed[part].iter().map(decode).collect::<Vec<_>>());
+    decoded.into_iter().flatten().collect()
 }
 
 fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {

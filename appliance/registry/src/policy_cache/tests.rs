@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use appliance_resources::blocks::BLOCK;
+use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
-use appliance_storage::{Key, Revision};
+use appliance_storage::{Author, Key, Op, Revision};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::host_policy::HostScope;
 use super::prepared::Prepared;
+use crate::bans::Bans;
 use crate::stored;
-use crate::testing::TestRegistry;
+use crate::testing::{TestRegistry, put_ban};
 
 async fn with_two_policies() -> TestRegistry {
     let node = TestRegistry::start().await;
@@ -74,6 +76,40 @@ async fn host_gets_the_revision_of_its_kernel_beside_a_newer_copy() {
     let host = of_host_at(&node, enforced).await;
     let orders = [host, complete].map(|copy| find(&copy, "own").unwrap().policy().unwrap().order);
     assert_eq!(orders, [Some(1.0), Some(2.0)]);
+}
+
+#[tokio::test]
+async fn next_copy_reads_only_the_changes_and_equals_a_new_one() {
+    let node = with_two_policies().await;
+    let reader = node.registry.reader();
+    let bans = Bans::default();
+    let policy = |name| Key::from(ResourceKey::global(Kind::GlobalNetworkPolicy, name).path());
+    let ban = || put_ban(1, Time(0));
+    let steps = [
+        vec![ban()],
+        vec![Op::Put { key: ban().key().clone(), value: b"{}".to_vec() }],
+        vec![ban(), Op::Delete { key: policy("other") }],
+        vec![Op::Put { key: policy("new"), value: b"unreadable".to_vec() }],
+    ];
+    let mut earlier = Prepared::read(reader, &bans, &Prepared::default()).unwrap();
+
+    for (order, ops) in steps.into_iter().enumerate() {
+        node.put("GlobalNetworkPolicy", "changed", json!({"order": order})).await;
+        node.cluster.records.txn(Author::default(), Vec::new(), ops).await.unwrap();
+
+        let next = Prepared::read(reader, &bans, &earlier).unwrap();
+
+        let new = Prepared::read(reader, &bans, &Prepared::default()).unwrap();
+        assert_eq!((next.revision, &next.records), (new.revision, &new.records));
+        assert!(
+            next.tracer.of_kind(Kind::GlobalNetworkPolicy).eq(new.tracer.of_kind(Kind::GlobalNetworkPolicy))
+        );
+
+        // A list parses each key again.
+        let parsed_again = next.records.keys().filter(|key| Arc::strong_count(key) == 1);
+        assert!(parsed_again.count() <= 2, "step {order}");
+        earlier = next;
+    }
 }
 
 #[test]

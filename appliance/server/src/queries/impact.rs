@@ -80,7 +80,7 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         && guard::requires_trials(api.registry.reader(), call.caller.name())?;
     let stored = api.registry.policy().await?;
     if let Some((key, _)) =
-        changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
+        changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(*key))
     {
         return Err(Status::not_found(key.kind, &key.name).into());
     }

@@ -93,17 +93,14 @@ impl ClusterPolicy {
         let (kept, outdated): (Vec<_>, Vec<_>) = unchanged.partition(|policy| reusable.contains(policy));
         let new = outdated.into_iter().map(|policy| &policy.key).chain(&changed);
         let new = new.filter_map(|key| TieredPolicy::new(key, &objects).map(Arc::new));
-        let mut policies: Vec<_> = kept.into_iter().cloned().chain(new).collect();
-        policies.sort_by(|left, right| left.compare(right));
+        let policies = merged(&kept, new.collect());
         let same_selector = first_with_same_selector(&policies);
         ClusterPolicy { objects, members, policies, same_selector, now: self.now, ..ClusterPolicy::default() }
     }
 
     /// Whether the same rules and blocks are in force at this time.
     pub(crate) fn is_at(&self, now: Time) -> bool {
-        let expiries = self
-            .expiries
-            .get_or_init(|| self.objects.all().flat_map(|(_, object)| object.expiries()).collect());
+        let expiries = self.expiries.get_or_init(|| self.objects.expiries().collect());
         let passed = |time: Time| (expiries.range(..=time).next_back(), time < EARLIEST.into());
         self.now.map(passed) == Some(passed(now))
     }
@@ -214,6 +211,22 @@ impl ClusterPolicy {
             Ok(Arc::new(Rules { order: spec.order, ..rules }))
         })
     }
+}
+
+/// Sorts new policies into those that are in order already, without comparing the latter with each other.
+fn merged(mut sorted: &[&Arc<TieredPolicy>], mut new: Vec<Arc<TieredPolicy>>) -> Vec<Arc<TieredPolicy>> {
+    new.sort_by(|left, right| left.compare(right));
+
+    let mut all = Vec::with_capacity(sorted.len() + new.len());
+    for policy in new {
+        let (earlier, later) =
+            sorted.split_at(sorted.partition_point(|other| other.compare(&policy).is_le()));
+        all.extend(earlier.iter().copied().cloned());
+        all.push(policy);
+        sorted = later;
+    }
+    all.extend(sorted.iter().copied().cloned());
+    all
 }
 
 fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {

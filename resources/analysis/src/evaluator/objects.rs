@@ -3,22 +3,26 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use appliance_resources::expiry::Time;
 use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
 use appliance_resources::nat::admission;
 use appliance_resources::{
-    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, Rule, TierAction,
     WorkloadEndpoint, labels,
 };
 
 use super::address_set::AddressSet;
 
-/// The objects by key.
+/// The objects by key. Each revision has a copy, so the copies share the keys too.
 #[derive(Clone, Default)]
-pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<Object>>);
+pub(crate) struct Objects(BTreeMap<Arc<ResourceKey>, Arc<Object>>);
 
 /// Revisions with the same object share it, the result of its validation, and its parsed networks.
 struct Object {
     resource: AnyResource,
+    /// Each revision searches for the objects with these properties, which few have.
+    has_names: bool,
+    expires: bool,
     is_usable: OnceLock<bool>,
     addresses: OnceLock<Arc<AddressSet>>,
 }
@@ -29,7 +33,10 @@ impl Object {
         if resource.policy().is_some() && resource.meta().labels.keys().eq([labels::TIER]) {
             resource.meta_mut().labels = Labels::new();
         }
-        Object { resource, is_usable: OnceLock::new(), addresses: OnceLock::new() }
+
+        let has_names = resource.rules().any(Rule::has_domains);
+        let expires = resource.expiries().next().is_some();
+        Object { resource, has_names, expires, is_usable: OnceLock::new(), addresses: OnceLock::new() }
     }
 }
 
@@ -54,19 +61,29 @@ impl Objects {
     pub(super) fn change(&mut self, changes: Changes) {
         for (key, object) in changes {
             match object {
-                Some(resource) => self.0.insert(key, Arc::new(Object::new(resource))),
+                Some(resource) => self.0.insert(Arc::new(key), Arc::new(Object::new(resource))),
                 None => self.0.remove(&key),
             };
         }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> + Clone {
-        self.0.iter().map(|(key, object)| (key, &object.resource))
+        self.0.iter().map(|(key, object)| (&**key, &object.resource))
     }
 
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
-        let rest = self.0.range(ResourceKey::global(kind, "")..);
-        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &object.resource))
+        let rest = self.0.range::<ResourceKey, _>(ResourceKey::global(kind, "")..);
+        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (&**key, &object.resource))
+    }
+
+    /// The objects that have a rule with DNS names.
+    pub(crate) fn with_names(&self) -> impl Iterator<Item = &AnyResource> {
+        self.0.values().filter(|object| object.has_names).map(|object| &object.resource)
+    }
+
+    /// The times at which rules and blocks expire.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = Time> {
+        self.0.values().filter(|object| object.expires).flat_map(|object| object.resource.expiries())
     }
 
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {

@@ -13,7 +13,7 @@ use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{HostNetwork, ReservedPort, is_internal_bridge_address};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::protection::Scope;
-use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses, parse_net};
 use ipnet::IpNet;
 
 use crate::evaluator::{ClusterPolicy, Host, Objects};
@@ -144,7 +144,8 @@ impl Topology {
         let mut topology =
             Topology { members: members.clone(), reported: reported.clone(), ..Topology::default() };
         let mut endpoints: Vec<&HostEndpoint> = Vec::new();
-        for (_, object) in objects.all() {
+        for (_, object) in objects.of_kind(Kind::HostEndpoint).chain(objects.of_kind(Kind::WorkloadEndpoint))
+        {
             match object {
                 AnyResource::HostEndpoint(endpoint) => endpoints.push(endpoint),
                 AnyResource::WorkloadEndpoint(endpoint) => {
