@@ -212,6 +212,7 @@ mod tests {
     async fn written_set_is_decoded_once_for_its_cost() {
         let node = TestRegistry::start().await;
         let budget = SetBudget::new(Bans::default());
+        budget.known.lock().unwrap().update(node.registry.reader(), &budget.bans).unwrap();
         let decoded_before = stored::DECODED.get();
 
         for number in 0..10 {
@@ -222,8 +223,7 @@ mod tests {
             node.cluster.records.txn(Author::default(), Vec::new(), ops).await.unwrap();
         }
 
-        // The first check also reads the default profile.
-        assert_eq!(stored::DECODED.get() - decoded_before, 10 + 1);
+        assert_eq!(stored::DECODED.get() - decoded_before, 10);
         let stored = budget.known.lock().unwrap().propose(Vec::new()).before;
         assert_eq!(Totals::of(&stored).networks, 9);
     }
