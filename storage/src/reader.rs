@@ -41,7 +41,7 @@ impl Reader {
     }
 
     /// Reads a small record that many requests need, such as a credential. Its value stays in memory as if it had just been
-    /// written. With [`get`](Self::get), each request would read it from disk once newer values have replaced it.
+    /// written. With [`get`](Self::get), each request would read it from disk once other values have pushed it out of memory.
     pub fn get_and_keep(&self, key: &Key) -> Result<Option<Record>, Fatal> {
         self.read_record(key, |db, record| self.shared.keep_value(db, record))
     }
@@ -136,7 +136,7 @@ impl Reader {
         self.shared.read().index.key(&key).cloned().unwrap_or(key)
     }
 
-    /// The newest revision, and the events after another one. `None` if the watch cache does not have all of them.
+    /// The newest revision, and the events since the revision `after`. `None` if the watch cache does not have all of them.
     pub fn recent_events(&self, mut after: Revision) -> Option<(Revision, Vec<Arc<Event>>)> {
         let newest = self.revision();
         let mut events = Vec::new();

@@ -1,4 +1,5 @@
 //! Runs a calculation for a client: on other threads, for a limited time, and only as long as the client waits.
+//! [`off_runtime`] is for long work that borrows its input.
 
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -60,7 +61,8 @@ impl Drop for Waiting {
     }
 }
 
-/// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.
+/// Moves the other tasks of this thread to another one, and then runs `work`, which may take seconds. That is not possible in a
+/// runtime with one thread, which only tests have.
 pub fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(work),

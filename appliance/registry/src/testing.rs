@@ -8,7 +8,7 @@ use appliance_cluster::testing::{TestMember, upgrade};
 use appliance_consensus::Raft;
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
-use appliance_storage::{Author, Op};
+use appliance_storage::{Author, Command, Op, Reader, Store, StoreOptions};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -57,6 +57,45 @@ impl TestRegistry {
         let (name, source) = ("root".to_owned(), "unix:0".to_owned());
         let author = Author { name, source, ..author::node("n1", "default objects") };
         Write::by_node(&self.registry, author).put(resource).await.expect("is written");
+    }
+}
+
+/// A store with one write, which a snapshot replaces by another write with the same revision.
+pub struct TwoHistories {
+    store: Store,
+    dir: TempDir,
+}
+
+impl TwoHistories {
+    pub fn begin_with(op: Op) -> TwoHistories {
+        TwoHistories::with_entry(1, op)
+    }
+
+    pub fn reader(&self) -> Reader {
+        self.store.reader()
+    }
+
+    pub fn replace_by(&mut self, op: Op) {
+        let other = TwoHistories::with_entry(2, op);
+        let file = other.dir.path().join("copy");
+
+        other.store.snapshot().expect("a snapshot").save(&file).expect("is saved");
+        self.store.restore_from(&file).expect("is restored");
+    }
+
+    fn with_entry(index: u64, op: Op) -> TwoHistories {
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(dir.path(), options).expect("opens");
+
+        let write = Command::Txn {
+            author: Author::default(),
+            compare: Vec::new(),
+            then: vec![op],
+            otherwise: Vec::new(),
+        };
+        store.apply(&[(index, Some(write))]).expect("is applied");
+        TwoHistories { store, dir }
     }
 }
 

@@ -74,7 +74,8 @@ pub(crate) struct Revisions<'a> {
     bans: Option<String>,
     /// Whether each revision has its commands. For these, the node reads its objects.
     pub(crate) with_commands: bool,
-    /// The size of the first page, if the caller will probably need only few revisions. One can have thousands of changes.
+    /// The size of the first page, if the caller will probably need only few revisions. A single revision can have
+    /// thousands of changes.
     pub(crate) first_page: Option<usize>,
     page: std::vec::IntoIter<Value>,
     /// The continue token of the next page; empty for the first page, `None` after the last one.

@@ -126,7 +126,10 @@ impl Rollback {
             match &keys {
                 Some(keys) if is_read_by_key(kind) => {
                     for key in keys.iter().filter(|key| key.kind == kind) {
-                        stored.extend(source.get(key)?);
+                        let object = source.get(key);
+                        // A list leaves out a policy that cannot be read, and so must this. Otherwise it would prevent each undo.
+                        let is_set = matches!(kind, Kind::GlobalNetworkSet | Kind::NetworkSet);
+                        stored.extend(if is_set { object? } else { object.unwrap_or_default() });
                     }
                 }
                 _ => stored.extend(source.list(kind, "")?),

@@ -1,4 +1,4 @@
-//! The index: every current key with its counters, and the newest values.
+//! The index: every current key with its counters, and the values that were last written or kept by a reader.
 //!
 //! Like etcd, the store rebuilds its index from the history at every start. So a put writes one row and not two. A value that
 //! is not in memory is read from sled.

@@ -181,7 +181,7 @@ impl<'a> RangeCheck<'a> {
     }
 }
 
-/// Joins verified ranges in order, and builds the index from their entries.
+/// Joins verified ranges in order, and collects the current records from their entries in `I`.
 pub(crate) struct HistoryCheck<'a, I> {
     state: &'a State,
     position: Position,

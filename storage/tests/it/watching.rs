@@ -28,7 +28,7 @@ async fn follow(reader: Reader, after: u64) {
 }
 
 #[test]
-fn keys_of_a_revision_are_known_as_soon_as_the_revision() {
+fn events_of_a_revision_are_known_as_soon_as_the_revision() {
     let mut fixture = Fixture::with(StoreOptions { watch_cache_events: REVISIONS as usize, ..options() });
     let reader = fixture.reader();
     let checks = thread::spawn(move || {

@@ -201,14 +201,17 @@ impl Syncer {
         mut records: Vec<Record>,
     ) -> Result<Vec<Update>, Fatal> {
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
-        for key in self.bans.others(&self.reader)?.iter() {
+
+        // Commands need the index of the bans too. Taking the bans from it avoids a second read of all their records.
+        let mut bans = Vec::new();
+        let other_blocks = self
+            .bans
+            .list(&self.reader, |name, ban| bans.push(Update::Ban { name: name.to_owned(), ban }))?;
+        for key in other_blocks.iter() {
             records.extend(self.reader.get(key)?);
         }
-        let mut updates = self.translator.on_list(records);
 
-        // Commands need the index of the bans too, so the store reads their records only once.
-        self.bans.for_each(&self.reader, |name, ban| updates.push(self.translator.on_ban(name, ban)))?;
-
+        let updates = self.translator.on_list_with_bans(records, bans);
         self.guard.on_list(revision, &updates)?;
         Ok(updates)
     }
@@ -238,6 +241,10 @@ impl Syncer {
                 let trials = self.trials.on_events(&events);
                 let revision = watcher.progress().0;
                 let listening = self.pass_on(Input::Updates { revision, updates, trials }).await?;
+
+                if events.iter().any(|event| event.after.is_none() && has_owner(&event.key)) {
+                    off_runtime(|| self.bans.refresh(&self.reader))?;
+                }
                 Ok(listening.then_some(State::Watching { watcher }))
             }
             Err(closed) => state_after(closed),

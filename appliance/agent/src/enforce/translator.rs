@@ -12,7 +12,6 @@ use appliance_cluster::records::reported_addresses;
 use appliance_dataplane::Update;
 use appliance_registry::bans;
 use appliance_registry::stored::{Unreadable, decode, is_enforced};
-use appliance_resources::blocks::ban::Ban;
 use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
 
@@ -56,10 +55,14 @@ impl Translator {
         updates
     }
 
-    /// Returns the update for a ban of the list, after [`Translator::on_list`].
-    pub(crate) fn on_ban(&mut self, name: &str, ban: Ban) -> Update {
-        self.has_passed_bans = true;
-        Update::Ban { name: name.to_owned(), ban }
+    /// The same for a list whose bans are decoded already.
+    pub(crate) fn on_list_with_bans(&mut self, records: Vec<Record>, mut bans: Vec<Update>) -> Vec<Update> {
+        let others = self.on_list(records);
+        self.has_passed_bans |= !bans.is_empty();
+
+        // The bans come last, because the other updates remove the earlier bans, and the sets that have become bans.
+        bans.splice(..0, others);
+        bans
     }
 
     pub(crate) fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {
@@ -137,6 +140,7 @@ fn resource_key(key: &Key) -> Option<ResourceKey> {
 mod tests {
     use appliance_registry::stored::POLICY_PREFIX;
     use appliance_resources::Kind;
+    use appliance_resources::blocks::ban::Ban;
     use appliance_storage::Revision;
     use serde_json::json;
 
@@ -196,6 +200,19 @@ mod tests {
         assert_eq!(text(&translator.on_list([good("a"), good("b")])), ["+a", "+b"]);
         assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c", "-a"]);
         assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c"], "only once");
+    }
+
+    #[test]
+    fn second_list_replaces_the_bans_of_the_first() {
+        let mut translator = Translator::default();
+        let ban = Ban { net: "192.0.2.1/32".parse().unwrap(), end: None };
+        let mut list = |name: &str| {
+            let bans = vec![Update::Ban { name: name.to_owned(), ban }];
+            text(&translator.on_list_with_bans(vec![good("a")], bans))
+        };
+
+        assert_eq!(list("first"), ["+a", "+first"]);
+        assert_eq!(list("second"), ["no bans", "+a", "+second"]);
     }
 
     #[test]

@@ -1,4 +1,6 @@
 //! The revision and the end of each stored ban. The index is made at its first use, and each use reads the changes since the last.
+//!
+//! Commands search the index, and enforcement takes the bans from it after a start. So an error here can unblock an address.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,19 +58,30 @@ pub struct InForce {
 
 impl Bans {
     /// The sets that have an owner in their name, but are no bans.
-    pub fn others(&self, reader: &Reader) -> Result<Arc<BTreeSet<Key>>, Fatal> {
+    pub(crate) fn others(&self, reader: &Reader) -> Result<Arc<BTreeSet<Key>>, Fatal> {
         Ok(Arc::clone(&self.current(reader)?.others))
     }
 
-    /// Calls `each` with the name of each stored ban, also of those that have ended.
-    pub fn for_each(&self, reader: &Reader, mut each: impl FnMut(&str, Ban)) -> Result<(), Fatal> {
+    /// Calls `each` with the name of each stored ban, also of those that have ended. Returns the sets that have an owner in their
+    /// name, but are no bans. Both come from one state, so that a ban which a user edits at that moment is not missing from both.
+    pub fn list(
+        &self,
+        reader: &Reader,
+        mut each: impl FnMut(&str, Ban),
+    ) -> Result<Arc<BTreeSet<Key>>, Fatal> {
         let index = self.current(reader)?;
         for (key, entry) in &index.bans {
             if let Some((name, ban)) = name(key).zip(entry.ban(key)) {
                 each(name, ban);
             }
         }
-        Ok(())
+        Ok(Arc::clone(&index.others))
+    }
+
+    /// Reads the latest changes, unless another thread uses the index. Otherwise a node that gets no commands would keep the
+    /// memory of deleted bans.
+    pub fn refresh(&self, reader: &Reader) -> Result<(), Fatal> {
+        self.0.try_lock().map_or(Ok(()), |mut index| index.update(reader))
     }
 
     /// [`changed_keys`] without the bans, which are too many to read for each caller. A `known` key stays, because its set can have
@@ -166,25 +179,31 @@ impl Bans {
     fn current(&self, reader: &Reader) -> Result<MutexGuard<'_, Index>, Fatal> {
         // An update that has panicked has not changed the revision, so it is repeated.
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let restores = reader.restores();
-        if index.restores != restores {
-            *index = Index { restores, ..Index::default() };
-        }
-
-        let known = index.bans.keys().chain(index.others.iter());
-        let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], index.revision, known);
-        let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
-        reader.sort_for_reading(&mut keys);
-        for key in keys {
-            let record = reader.get(&key)?;
-            index.set(reader.shared_key(key), record);
-        }
-        index.revision = revision;
+        index.update(reader)?;
         Ok(index)
     }
 }
 
 impl Index {
+    fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
+        let restores = reader.restores();
+        if self.restores != restores {
+            *self = Index { restores, ..Index::default() };
+        }
+
+        let known = self.bans.keys().chain(self.others.iter());
+        let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], self.revision, known);
+        let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
+        reader.sort_for_reading(&mut keys);
+        for key in keys {
+            let record = reader.get(&key)?;
+            self.set(reader.shared_key(key), record);
+        }
+
+        self.revision = revision;
+        Ok(())
+    }
+
     fn set(&mut self, key: Key, record: Option<Record>) {
         Arc::make_mut(&mut self.others).remove(&key);
         let Some(record) = record else {
@@ -203,10 +222,10 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
-    use appliance_storage::{Author, Command, Store, StoreOptions};
+    use appliance_storage::Author;
 
     use super::*;
-    use crate::testing::{TestRegistry, put_ban};
+    use crate::testing::{TestRegistry, TwoHistories, put_ban};
 
     #[tokio::test]
     async fn other_readers_get_no_ban_unless_they_know_its_key() {
@@ -238,30 +257,17 @@ mod tests {
 
     #[test]
     fn index_starts_again_when_a_snapshot_has_another_history() {
-        let with_ban = |number| {
-            let directory = tempfile::tempdir().unwrap();
-            let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
-            let mut store = Store::open(directory.path(), options).unwrap();
-            let then = vec![put_ban(number, Time(0))];
-            let write =
-                Command::Txn { author: Author::default(), compare: Vec::new(), then, otherwise: Vec::new() };
-            store.apply(&[(number.into(), Some(write))]).unwrap();
-            (directory, store)
-        };
-        let (_directory, mut store) = with_ban(1);
-        let (other_directory, other) = with_ban(2);
+        let mut store = TwoHistories::begin_with(put_ban(1, Time(0)));
         let reader = store.reader();
         let bans = Bans::default();
         let addresses = || {
             let mut addresses = Vec::new();
-            bans.for_each(&reader, |_, ban| addresses.push(ban.net.to_string())).unwrap();
+            bans.list(&reader, |_, ban| addresses.push(ban.net.to_string())).unwrap();
             addresses
         };
         assert_eq!(addresses(), ["100.64.0.1/32"]);
 
-        let file = other_directory.path().join("copy");
-        other.snapshot().unwrap().save(&file).unwrap();
-        store.restore_from(&file).unwrap();
+        store.replace_by(put_ban(2, Time(0)));
 
         assert_eq!(addresses(), ["100.64.0.2/32"]);
     }

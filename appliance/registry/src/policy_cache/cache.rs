@@ -67,7 +67,9 @@ impl PolicyCache {
     ) -> Result<Arc<Prepared>, ApiError> {
         let prepared = match kept.as_ref().map(|kept| kept.prepared.clone()) {
             Some(prepared)
-                if prepared.revision == reader.revision() && prepared.tracer.is_at(now(reader)) =>
+                if prepared.revision == reader.revision()
+                    && !prepared.is_before_restore(reader)
+                    && prepared.tracer.is_at(now(reader)) =>
             {
                 prepared
             }

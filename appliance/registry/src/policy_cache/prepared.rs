@@ -32,8 +32,8 @@ pub struct Prepared {
     pub records: Records,
     /// The records of the members, of their addresses and of their networks.
     hosts: Vec<Record>,
-    /// If this copy has all stored objects: [`Reader::restores`] when it was read. The next copy then needs only the changes.
-    complete_since: Option<u64>,
+    /// [`Reader::restores`] at the time when this copy was read. `None` if the copy differs from the store, as that of one host does.
+    restores: Option<u64>,
     /// The last change that was tried, and its result. It often becomes the next revision.
     last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
 }
@@ -48,17 +48,22 @@ impl Prepared {
             return Ok(next);
         }
 
-        let complete_since = Some(reader.restores());
-        let (revision, records) =
-            bans.list_others(reader, &prefixes(), |key| earlier.records.get(&object_key(key)?))?;
-        Ok(Prepared { complete_since, ..Prepared::new(revision, records, earlier, now(reader)) })
+        let restores = Some(reader.restores());
+        let is_reusable = !earlier.is_before_restore(reader);
+        let known = |key: &Key| earlier.records.get(&object_key(key)?).filter(|_| is_reusable);
+        let (revision, records) = bans.list_others(reader, &prefixes(), known)?;
+        Ok(Prepared { restores, ..Prepared::new(revision, records, earlier, now(reader)) })
+    }
+
+    /// Whether a snapshot has replaced the store since this copy was read. The same revision may have other objects now.
+    pub(super) fn is_before_restore(&self, reader: &Reader) -> bool {
+        self.restores.is_some_and(|restores| restores != reader.restores())
     }
 
     /// The current state without a list of all objects. `None` if that is not possible, or if the hosts have changed.
     fn with_recent_events(&self, reader: &Reader) -> Option<Prepared> {
         let (revision, events) = reader.recent_events(self.revision)?;
-        if self.complete_since != Some(reader.restores()) || events.iter().any(|event| is_of_host(&event.key))
-        {
+        if self.restores != Some(reader.restores()) || events.iter().any(|event| is_of_host(&event.key)) {
             return None;
         }
 
@@ -89,7 +94,7 @@ impl Prepared {
             tracer,
             records,
             hosts,
-            complete_since: self.complete_since,
+            restores: self.restores,
             last_change: Mutex::default(),
         })
     }
@@ -116,7 +121,7 @@ impl Prepared {
             earlier.tracer_with(changes(&earlier.records, &records, None))
         };
         let tracer = at_time(tracer, now);
-        Prepared { revision, tracer, records, hosts, complete_since: None, last_change: Mutex::default() }
+        Prepared { revision, tracer, records, hosts, restores: None, last_change: Mutex::default() }
     }
 
     /// The same state with the stored bans of these addresses. The call blocks.
@@ -150,7 +155,7 @@ impl Prepared {
             tracer,
             records,
             hosts,
-            complete_since: None,
+            restores: None,
             last_change: Mutex::default(),
         }
     }

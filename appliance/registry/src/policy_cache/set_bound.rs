@@ -146,7 +146,7 @@ impl Known {
     }
 
     /// Remembers the cost of a value that a write is about to store.
-    pub(super) fn expect(&mut self, key: &Key, value: &[u8], cost: &Arc<SetUse>) {
+    pub(super) fn remember_checked(&mut self, key: &Key, value: &[u8], cost: &Arc<SetUse>) {
         // Dry runs and refused writes leave their values here.
         if self.checked.len() >= CHECKED_MAX {
             self.checked.clear();

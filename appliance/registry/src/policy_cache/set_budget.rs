@@ -113,7 +113,7 @@ impl SetBudget {
         let costs = costs(changes);
         for ((key, cost), changed) in costs.iter().zip(changes.values()) {
             if let Changed::Encoded(value) = changed {
-                known.expect(key, value, cost);
+                known.remember_checked(key, value, cost);
             }
         }
         Ok(known.surely_fits(&costs))

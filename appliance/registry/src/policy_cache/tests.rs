@@ -13,7 +13,7 @@ use super::host_policy::HostScope;
 use super::prepared::Prepared;
 use crate::bans::Bans;
 use crate::stored;
-use crate::testing::{TestRegistry, put_ban};
+use crate::testing::{TestRegistry, TwoHistories, put_ban, with_role};
 
 async fn with_two_policies() -> TestRegistry {
     let node = TestRegistry::start().await;
@@ -110,6 +110,24 @@ async fn next_copy_reads_only_the_changes_and_equals_a_new_one() {
         assert!(parsed_again.count() <= 2, "step {order}");
         earlier = next;
     }
+}
+
+#[test]
+fn copy_from_before_a_restore_gives_nothing_to_the_next() {
+    let with_order = |order: u32| {
+        let key = Key::from(ResourceKey::global(Kind::GlobalNetworkPolicy, "own").path());
+        let policy = with_role("GlobalNetworkPolicy", "own", &json!({"order": order}));
+        Op::Put { key, value: policy.to_string().into_bytes() }
+    };
+    let mut store = TwoHistories::begin_with(with_order(1));
+    let bans = Bans::default();
+    let earlier = Prepared::read(&store.reader(), &bans, &Prepared::default()).unwrap();
+
+    store.replace_by(with_order(2));
+    let next = Prepared::read(&store.reader(), &bans, &earlier).unwrap();
+
+    assert_eq!(next.revision, earlier.revision);
+    assert_eq!(find(&next, "own").unwrap().policy().unwrap().order, Some(2.0));
 }
 
 #[test]

@@ -213,7 +213,7 @@ impl ClusterPolicy {
     }
 }
 
-/// Sorts new policies into those that are in order already, without comparing the latter with each other.
+/// Inserts new policies into a sorted list. A binary search finds each position, so few policies of the list are read.
 fn merged(mut sorted: &[&Arc<TieredPolicy>], mut new: Vec<Arc<TieredPolicy>>) -> Vec<Arc<TieredPolicy>> {
     new.sort_by(|left, right| left.compare(right));
 
