@@ -26,6 +26,7 @@ pub(crate) struct PortForward {
     ///
     /// An address alone keeps the port, and a port alone is one of the same host. Write an IPv6 address with a port as [fd00::5]:80.
     /// A forward can have one target for each IP version
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is a help text")]
     #[arg(long, value_name = "TARGET")]
     pub(crate) to: Vec<String>,
     /// Hide the clients behind this host's address
