@@ -185,7 +185,18 @@ function addHost() {
   form.onsubmit = async event => {
     event.preventDefault();
     const { error, output = '' } = await act('token', { words: tokenFlags(valuesOf(form)) });
-    showDialog(title, error ? problem(error) : h('pre', withoutCtl(output)));
+    showDialog(title, error ? problem(error) : joinCommand(output));
   };
   showDialog(title, form, h('button', { type: 'submit', form: 'form' }, 'Get the command'));
+}
+
+/**
+ * In a pipe, `token create` prints a command that starts a node. The package has started one already, which needs `join`.
+ * @param {string} output
+ */
+function joinCommand(output) {
+  const [, flags] = /^appliance run --join (.*)$/m.exec(output) ?? [];
+  if (!flags) return h('pre', withoutCtl(output));
+
+  return h('', h('p', 'On the new host, run this as root within an hour:'), h('pre', `appliance join ${flags}`));
 }
