@@ -63,15 +63,17 @@ pub(crate) fn received(cluster: &ClusterHandle) -> Hosts {
 
 /// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.
 pub(crate) fn settled_policy(reader: &Reader) -> u64 {
-    let is_settled = |outline: Outline| {
-        author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS && is_enforced(&outline)
+    let is_settled = |revision| {
+        let author = reader.author(revision).ok().flatten();
+        author.is_some_and(|author| author::now_ms().abs_diff(author.time) > REPORT_TIME_MS)
     };
+
     find_recent(reader, is_settled).unwrap_or(0)
 }
 
 /// The last change of an object, or 0. A command that has nothing to change waits for it with `--wait`.
 pub(crate) fn last_policy(registry: &Registry) -> Result<u64, Fatal> {
-    if let Some(recent) = find_recent(registry.reader(), |outline| is_enforced(&outline)) {
+    if let Some(recent) = find_recent(registry.reader(), |_| true) {
         return Ok(recent);
     }
 
@@ -88,7 +90,11 @@ fn is_enforced(outline: &Outline) -> bool {
     outline.changes.iter().any(|change| stored::is_enforced(&change.key))
 }
 
-fn find_recent(reader: &Reader, is_wanted: impl Fn(Outline) -> bool) -> Option<u64> {
-    let mut revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX);
-    revisions.find(|revision| reader.outline(Revision(*revision)).ok().flatten().is_some_and(&is_wanted))
+/// The last wanted revision that changes an enforced object. The changes of the others, which can be thousands, are not read.
+fn find_recent(reader: &Reader, is_wanted: impl Fn(Revision) -> bool) -> Option<u64> {
+    let revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX).map(Revision);
+    let changes_policy =
+        |revision: &Revision| reader.outline(*revision).ok().flatten().as_ref().is_some_and(is_enforced);
+
+    revisions.filter(|revision| is_wanted(*revision)).find(changes_policy).map(|revision| revision.0)
 }

@@ -45,6 +45,13 @@ pub(crate) struct ClusterPolicy {
 
 /// A policy with its tier.
 pub(super) struct TieredPolicy {
+    pub(super) placement: Arc<Placement>,
+    /// Prepared for the first endpoint that needs them.
+    rules: OnceLock<Result<Arc<Rules>, ResourceKey>>,
+}
+
+/// Where a policy applies, and its place in the order. This depends only on the policy and its tier, and not on sets or endpoints.
+pub(super) struct Placement {
     /// The stages where it applies.
     pub(super) stages: Vec<Stage>,
     pub(super) apply_on_forward: bool,
@@ -59,8 +66,6 @@ pub(super) struct TieredPolicy {
     /// `None` if the selector has an error.
     selector: Option<Selector>,
     selector_text: Option<String>,
-    /// Prepared for the first endpoint that needs them.
-    rules: OnceLock<Result<Arc<Rules>, ResourceKey>>,
 }
 
 /// Which of the unchanged policies stay prepared after a change.
@@ -68,15 +73,16 @@ enum Reusable {
     All,
     /// The policies that use only these sets.
     WithSets(BTreeSet<*const Addresses>),
-    None,
 }
 
 impl Reusable {
-    fn contains(&self, policy: &TieredPolicy) -> bool {
+    /// The policy for the next state. If its rules are not reusable, that state prepares them again when it needs them.
+    fn keep(&self, policy: &Arc<TieredPolicy>) -> Arc<TieredPolicy> {
         match self {
-            Reusable::All => true,
-            Reusable::WithSets(sets) => policy.uses_only(sets),
-            Reusable::None => false,
+            Reusable::WithSets(sets) if !policy.uses_only(sets) => {
+                TieredPolicy::without_rules(Arc::clone(&policy.placement))
+            }
+            Reusable::All | Reusable::WithSets(_) => Arc::clone(policy),
         }
     }
 }
@@ -89,11 +95,16 @@ impl ClusterPolicy {
         let mut objects = self.objects.clone();
         objects.change(changes);
         let (members, reusable) = self.members_after(&changed, &objects);
-        let unchanged = self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err());
-        let (kept, outdated): (Vec<_>, Vec<_>) = unchanged.partition(|policy| reusable.contains(policy));
-        let new = outdated.into_iter().map(|policy| &policy.key).chain(&changed);
-        let new = new.filter_map(|key| TieredPolicy::new(key, &objects).map(Arc::new));
-        let policies = merged(&kept, new.collect());
+
+        let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
+        let unchanged =
+            self.policies.iter().filter(|policy| changed.binary_search(&policy.placement.key).is_err());
+        let (outdated, kept): (Vec<_>, Vec<_>) = unchanged.partition(|_| has_changed_tiers);
+        let kept = kept.into_iter().map(|policy| reusable.keep(policy)).collect();
+
+        let new_keys = outdated.into_iter().map(|policy| &policy.placement.key).chain(&changed);
+        let new = new_keys.filter_map(|key| Placement::new(key, &objects)).collect();
+        let policies = merged(kept, new);
         let same_selector = first_with_same_selector(&policies);
         ClusterPolicy { objects, members, policies, same_selector, now: self.now, ..ClusterPolicy::default() }
     }
@@ -110,11 +121,11 @@ impl ClusterPolicy {
         if self.is_at(now) {
             return None;
         }
-        let again = |policy: &Arc<TieredPolicy>| TieredPolicy::new(&policy.key, &self.objects).map(Arc::new);
+        let again = |policy: &Arc<TieredPolicy>| TieredPolicy::without_rules(Arc::clone(&policy.placement));
         Some(ClusterPolicy {
             objects: self.objects.clone(),
             members: Arc::clone(&self.members),
-            policies: self.policies.iter().filter_map(again).collect(),
+            policies: self.policies.iter().map(again).collect(),
             same_selector: self.same_selector.clone(),
             now: Some(now),
             ..ClusterPolicy::default()
@@ -139,20 +150,14 @@ impl ClusterPolicy {
         }
         let members = Members::new(objects);
         let sets = members.reuse_unchanged(&self.members);
-        let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
-        let reusable = if has_changed_tiers {
-            Reusable::None
-        } else {
-            Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect())
-        };
-        (Arc::new(members), reusable)
+        (Arc::new(members), Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect()))
     }
 
     /// The policies that apply to an endpoint, in their order.
     pub(super) fn selecting(&self, labels: &AllLabels<'_>) -> impl Iterator<Item = &TieredPolicy> {
         let mut selects: Vec<bool> = Vec::with_capacity(self.policies.len());
         for (policy, first) in self.policies.iter().zip(&self.same_selector) {
-            selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.selects(labels)));
+            selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.placement.selects(labels)));
         }
         self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
     }
@@ -204,8 +209,8 @@ impl ClusterPolicy {
     /// The rules of a policy. The error is the key of an object that cannot be used.
     pub(super) fn rules<'p>(&self, policy: &'p TieredPolicy) -> &'p Result<Arc<Rules>, ResourceKey> {
         policy.rules.get_or_init(|| {
-            let key = &policy.key;
-            self.objects.check([key.clone(), ResourceKey::global(Kind::Tier, &*policy.tier)])?;
+            let Placement { key, tier, .. } = &*policy.placement;
+            self.objects.check([key.clone(), ResourceKey::global(Kind::Tier, &**tier)])?;
             let spec = self.objects.get(key).and_then(AnyResource::policy).ok_or_else(|| key.clone())?;
             let rules = Rules::new(key, &spec.ingress, &spec.egress, &self.members, self.now)?;
             Ok(Arc::new(Rules { order: spec.order, ..rules }))
@@ -214,25 +219,26 @@ impl ClusterPolicy {
 }
 
 /// Inserts new policies into a sorted list. A binary search finds each position, so few policies of the list are read.
-fn merged(mut sorted: &[&Arc<TieredPolicy>], mut new: Vec<Arc<TieredPolicy>>) -> Vec<Arc<TieredPolicy>> {
-    new.sort_by(|left, right| left.compare(right));
+fn merged(sorted: Vec<Arc<TieredPolicy>>, mut new: Vec<Placement>) -> Vec<Arc<TieredPolicy>> {
+    new.sort_by(Placement::compare);
 
     let mut all = Vec::with_capacity(sorted.len() + new.len());
-    for policy in new {
-        let (earlier, later) =
-            sorted.split_at(sorted.partition_point(|other| other.compare(&policy).is_le()));
-        all.extend(earlier.iter().copied().cloned());
-        all.push(policy);
-        sorted = later;
+    let mut rest = sorted.into_iter();
+    for placement in new {
+        let earlier = rest.as_slice().partition_point(|other| other.placement.compare(&placement).is_le());
+        all.extend(rest.by_ref().take(earlier));
+        all.push(TieredPolicy::without_rules(Arc::new(placement)));
     }
-    all.extend(sorted.iter().copied().cloned());
+    all.extend(rest);
     all
 }
 
 fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
     let mut first = BTreeMap::new();
     let positions = policies.iter().enumerate();
-    positions.map(|(position, policy)| *first.entry(&policy.selector_text).or_insert(position)).collect()
+    positions
+        .map(|(position, policy)| *first.entry(&policy.placement.selector_text).or_insert(position))
+        .collect()
 }
 
 /// Whether the prepared form of a policy can depend on this object.
@@ -244,9 +250,9 @@ fn affects_other_policies(key: &ResourceKey) -> bool {
     !is_unrelated && !POLICY_KINDS.contains(&key.kind)
 }
 
-impl TieredPolicy {
+impl Placement {
     /// `None` if the object does not exist, or is no policy.
-    fn new(key: &ResourceKey, objects: &Objects) -> Option<TieredPolicy> {
+    fn new(key: &ResourceKey, objects: &Objects) -> Option<Placement> {
         let spec = objects.get(key).filter(|_| POLICY_KINDS.contains(&key.kind))?.policy()?;
         let (tier_order, default_action) = objects.tier(&spec.tier).unzip();
         let applies = |stage: &Stage| {
@@ -254,7 +260,7 @@ impl TieredPolicy {
             (spec.types.is_empty() || spec.types.contains(&info.direction())) && info.policies.contains(spec)
         };
         let selector = policy_selector(spec, key.namespace.as_deref()).ok();
-        Some(TieredPolicy {
+        Some(Placement {
             stages: Stage::ALL.into_iter().filter(applies).collect(),
             apply_on_forward: spec.apply_on_forward,
             tier: spec.tier.as_str().into(),
@@ -265,7 +271,6 @@ impl TieredPolicy {
             id: format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind),
             selector_text: selector.as_ref().map(Selector::canonical),
             selector,
-            rules: OnceLock::new(),
         })
     }
 
@@ -279,20 +284,58 @@ impl TieredPolicy {
         }
     }
 
-    /// Whether the rules are prepared, and need no other members than those of these sets.
-    fn uses_only(&self, sets: &BTreeSet<*const Addresses>) -> bool {
-        let Some(Ok(rules)) = self.rules.get() else { return false };
-        let mut rules = rules.ingress.iter().chain(&rules.egress);
-        rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))
-    }
-
     /// Policies whose tier does not exist are the last.
-    fn compare(&self, other: &TieredPolicy) -> Ordering {
+    fn compare(&self, other: &Placement) -> Ordering {
         // The sum makes 0 of -0, which is a different number for `total_cmp`.
         let number = |order: Option<f64>| order.unwrap_or(f64::INFINITY) + 0.0;
         (number(self.tier_order).total_cmp(&number(other.tier_order)))
             .then_with(|| self.tier.cmp(&other.tier))
             .then_with(|| number(self.order).total_cmp(&number(other.order)))
             .then_with(|| self.id.cmp(&other.id))
+    }
+}
+
+impl TieredPolicy {
+    fn without_rules(placement: Arc<Placement>) -> Arc<TieredPolicy> {
+        Arc::new(TieredPolicy { placement, rules: OnceLock::new() })
+    }
+
+    /// Whether the rules are prepared, and need no other members than those of these sets.
+    fn uses_only(&self, sets: &BTreeSet<*const Addresses>) -> bool {
+        let Some(Ok(rules)) = self.rules.get() else { return false };
+        let mut rules = rules.ingress.iter().chain(&rules.egress);
+        rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::Unknown;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn change(kind: Kind, name: &str, spec: &Value) -> Changes {
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": {"name": name}, "spec": spec});
+        let object = AnyResource::from_value(object, Unknown::Refuse).unwrap();
+
+        Changes::from([(object.key(), Some(object))])
+    }
+
+    #[test]
+    fn only_a_change_of_a_tier_parses_the_other_policies_again() {
+        let stored = ClusterPolicy::default().with_changes(change(
+            Kind::GlobalNetworkPolicy,
+            "p",
+            &json!({"order": 1}),
+        ));
+        let is_parsed_again = |kind, spec: Value| {
+            let next = stored.with_changes(change(kind, "other", &spec));
+            !Arc::ptr_eq(&stored.policies[0].placement, &next.policies[0].placement)
+        };
+
+        assert!(!is_parsed_again(Kind::GlobalNetworkPolicy, json!({"order": 2})));
+        assert!(!is_parsed_again(Kind::GlobalNetworkSet, json!({"nets": ["10.0.0.0/8"]})));
+        assert!(is_parsed_again(Kind::Tier, json!({"order": 5})));
     }
 }

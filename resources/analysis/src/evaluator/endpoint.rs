@@ -9,7 +9,7 @@ use appliance_resources::protection::Scope;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
 use super::address_set::{AddressSet, Addresses};
-use super::cluster_policy::{ClusterPolicy, TieredPolicy};
+use super::cluster_policy::{ClusterPolicy, Placement};
 use super::policies::{Profile, Rules, Tier};
 
 /// An endpoint of the host.
@@ -67,8 +67,8 @@ impl Endpoint {
         }
         for policy in cluster.selecting(&labels) {
             match cluster.rules(policy) {
-                Ok(rules) => endpoint.add(policy, rules),
-                Err(unusable) => endpoint.close(unusable, policy.apply_on_forward),
+                Ok(rules) => endpoint.add(&policy.placement, rules),
+                Err(unusable) => endpoint.close(unusable, policy.placement.apply_on_forward),
             }
         }
         Some(endpoint)
@@ -94,11 +94,11 @@ impl Endpoint {
     }
 
     /// Adds a policy to the stages where it applies.
-    fn add(&mut self, tiered: &TieredPolicy, rules: &Arc<Rules>) {
-        for stage in tiered.stages.iter().copied().filter(|stage| stage.info().endpoint == self.kind) {
+    fn add(&mut self, placement: &Placement, rules: &Arc<Rules>) {
+        for stage in placement.stages.iter().copied().filter(|stage| stage.info().endpoint == self.kind) {
             let tiers = self.tiers.entry(stage).or_default();
-            if tiers.last().is_none_or(|last| last.name != tiered.tier) {
-                let (name, default_action) = (Arc::clone(&tiered.tier), tiered.default_action);
+            if tiers.last().is_none_or(|last| last.name != placement.tier) {
+                let (name, default_action) = (Arc::clone(&placement.tier), placement.default_action);
                 tiers.push(Tier { name, default_action, policies: Vec::new() });
             }
             tiers.last_mut().expect("a tier was added").policies.push(Arc::clone(rules));

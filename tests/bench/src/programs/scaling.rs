@@ -1,6 +1,6 @@
 //! Each everyday command and each kind of write, at a usual size and at ten times that. It flags time or memory above twelve times.
 //!
-//! Arguments select scenarios: objects endpoints rules others bans import. Without arguments, all run.
+//! Arguments select scenarios: objects endpoints rules others bans import repeated. Without arguments, all run.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::milliseconds;
+use appliance_bench::targets::{middle, milliseconds, print_heading, print_row};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::node::Node;
 use appliance_tests::process::{own_data, peak_rss, rss};
@@ -65,6 +65,11 @@ const EVERYDAY: &[&str] = &[
     "unprotect --wait",
     PROTECT,
 ];
+
+/// The scenario `repeated` runs these in turn, beside rules for other hosts.
+const REPEATED: [&str; 3] = ["status", "allow 8080/tcp --from 192.0.2.1 --wait", "undo --now --wait"];
+const REPETITIONS: usize = 15;
+const REPEATED_RATIO_MAX: f64 = 2.0;
 
 /// Each scenario begins with a new node, and has parts that are lists of commands.
 const SCENARIOS: &[(&str, &[&[&str]])] = &[
@@ -129,9 +134,14 @@ struct Cost {
 }
 
 pub(crate) fn run(arguments: &[String]) {
+    let runs = |name: &str| arguments.is_empty() || arguments.iter().any(|word| word == name);
+    if runs("repeated") {
+        repeated_commands();
+    }
+
     let mut flagged = 0;
     for (name, parts) in SCENARIOS {
-        if !arguments.is_empty() && !arguments.iter().any(|word| word == name) {
+        if !runs(name) {
             continue;
         }
         let steps = parts.concat();
@@ -145,6 +155,23 @@ pub(crate) fn run(arguments: &[String]) {
         }
     }
     println!("\nsteps with a ratio above {RATIO_MAX}: {flagged}");
+}
+
+/// Compares medians, because the first commands after a large change also pay for the caches that the node fills.
+fn repeated_commands() {
+    let steps = [vec!["sync -f others.rules --yes --wait"], REPEATED.repeat(REPETITIONS)].concat();
+    let sizes = [USUAL, FACTOR * USUAL].map(|size| measure(&steps, size));
+
+    print_heading();
+    for step in REPEATED {
+        let [usual, large] = sizes.each_ref().map(|costs| {
+            let of_step = steps.iter().zip(costs).filter(|(other, _)| **other == step);
+            middle(of_step.map(|(_, cost)| cost.milliseconds).collect())
+        });
+
+        print_row(&format!("{step}, ms"), usual, None);
+        print_row("  with ten times the rules, times", large / usual, Some(REPEATED_RATIO_MAX));
+    }
 }
 
 /// Returns whether a ratio is too high.
