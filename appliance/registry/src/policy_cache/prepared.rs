@@ -50,7 +50,7 @@ impl Prepared {
 
         let restores = Some(reader.restores());
         let is_reusable = !earlier.is_before_restore(reader);
-        let known = |key: &Key| earlier.records.get(&object_key(key)?).filter(|_| is_reusable);
+        let known = |key: &Key| if is_reusable { earlier.records.get(&object_key(key)?) } else { None };
         let (revision, records) = bans.list_others(reader, &prefixes(), known)?;
         Ok(Prepared { restores, ..Prepared::new(revision, records, earlier, now(reader)) })
     }

@@ -99,11 +99,15 @@ impl ClusterPolicy {
         let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
         let unchanged =
             self.policies.iter().filter(|policy| changed.binary_search(&policy.placement.key).is_err());
-        let (outdated, kept): (Vec<_>, Vec<_>) = unchanged.partition(|_| has_changed_tiers);
-        let kept = kept.into_iter().map(|policy| reusable.keep(policy)).collect();
+        let mut kept = Vec::new();
+        let mut new_keys = Vec::from_iter(&changed);
+        if has_changed_tiers {
+            new_keys.extend(unchanged.map(|policy| &policy.placement.key));
+        } else {
+            kept.extend(unchanged.map(|policy| reusable.keep(policy)));
+        }
 
-        let new_keys = outdated.into_iter().map(|policy| &policy.placement.key).chain(&changed);
-        let new = new_keys.filter_map(|key| Placement::new(key, &objects)).collect();
+        let new = new_keys.into_iter().filter_map(|key| Placement::new(key, &objects)).collect();
         let policies = merged(kept, new);
         let same_selector = first_with_same_selector(&policies);
         ClusterPolicy { objects, members, policies, same_selector, now: self.now, ..ClusterPolicy::default() }

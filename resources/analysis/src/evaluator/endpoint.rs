@@ -98,7 +98,8 @@ impl Endpoint {
         for stage in placement.stages.iter().copied().filter(|stage| stage.info().endpoint == self.kind) {
             let tiers = self.tiers.entry(stage).or_default();
             if tiers.last().is_none_or(|last| last.name != placement.tier) {
-                let (name, default_action) = (Arc::clone(&placement.tier), placement.default_action);
+                let name = Arc::clone(&placement.tier);
+                let default_action = placement.default_action;
                 tiers.push(Tier { name, default_action, policies: Vec::new() });
             }
             tiers.last_mut().expect("a tier was added").policies.push(Arc::clone(rules));
