@@ -28,7 +28,7 @@
 //! # Adding a command
 //!
 //! 1. Add its fields to `resources/src/command.rs`. A list whose omission means "all" needs `if_empty`.
-//! 2. Parse the fields in `request.rs`, and plan the command in a file beside it. Add its line to `as_command.rs`.
+//! 2. Parse the fields in `request/fields.rs`, and plan the command in a file of its own. Add its line to `as_command.rs`.
 //! 3. Add its flags to `cli/src/args/firewall.rs`. A file in `cli/src/commands/firewall` copies them into the request.
 //! 4. If the plan needs facts that are not in the store, add them to the request in `appliance/server/src/commands`.
 //! 5. Check `appliance/registry/src/write/command.rs`, which has special cases for `protect`, `unprotect`, `sync` and `refresh`.
@@ -37,7 +37,7 @@
 //! # Adding a flag to `allow`
 //!
 //! The compiler does not find the places that need the flag, so search for an existing one, such as `out-on`, `out_on` and `outOn`.
-//! The places are `resources/src/command.rs`, this crate (`request.rs`, `rule/id.rs`, `text.rs`), the importer and `cli`.
+//! The places are `resources/src/command.rs`, this crate (`request/fields.rs`, `rule/id.rs`, `text.rs`), the importer and `cli`.
 
 pub mod as_command;
 mod batch;

@@ -115,7 +115,7 @@ const PROTECTION: &[Limit] = &[
     limit("that period", "resources/src/rule/options.rs PERIOD_MAX", Seconds, "choose a shorter one"),
     limit("addresses that a limit counts at once, for each IP version", "dataplane/src/nft/ruleset.rs SOURCES_MAX", Count, "further addresses are not limited, and the host reports the gap `FullLimit`"),
     limit("queue of `block --queue` on one host", "cli/src/ban_queue/file.rs QUEUE_BYTES_MAX", Bytes, "start the node, or restore the quorum"),
-    limit("hosts, ports, clients or single blocks in one command", "resources/planner/src/request.rs ITEMS_MAX", Count, "use several commands, or a list"),
+    limit("hosts, ports, clients or single blocks in one command", "resources/planner/src/request/values.rs ITEMS_MAX", Count, "use several commands, or a list"),
     limit("ports times clients times servers in one command", "resources/planner/src/rule/mod.rs COMBINATIONS_MAX", Count, "use a list, or ranges"),
     limit("body of a Command", "appliance/server/src/commands/mod.rs BODY_BYTES_MAX", Bytes, "divide the list"),
     limit("rules file", "cli/src/commands/firewall/rules_file/parse.rs FILE_BYTES_MAX", Bytes, "put addresses into lists"),

@@ -1,4 +1,4 @@
-//! A command with typed values. Each error that needs no stored object is found here.
+//! Parses the fields of each command, and fills in the values that the command omits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,253 +7,33 @@ use appliance_resources::command::{
     RuleSpec, SyncLine, SyncSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::protection::{COMMENT_MAX, Outgoing, check_label, comment_text};
+use appliance_resources::protection::{Outgoing, check_label};
 use appliance_resources::{Action, Kind, PolicyType};
 
+use super::values::{
+    check_comment, check_count, items, list_name, peers, port_comments, ports, single_blocks,
+};
+use super::{Defaults, FOR_SECONDS_MAX, NO_LIMIT, Request};
 use crate::batch::Batch;
 use crate::block::{self, Block, Unblock};
 use crate::list::{self, List, Purpose};
-use crate::nat::{self, HostFacts, NatRules};
+use crate::nat::{self, NatRules};
 use crate::never_block::NeverBlock;
 use crate::peers::Peers;
-use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::protect::Protect;
-use crate::replacement;
 use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
-use crate::rules_file::{RulesFile, at_line, export};
-use crate::source::{PlanError, Source};
-use crate::{as_command, interfaces, list_source, local, nets, sites, unprotect};
-
-/// Upper limit for `--for`.
-pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
-
-/// Upper limit for the ports, hosts, labels or single blocks that one command names.
-const ITEMS_MAX: usize = 10_000;
-
-/// The value of `limit` that removes a limit.
-pub const NO_LIMIT: &str = "none";
+use crate::rules_file::{RulesFile, at_line};
+use crate::{interfaces, sites};
 
 /// Why a command must name its hosts.
 const NO_SOCKET: &str = "this command does not use the socket of a host";
 
-/// A command.
-#[derive(Debug)]
-pub enum Request {
-    /// `protect`.
-    Protect(Protect),
-    /// `unprotect` of these hosts.
-    Unprotect(BTreeSet<String>),
-    /// `allow` or `deny`.
-    Rules(Box<Rules>),
-    /// `port-forward` or `masquerade`. The caller adds the facts.
-    Nat(NatRules, HostFacts),
-    /// One of these two, together with the removal of another such rule.
-    Replacement {
-        /// The removal.
-        removed: Box<Request>,
-        /// The new rule.
-        added: Box<Request>,
-    },
-    /// `block`.
-    Block(Block),
-    /// `unblock`.
-    Unblock(Unblock),
-    /// `never-block`.
-    NeverBlock(NeverBlock),
-    /// `refresh`.
-    Refresh(List),
-    /// `rollback`.
-    Rollback(Rollback),
-    /// `export`.
-    Export,
-    /// `sync`.
-    Sync(Box<RulesFile>),
-}
-
-/// What a command needs for the values that it omits.
-#[derive(Clone, Copy)]
-pub struct Defaults<'a> {
-    /// The host at whose socket the command arrives. Over the network, the user does not choose which node answers.
-    pub host: Option<&'a str>,
-    /// The time.
-    pub now: Time,
-}
-
-impl Request {
-    /// Parses a command.
-    pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
-        if !spec.local || spec.instead_of.is_some() {
-            return Request::for_cluster(spec, defaults)?.instead_of(spec, defaults);
-        }
-        let mut request = Request::for_cluster(&local::without_time(spec)?, defaults)?;
-        if let Request::Rules(rules) = &mut request {
-            local::restrict(&mut rules.common, defaults.host)?;
-        }
-        Ok(request)
-    }
-
-    /// The command without the removal that `insteadOf` adds to it.
-    pub fn main_part(&mut self) -> &mut Request {
-        if let Request::Replacement { added, .. } = self { added } else { self }
-    }
-
-    fn instead_of(mut self, spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
-        let Some(replaced) = &spec.instead_of else { return Ok(self) };
-        let removal = replacement::removal(spec, replaced)?;
-
-        let removed =
-            Request::for_cluster(&removal, defaults).map_err(|why| format!("--instead-of: {why}"))?;
-        if let (Request::Rules(added), Request::Rules(removed)) = (&mut self, &removed) {
-            added.replaced = removed.ids()?.iter().map(RuleId::key).collect();
-        }
-        Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
-    }
-
-    /// Whether only a node of this version can run the command.
-    pub fn needs_node(&mut self) -> bool {
-        match self {
-            Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
-                true
-            }
-            Request::Protect(protect) => protect.batch.is_some(),
-            Request::Rules(rules) if rules.common.has_sites() => true,
-            _ => self.list_to_download().is_some(),
-        }
-    }
-
-    fn for_cluster(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
-        let CommandSpec {
-            protect,
-            unprotect,
-            allow,
-            deny,
-            port_forward,
-            masquerade,
-            block,
-            unblock,
-            never_block,
-            refresh,
-            rollback,
-            export,
-            sync,
-            ..
-        } = spec;
-        let requests = [
-            protect.as_ref().map(|spec| defaults.protect(spec)),
-            unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
-            allow.as_ref().map(|spec| defaults.rules(Action::Allow, spec)),
-            deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
-            port_forward
-                .as_ref()
-                .map(|spec| Ok(Request::Nat(defaults.port_forwards(spec)?, HostFacts::default()))),
-            masquerade
-                .as_ref()
-                .map(|spec| Ok(Request::Nat(defaults.masquerade(spec)?, HostFacts::default()))),
-            block.as_ref().map(|spec| defaults.block(spec)),
-            unblock.as_ref().map(parse_unblock),
-            never_block.as_ref().map(parse_never_block),
-            refresh.as_ref().map(parse_refresh),
-            rollback.as_ref().map(parse_rollback),
-            export.then_some(Ok(Request::Export)),
-            sync.as_ref().map(|spec| parse_sync(spec, defaults.now)),
-        ];
-        let mut requests = requests.into_iter().flatten();
-        match (requests.next(), requests.next()) {
-            (Some(request), None) => request,
-            _ => Err(
-                "spec must have exactly one of protect, unprotect, allow, deny, portForward, masquerade, block, unblock, neverBlock, refresh, rollback, export and sync"
-                    .to_owned(),
-            ),
-        }
-    }
-
-    /// Whether the command can change other verdicts than it names. A block cannot, and a refresh names all rules of its list.
-    pub fn can_have_side_effects(&self) -> bool {
-        match self {
-            Request::Protect(_)
-            | Request::Unprotect(_)
-            | Request::Rules(_)
-            | Request::Nat(..)
-            | Request::Replacement { .. }
-            | Request::Rollback(_)
-            | Request::Sync(_) => true,
-            Request::Block(_)
-            | Request::Unblock(_)
-            | Request::NeverBlock(_)
-            | Request::Refresh(_)
-            | Request::Export => false,
-        }
-    }
-
-    /// The end that `--for` has set.
-    pub fn end(&self) -> Option<Time> {
-        match self {
-            Request::Rules(rules) => rules.end,
-            Request::Nat(rules, _) => rules.end(),
-            Request::Replacement { added, .. } => added.end(),
-            Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
-            Request::Protect(_)
-            | Request::Unprotect(_)
-            | Request::Unblock(_)
-            | Request::NeverBlock(_)
-            | Request::Refresh(_)
-            | Request::Rollback(_)
-            | Request::Export
-            | Request::Sync(_) => None,
-        }
-    }
-
-    /// The list whose content the caller must download before it plans.
-    pub fn list_to_download(&mut self) -> Option<&mut List> {
-        let list = match self.main_part() {
-            Request::Rules(rules) => rules.list.as_mut(),
-            Request::Block(Block::List { list, .. }) | Request::Refresh(list) => Some(list),
-            _ => None,
-        };
-        list.filter(|list| list.origin.spec().is_some())
-    }
-
-    /// Plans the command. `is_trial` is whether the changes will be tried first.
-    pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
-        let mut plan = self.plan_objects(source, now, is_trial)?;
-        // `sync` compares whole lines of a rules file, so it has its own.
-        if plan.difference.is_empty() {
-            plan.difference = as_command::difference(&plan, now);
-        }
-        Ok(plan)
-    }
-
-    fn plan_objects(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
-        match self {
-            Request::Export => export::plan(source),
-            Request::Sync(file) => file.plan(source, now, is_trial),
-            Request::Protect(protect) => protect.plan(source, now),
-            Request::Unprotect(hosts) => unprotect::plan(hosts, source),
-            Request::Rules(rules) => rules.plan(source, now, is_trial),
-            Request::Nat(rules, facts) => rules.plan(source, facts, now),
-            Request::Replacement { removed, added } => replacement::plan(
-                removed.plan_objects(source, now, is_trial)?,
-                added.plan_objects(source, now, is_trial)?,
-            ),
-            Request::Block(block) => block.plan(source, now),
-            Request::Unblock(unblock) => unblock.plan(source, now),
-            Request::NeverBlock(never) => never.plan(source, is_trial),
-            Request::Refresh(list) => list.refresh(source),
-            Request::Rollback(rollback) => {
-                let mut plan = rollback.plan(source, is_trial)?;
-                list_source::warn_of_restored(source, &mut plan)?;
-                Ok(plan)
-            }
-        }
-    }
-}
-
 impl Defaults<'_> {
-    fn protect(self, spec: &ProtectSpec) -> Result<Request, String> {
+    pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Request, String> {
         if spec.all && spec.hosts.is_some() {
             return Err("all and hosts exclude each other".to_owned());
         }
@@ -311,7 +91,7 @@ impl Defaults<'_> {
         Ok(batch)
     }
 
-    fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
+    pub(super) fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
         let (mut common, name) = (self.rule_for_all_ports(action, spec)?, list_name(spec.list.as_deref())?);
         common.other.names.extend(name.clone());
         let ports = ports(&spec.ports)?;
@@ -401,7 +181,7 @@ impl Defaults<'_> {
         })
     }
 
-    fn port_forwards(self, spec: &NatSpec) -> Result<NatRules, String> {
+    pub(super) fn port_forwards(self, spec: &NatSpec) -> Result<NatRules, String> {
         let rules = nat::parse::port_forwards(
             spec,
             &ports(&spec.ports)?,
@@ -412,7 +192,7 @@ impl Defaults<'_> {
         nat_rules(spec, rules)
     }
 
-    fn masquerade(self, spec: &NatSpec) -> Result<NatRules, String> {
+    pub(super) fn masquerade(self, spec: &NatSpec) -> Result<NatRules, String> {
         let rule =
             nat::parse::masquerade(spec, &self.translating_hosts(spec)?, self.end(spec.for_seconds, 1)?)?;
 
@@ -433,7 +213,7 @@ impl Defaults<'_> {
         Ok(if at.all || at.is_anywhere() { Peers { all: true, ..Peers::default() } } else { at })
     }
 
-    fn block(self, spec: &BlockSpec) -> Result<Request, String> {
+    pub(super) fn block(self, spec: &BlockSpec) -> Result<Request, String> {
         let end = self.end(spec.for_seconds, block::step(spec.for_seconds))?;
         if spec.download.is_some() && (spec.list.is_none() || !spec.addresses.is_empty() || end.is_some()) {
             return Err("--url needs --list, and excludes addresses and --for".to_owned());
@@ -452,7 +232,7 @@ impl Defaults<'_> {
     }
 
     /// The named hosts, or this one.
-    fn hosts(self, names: Option<&[String]>) -> Result<BTreeSet<String>, String> {
+    pub(super) fn hosts(self, names: Option<&[String]>) -> Result<BTreeSet<String>, String> {
         let Some(names) = names else { return Ok([self.this_host("name the host")?].into()) };
         if names.is_empty() {
             return Err("hosts is empty".to_owned());
@@ -490,15 +270,6 @@ fn nat_rules(spec: &NatSpec, rules: Vec<nat::rule::NatRule>) -> Result<NatRules,
     Ok(NatRules { rules, removes: spec.remove, comment: spec.comment.clone() })
 }
 
-fn check_comment(comment: Option<&str>) -> Result<(), String> {
-    if comment.is_some_and(|comment| comment_text(comment) != comment) {
-        return Err(format!(
-            "--comment must be one line of at most {COMMENT_MAX} characters, without control characters"
-        ));
-    }
-    Ok(())
-}
-
 fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String> {
     match (action, spec.limit.as_deref(), spec.reject) {
         (_, None, None) => Ok(None),
@@ -517,7 +288,7 @@ fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String>
     }
 }
 
-fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
+pub(super) fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
     let mut file = RulesFile::new(spec)?;
     for line in &spec.lines {
         add_line(&mut file, line, now).map_err(|why| at_line(line.number, &why))?;
@@ -557,7 +328,7 @@ fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), Stri
     }
 }
 
-fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
+pub(super) fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
     Ok(Request::Unblock(match list_name(spec.list.as_deref())? {
         Some(name) if spec.addresses.is_empty() && spec.by.is_none() => Unblock::List(name),
         Some(_) => return Err("list excludes addresses and by".to_owned()),
@@ -569,16 +340,16 @@ fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
     }))
 }
 
-fn parse_never_block(spec: &NeverBlockSpec) -> Result<Request, String> {
+pub(super) fn parse_never_block(spec: &NeverBlockSpec) -> Result<Request, String> {
     Ok(Request::NeverBlock(NeverBlock { nets: single_blocks(&spec.addresses)?, removes: spec.remove }))
 }
 
-fn parse_refresh(spec: &RefreshSpec) -> Result<Request, String> {
+pub(super) fn parse_refresh(spec: &RefreshSpec) -> Result<Request, String> {
     let name = list::parse_name(&spec.list).map_err(|why| format!("list {why}"))?;
     Ok(Request::Refresh(List { is_accepted: spec.accept, ..List::to_refresh(name) }))
 }
 
-fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
+pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
     let (revision, mut keys) = (spec.revision, BTreeSet::new());
     for object in spec.only.iter().flatten() {
         let key = object.key().ok_or_else(|| format!("--only: there is no kind {:?}", object.kind))?;
@@ -603,53 +374,4 @@ fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
         (false, false) => Scope::All,
     };
     Ok(Request::Rollback(Rollback { revision, scope, past: Vec::new() }))
-}
-
-/// An empty list in a program must not stand for everybody.
-fn peers(flag: &str, values: Option<&[String]>) -> Result<Option<Peers>, String> {
-    let Some(values) = values else { return Ok(None) };
-    if values.is_empty() {
-        return Err(format!("{flag} is empty; for everybody, write `any`"));
-    }
-    check_count(flag, items(values))?;
-    Peers::parse(flag, values).map(Some)
-}
-
-fn ports(values: &[String]) -> Result<Vec<Ports>, String> {
-    check_count("ports", items(values))?;
-    Ports::parse(values, "")
-}
-
-fn port_comments(comments: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
-    check_count("portComments", comments.len())?;
-    if comments.values().any(|comment| comment_text(comment) != *comment) {
-        return Err(format!(
-            "each of portComments must be one line of at most {COMMENT_MAX} characters, without control characters"
-        ));
-    }
-    Ok(comments.clone())
-}
-
-fn single_blocks(addresses: &[String]) -> Result<Vec<ipnet::IpNet>, String> {
-    let nets = nets::parse_all(addresses)?;
-    check_count("addresses", nets.len())?;
-    Ok(nets)
-}
-
-fn list_name(name: Option<&str>) -> Result<Option<String>, String> {
-    name.map(list::parse_name).transpose().map_err(|why| format!("list {why}"))
-}
-
-/// The number of items in values that can have commas.
-fn items(values: &[String]) -> usize {
-    values.iter().map(|value| value.split(',').count()).sum()
-}
-
-fn check_count(what: &str, count: usize) -> Result<(), String> {
-    if count > ITEMS_MAX {
-        return Err(format!(
-            "{what} has {count} entries, and the limit is {ITEMS_MAX}; use several commands, or a list"
-        ));
-    }
-    Ok(())
 }
