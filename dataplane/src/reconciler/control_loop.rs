@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use appliance_host::interfaces::Interfaces;
 use appliance_resources::ResourceKey;
-use appliance_resources::nat::Nat;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use futures_util::FutureExt;
 use time::OffsetDateTime;
@@ -338,40 +337,13 @@ impl<N: Nft> ControlLoop<N> {
         }
     }
 
-    async fn render_with_new_options(&mut self) {
+    pub(super) async fn render_with_new_options(&mut self) {
         let Some(wanted) = &mut self.wanted else { return };
         let desired = Desired { structure: Arc::clone(&wanted.rendered), ..wanted.desired.clone() };
 
         wanted.ruleset = render_again(&desired, &self.render, &mut self.rendered);
         self.trials.render_again(&self.render);
         self.record_revision().await;
-    }
-
-    /// Returns whether the table needs another guard for NAT. Settings change without an event, so this runs each second.
-    async fn update_guard(&mut self) -> bool {
-        let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return false };
-        let guard = host.guard(&all_nat(wanted, &self.trials));
-        if guard == self.render.guard {
-            return false;
-        }
-
-        self.render.guard = guard;
-        self.render_with_new_options().await;
-        true
-    }
-
-    /// Adjusts the host to the NAT in the table, which the kernel must have.
-    pub(super) fn sync_forwarding_and_conntrack(&mut self) -> Result<(), NftError> {
-        let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return Ok(()) };
-
-        let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
-        switched.map_err(|error| {
-            NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}"))
-        })?;
-
-        let in_force = self.trials.rendered().map_or(&wanted.rendered, |(structure, _)| structure);
-        host.forget_old_translations(&in_force.nat, time_now().into());
-        Ok(())
     }
 
     async fn check_dns(&mut self) {
@@ -558,13 +530,6 @@ impl<N: Nft> ControlLoop<N> {
             writer.save(&ruleset, Notes { bindings, chains, dns: self.dns.notes() });
         }
     }
-}
-
-/// The NAT of the stored policy and of the trial. The kernel can switch between the two at any time.
-fn all_nat<'a>(wanted: &'a Wanted, trials: &'a Trials) -> Vec<&'a Nat> {
-    let of_trial = trials.rendered().into_iter().flat_map(|(structure, _)| &structure.nat);
-
-    wanted.rendered.nat.iter().chain(of_trial).collect()
 }
 
 /// Waits until shutdown is requested and [`STOP_TIMEOUT`] has passed.

@@ -5,7 +5,8 @@
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! Until store and interfaces are known, `before_sync` keeps the last enforced ruleset. `drift` collects changes by
 //! other processes for the report. `live_trace` adds the chains that trace real packets, `local_rules` those
-//! that only this host has, and `dns` what rules by name need.
+//! that only this host has, and `dns` what rules by name need. `nat` adjusts the settings of the host to its NAT rules,
+//! and `nat_steps` calls it from the loop.
 
 mod before_sync;
 mod control_loop;
@@ -18,6 +19,7 @@ mod kernel_change;
 mod live_trace;
 mod local_rules;
 mod nat;
+mod nat_steps;
 mod quarantine;
 mod staged_counts;
 #[cfg(test)]
