@@ -5,21 +5,48 @@ use std::collections::BTreeSet;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Reader, Revision};
 
-/// The newest revision, and at least the keys of these kinds that were written since the revision `after`, and those of `known` that
-/// were deleted.
+/// Identifies a state of the store. The revision alone cannot, because a snapshot can have another history with the same revisions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// [`Reader::restores`] in that state.
+    restores: u64,
+    pub revision: Revision,
+}
+
+impl Position {
+    /// The state before the first write. All objects have changed since then.
+    pub const START: Position = Position { restores: 0, revision: Revision::ZERO };
+
+    /// The state that the store has now.
+    pub fn newest(reader: &Reader) -> Position {
+        // If a snapshot arrives between these two reads, the count is the old one, and the next comparison finds it.
+        let restores = reader.restores();
+        Position { restores, revision: reader.revision() }
+    }
+}
+
+/// The newest position, and at least the keys of these kinds that were written since the position `after`, and those of `known` that
+/// were deleted. After a snapshot has replaced the state, all keys count as written.
 pub fn changed_keys<'a>(
     reader: &Reader,
     kinds: &[Kind],
-    after: Revision,
+    after: Position,
     known: impl Iterator<Item = &'a Key>,
-) -> (Revision, BTreeSet<Key>) {
+) -> (Position, BTreeSet<Key>) {
     let prefixes: Vec<Key> = kinds.iter().map(|kind| Key::from(ResourceKey::prefix(*kind, None))).collect();
-    if let Some((newest, events)) = reader.recent_events(after) {
+    let newest = Position::newest(reader);
+    let has_same_history = newest.restores == after.restores;
+
+    if has_same_history && let Some((revision, events)) = reader.recent_events(after.revision) {
         let has_kind = |key: &Key| prefixes.iter().any(|prefix| key.starts_with(prefix));
-        return (newest, events.iter().map(|event| event.key.clone()).filter(has_kind).collect());
+        let keys = events.iter().map(|event| event.key.clone()).filter(has_kind);
+        return (Position { revision, ..newest }, keys.collect());
     }
-    let (newest, deleted) = (reader.revision(), known.filter(|key| !reader.contains(key)).cloned());
-    (newest, prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after)).chain(deleted).collect())
+
+    let after = if has_same_history { after.revision } else { Revision::ZERO };
+    let written = prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after));
+    let deleted = known.filter(|key| !reader.contains(key)).cloned();
+    (newest, written.chain(deleted).collect())
 }
 
 #[cfg(test)]
@@ -28,6 +55,7 @@ mod tests {
     use appliance_storage::{Command, Op, Store, StoreOptions};
 
     use super::*;
+    use crate::testing::TwoHistories;
 
     #[test]
     fn watch_cache_and_index_give_the_same_keys() {
@@ -47,17 +75,33 @@ mod tests {
         let put = |key| Op::Put { key, value: reader.revision().to_string().into() };
         let known = ["kept", "changed", "deleted"].map(key);
         apply(txn(known.clone().map(put).into()));
-        let (after, all) = changed_keys(&reader, &[Kind::Tier], Revision::ZERO, [].iter());
+        let (after, all) = changed_keys(&reader, &[Kind::Tier], Position::START, [].iter());
         assert_eq!(all, known.clone().into());
 
         apply(txn(vec![put(key("changed")), put(key("new")), Op::Delete { key: key("deleted") }]));
         apply(txn(vec![put("/other".into())]));
         let changed = || changed_keys(&reader, &[Kind::Tier], after, known.iter());
-        let expected = (reader.revision(), ["changed", "new", "deleted"].map(key).into());
+        let expected = (Position::newest(&reader), ["changed", "new", "deleted"].map(key).into());
         assert_eq!(changed(), expected);
-        assert!(reader.recent_events(after).is_some());
+        assert!(reader.recent_events(after.revision).is_some());
         apply(txn(vec![put("/other".into())]));
-        assert!(reader.recent_events(after).is_none());
-        assert_eq!(changed(), (reader.revision(), expected.1));
+        assert!(reader.recent_events(after.revision).is_none());
+        assert_eq!(changed(), (Position::newest(&reader), expected.1));
+    }
+
+    #[test]
+    fn snapshot_with_another_history_changes_the_old_and_the_new_keys() {
+        let key = |name| Key::from(ResourceKey::global(Kind::Tier, name).path());
+        let put = |name| Op::Put { key: key(name), value: b"{}".to_vec() };
+        let mut store = TwoHistories::begin_with(put("old"));
+        let reader = store.reader();
+        let (before, known) = changed_keys(&reader, &[Kind::Tier], Position::START, [].iter());
+
+        store.replace_by(put("new"));
+
+        let (after, keys) = changed_keys(&reader, &[Kind::Tier], before, known.iter());
+        assert_eq!(after.revision, before.revision);
+        assert_eq!(keys, ["new", "old"].map(key).into());
+        assert_eq!(changed_keys(&reader, &[Kind::Tier], after, [].iter()), (after, BTreeSet::new()));
     }
 }

@@ -14,7 +14,7 @@ use appliance_cluster::records::reported_addresses::{self, AddressRecord};
 use appliance_cluster::records::{self, MemberRecord};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_host::interfaces::{self, Interfaces, Monitor};
-use appliance_registry::changed_keys::changed_keys;
+use appliance_registry::changed_keys::{Position, changed_keys};
 use appliance_registry::open_trial;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::is_internal_bridge_address;
@@ -24,7 +24,7 @@ use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
     NodeReportStatus, ResourceKey, Trial,
 };
-use appliance_storage::{Fatal, Key, Op, Reader, Revision};
+use appliance_storage::{Fatal, Key, Op, Reader};
 use tokio::sync::watch;
 
 /// From a change to its write, and so between two writes: a host writes at most 12 times in a minute. An address that is missing
@@ -244,14 +244,14 @@ fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, HostE
 /// The endpoints of this host without `expectedIPs`. A cluster can have 100,000 others, so only the changed ones are read.
 #[derive(Default)]
 struct SilentEndpoints {
-    revision: Revision,
+    position: Position,
     known: BTreeMap<Key, HostEndpoint>,
 }
 
 impl SilentEndpoints {
     /// The endpoints by name.
     fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
-        let (revision, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.revision, self.known.keys());
+        let (position, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.position, self.known.keys());
         for key in keys {
             let endpoint = reader
                 .get(&key)?
@@ -263,7 +263,7 @@ impl SilentEndpoints {
                 None => self.known.remove(&key),
             };
         }
-        self.revision = revision;
+        self.position = position;
         Ok(self.known.values().map(|endpoint| (endpoint.metadata.name.clone(), endpoint.clone())).collect())
     }
 }

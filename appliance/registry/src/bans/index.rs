@@ -13,7 +13,7 @@ use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};
 use ipnet::IpNet;
 
 use super::records::{decode, has_owner, name, net_in_key};
-use crate::changed_keys::changed_keys;
+use crate::changed_keys::{Position, changed_keys};
 use crate::error::ApiError;
 
 /// Upper limit for the bans of a cluster. Each costs memory on every host.
@@ -28,9 +28,7 @@ pub struct Bans(Arc<Mutex<Index>>);
 
 #[derive(Default)]
 struct Index {
-    revision: Revision,
-    /// [`Reader::restores`] at that revision.
-    restores: u64,
+    position: Position,
     /// The keys share their memory with those of the store.
     bans: BTreeMap<Key, Entry>,
     /// The sets that have an owner in their name, but are no bans: networks, and what users have edited.
@@ -90,15 +88,15 @@ impl Bans {
         &self,
         reader: &Reader,
         kinds: &[Kind],
-        after: Revision,
+        after: Position,
         known: &BTreeMap<Key, T>,
-    ) -> Result<(Revision, BTreeSet<Key>), Fatal> {
-        let (revision, mut keys) = changed_keys(reader, kinds, after, known.keys());
+    ) -> Result<(Position, BTreeSet<Key>), Fatal> {
+        let (position, mut keys) = changed_keys(reader, kinds, after, known.keys());
         if keys.iter().any(has_owner) {
             let others = self.others(reader)?;
             keys.retain(|key| !has_owner(key) || others.contains(key) || known.contains_key(key));
         }
-        Ok((revision, keys))
+        Ok((position, keys))
     }
 
     /// [`Reader::list_again`] for all records but bans.
@@ -177,7 +175,7 @@ impl Bans {
     }
 
     fn current(&self, reader: &Reader) -> Result<MutexGuard<'_, Index>, Fatal> {
-        // An update that has panicked has not changed the revision, so it is repeated.
+        // An update that has panicked has not changed the position, so it is repeated.
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         index.update(reader)?;
         Ok(index)
@@ -186,13 +184,8 @@ impl Bans {
 
 impl Index {
     fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
-        let restores = reader.restores();
-        if self.restores != restores {
-            *self = Index { restores, ..Index::default() };
-        }
-
         let known = self.bans.keys().chain(self.others.iter());
-        let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], self.revision, known);
+        let (position, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], self.position, known);
         let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
         reader.sort_for_reading(&mut keys);
         for key in keys {
@@ -200,7 +193,7 @@ impl Index {
             self.set(reader.shared_key(key), record);
         }
 
-        self.revision = revision;
+        self.position = position;
         Ok(())
     }
 
@@ -236,7 +229,7 @@ mod tests {
         let expected = BTreeSet::from([known_ban.key().clone(), edited.key().clone()]);
         node.cluster.records.txn(Author::default(), Vec::new(), vec![ban, known_ban, edited]).await.unwrap();
         let (reader, kinds) = (node.registry.reader(), [Kind::GlobalNetworkSet]);
-        let (_, keys) = Bans::default().changed_others(reader, &kinds, Revision::ZERO, &known).unwrap();
+        let (_, keys) = Bans::default().changed_others(reader, &kinds, Position::START, &known).unwrap();
         assert_eq!(keys, expected);
     }
 

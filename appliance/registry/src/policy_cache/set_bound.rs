@@ -8,6 +8,7 @@ use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision};
 
 use crate::bans::Bans;
+use crate::changed_keys::Position;
 use crate::{bans, stored};
 
 /// Upper limit for the networks in all GlobalNetworkSets and NetworkSets together.
@@ -33,8 +34,8 @@ const CHECKED_BYTES_MAX: usize = 4 * 1024;
 /// The stored objects, and what the last calculation says about them.
 #[derive(Default)]
 pub(super) struct Known {
-    /// All changes up to this revision are included.
-    revision: Revision,
+    /// All changes up to this position are included.
+    position: Position,
     /// Those that cost anything.
     objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
@@ -68,7 +69,7 @@ pub(super) struct Proposal {
 
 impl Known {
     pub(super) fn revision(&self) -> Revision {
-        self.revision
+        self.position.revision
     }
 
     pub(super) fn propose(&self, changes: Vec<(Key, Arc<SetUse>)>) -> Proposal {
@@ -133,7 +134,7 @@ impl Known {
     /// Reads the objects that have changed since the last call.
     pub(super) fn update(&mut self, reader: &Reader, bans: &Bans) -> Result<(), Fatal> {
         let kinds = [&SETS[..], &WITH_RULES].concat();
-        let (revision, keys) = bans.changed_others(reader, &kinds, self.revision, &self.objects)?;
+        let (position, keys) = bans.changed_others(reader, &kinds, self.position, &self.objects)?;
         for key in keys {
             // Bans have a limit of their own.
             let record =
@@ -141,7 +142,7 @@ impl Known {
             let cost = record.map(|record| self.cost_of_stored(&key, &record.value));
             self.set(key, cost.unwrap_or_default());
         }
-        self.revision = revision;
+        self.position = position;
         Ok(())
     }
 

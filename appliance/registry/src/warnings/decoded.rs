@@ -7,12 +7,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::Kind;
-use appliance_storage::{Key, Reader, Revision};
+use appliance_storage::{Key, Reader};
 use serde::de::DeserializeOwned;
 
 use super::labelled::Labelled;
 use crate::bans::records::has_owner;
-use crate::changed_keys::changed_keys;
+use crate::changed_keys::{Position, changed_keys};
 
 /// The kinds with an index.
 pub(super) const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
@@ -23,8 +23,8 @@ pub(crate) struct Decoded(Arc<Mutex<BTreeMap<Kind, OfKind>>>);
 
 #[derive(Default)]
 struct OfKind {
-    /// All changes up to this revision are included.
-    revision: Revision,
+    /// All changes up to this position are included.
+    position: Position,
     /// `None` for an object that is unread or unreadable.
     objects: BTreeMap<Key, Option<Arc<Labelled>>>,
     unread: BTreeSet<Key>,
@@ -70,7 +70,7 @@ impl Decoded {
         max: usize,
         read: impl FnOnce(&OfKind) -> T,
     ) -> Option<T> {
-        // An update that has panicked has not changed the revision, so it is repeated.
+        // An update that has panicked has not changed the position, so it is repeated.
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kinds.entry(kind).or_default();
 
@@ -86,7 +86,7 @@ impl Decoded {
 
 impl OfKind {
     fn note_changes(&mut self, reader: &Reader, kind: Kind) {
-        let (revision, keys) = changed_keys(reader, &[kind], self.revision, self.objects.keys());
+        let (position, keys) = changed_keys(reader, &[kind], self.position, self.objects.keys());
 
         for key in keys {
             self.unread.remove(&key);
@@ -102,7 +102,7 @@ impl OfKind {
                 self.objects.insert(key, None);
             }
         }
-        self.revision = revision;
+        self.position = position;
     }
 
     /// `None` after an error of the store.

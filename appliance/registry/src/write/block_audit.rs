@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::transaction::Change;
 use super::{Write, if_unchanged};
 use crate::bans::records::net_in_key;
-use crate::changed_keys::changed_keys;
+use crate::changed_keys::{Position, changed_keys};
 use crate::error::ApiError;
 use crate::parallel::off_runtime;
 use crate::registry::Registry;
@@ -68,7 +68,7 @@ impl LeaderTask for AuditBlocks<'_> {
             self.alarms.clear(ALARM);
             return;
         }
-        if self.registry.reader().revision() == audit.revision {
+        if Position::newest(self.registry.reader()) == audit.position {
             return;
         }
 
@@ -90,10 +90,10 @@ impl LeaderTask for AuditBlocks<'_> {
     }
 }
 
-/// What is known about the blocks at one revision.
+/// What is known about the blocks in one state of the store.
 #[derive(Default)]
 pub struct Audit {
-    revision: Revision,
+    position: Position,
     never: NetSet,
     members: BTreeMap<IpAddr, Owner>,
     /// The revision of the record of the open trial.
@@ -113,11 +113,11 @@ impl Audit {
         let mut corrected = BTreeSet::new();
         let mut attempt = 1;
         loop {
-            let (revision, changes) = off_runtime(|| self.read(registry))?;
+            let (position, changes) = off_runtime(|| self.read(registry))?;
             corrected.extend(changes.iter().map(|change| change.key.clone()));
             match write_in_batches(&write, &changes).await {
                 Ok(()) => {
-                    self.revision = revision;
+                    self.position = position;
                     return Ok(corrected);
                 }
                 Err(error) if attempt < ATTEMPTS && is_outdated(&error) => attempt += 1,
@@ -131,15 +131,15 @@ impl Audit {
         self.findings.values().flatten().take(FINDINGS_MAX).cloned().collect()
     }
 
-    fn read(&mut self, registry: &Registry) -> Result<(Revision, Vec<Change>), ApiError> {
+    fn read(&mut self, registry: &Registry) -> Result<(Position, Vec<Change>), ApiError> {
         let reader = registry.reader();
-        let revision = reader.revision();
+        let position = Position::newest(reader);
         let (never, members) = (spared::never_blocked(reader)?, spared::members(reader)?);
         if never != self.never || members != self.members {
             *self = Audit { never, members, ..Audit::default() };
         }
         let (_, mut keys) =
-            changed_keys(reader, &[Kind::GlobalNetworkSet], self.revision, self.findings.keys());
+            changed_keys(reader, &[Kind::GlobalNetworkSet], self.position, self.findings.keys());
         let trial = open_trial::read(reader)?;
         let trial_revision = trial.as_ref().map(|trial| trial.revision);
         if trial_revision != self.trial {
@@ -176,9 +176,9 @@ impl Audit {
         }
         // If the changes fail, the next run must find their blocks again.
         if !changes.is_empty() {
-            self.revision = Revision::ZERO;
+            self.position = Position::START;
         }
-        Ok((revision, changes))
+        Ok((position, changes))
     }
 
     fn concerns(&self, net: IpNet) -> bool {

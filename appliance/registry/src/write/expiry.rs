@@ -14,6 +14,7 @@ use appliance_storage::{Key, Record, Revision};
 
 use super::transaction::Change;
 use super::{Write, if_unchanged};
+use crate::changed_keys::Position;
 use crate::error::ApiError;
 use crate::parallel::off_runtime;
 use crate::registry::Registry;
@@ -24,10 +25,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Objects in one transaction.
 const BATCH_MAX: usize = 1_000;
 
-/// The objects other than bans that can expire, at one revision.
+/// The objects other than bans that can expire, in one state of the store.
 #[derive(Default)]
 pub struct Known {
-    revision: Revision,
+    position: Position,
     /// The revision and the end of each.
     objects: BTreeMap<Key, (Revision, Time)>,
 }
@@ -64,10 +65,10 @@ impl Known {
         node_name: &str,
         now: Time,
     ) -> Result<(), ApiError> {
-        if self.revision == Revision::ZERO {
+        if self.position == Position::START {
             // The first update reads all objects, and can take seconds.
             off_runtime(|| self.update(registry))?;
-        } else if registry.reader().revision() != self.revision {
+        } else if Position::newest(registry.reader()) != self.position {
             self.update(registry)?;
         }
 
@@ -112,15 +113,15 @@ impl Known {
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
         let (reader, kinds) =
             (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet, Kind::NatPolicy]);
-        let (revision, keys) =
-            registry.bans().changed_others(reader, &kinds, self.revision, &self.objects)?;
+        let (position, keys) =
+            registry.bans().changed_others(reader, &kinds, self.position, &self.objects)?;
         for key in keys {
             match reader.get(&key)?.and_then(|record| Some((record.mod_revision, end(&record)?))) {
                 Some(ending) => self.objects.insert(key, ending),
                 None => self.objects.remove(&key),
             };
         }
-        self.revision = revision;
+        self.position = position;
         Ok(())
     }
 }
