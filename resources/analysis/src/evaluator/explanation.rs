@@ -8,7 +8,7 @@ use appliance_resources::{Action, PolicyType, ResourceKey};
 
 use super::Evaluator;
 use super::rule::{Rule, Seen};
-use super::trace::{Reason, RuleResult, StageTrace};
+use super::trace::{Reason, RuleResult, StageTrace, Steps};
 use super::visit::is_dhcp;
 
 /// The verdict for a connection, with its cause.
@@ -35,7 +35,7 @@ pub(crate) struct MatchingRule<'a> {
 impl Evaluator {
     /// Explains the verdict for the connection that begins with this packet.
     pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
-        let connection = self.evaluate_connection(first);
+        let connection = self.connection(first, Steps::OnlyMatches);
         let denied_reply = connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny);
         let evaluation = denied_reply.unwrap_or(&connection.request);
 

@@ -80,7 +80,7 @@ impl Evaluator {
 
     /// Whether an endpoint accepts a packet, although none of its rules has allowed it.
     pub(crate) fn passes_without_rule(&self, packet: &Packet) -> bool {
-        let evaluation = self.evaluate(packet);
+        let evaluation = self.packet(packet.clone(), Steps::OnlyMatches, false);
         let reason = evaluation.decided_by().map(|stage| stage.reason);
 
         evaluation.verdict == Verdict::Allow
@@ -289,7 +289,7 @@ impl<'a> OpenPorts<'a> {
             packet.names.destination = rule.server_names().to_vec();
 
             let is_match = rule.mismatch(&Seen::new(&packet, &stage.info())).is_none();
-            is_match.then(|| evaluator.evaluate(&packet))
+            is_match.then(|| evaluator.packet(packet, Steps::OnlyMatches, false))
         })
     }
 

@@ -67,7 +67,7 @@ impl Evaluator {
                 let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
                 let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
                 evaluation.verdict = trace.verdict;
-                if steps == Steps::Recorded {
+                if steps != Steps::Omitted {
                     evaluation.stages.push(trace);
                 }
                 if evaluation.verdict == Verdict::Deny {
@@ -216,7 +216,7 @@ impl Evaluator {
             At::Endpoint(endpoint) => {
                 let mut visit = Visit::new(self, endpoint, stage, info, packet, wanted);
                 let decision = visit.decide();
-                steps = visit.steps.unwrap_or_default();
+                steps = visit.steps;
                 (Some(&endpoint.key), decision)
             }
         };

@@ -8,10 +8,14 @@ use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, ResourceKey, TierAction};
 
-/// Whether an evaluation has its stages and their [`Step`]s. It is faster without them.
+/// Which [`Step`]s an evaluation records. Unless it records all, it skips the rules whose ports exclude the packet, which is much faster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Steps {
+    /// One step for each rule that was compared with the packet.
     Recorded,
+    /// Only the steps of the rules that match.
+    OnlyMatches,
+    /// No steps. Only the verdict of such an evaluation is complete.
     Omitted,
 }
 
@@ -44,7 +48,7 @@ pub struct StageTrace<'a> {
     pub stage: Stage,
     /// The endpoint whose policy applies.
     pub endpoint: Option<&'a ResourceKey>,
-    /// The rules that were compared with the packet, in their order.
+    /// The rules that were compared with the packet, in their order. Inside this crate, an evaluation can record fewer.
     pub steps: Vec<Step<'a>>,
     /// Whether the packet can continue.
     pub verdict: Verdict,

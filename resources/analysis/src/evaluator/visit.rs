@@ -20,10 +20,18 @@ use super::protected_host::ProtectedHost;
 use super::rule::Seen;
 use super::trace::{Decision, Reason, RuleResult, Step, Steps};
 
+#[cfg(test)]
+thread_local! {
+    /// How often this thread has compared a packet with all conditions of a rule.
+    pub(super) static COMPARED_RULES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
-    /// The rules that were compared with the packet, if they are recorded.
-    pub(super) steps: Option<Vec<Step<'a>>>,
+    /// The steps that were recorded so far.
+    pub(super) steps: Vec<Step<'a>>,
+    /// Which steps to record.
+    wanted: Steps,
     evaluator: &'a Evaluator,
     endpoint: &'a Endpoint,
     stage: Stage,
@@ -41,19 +49,10 @@ impl<'a, 'p> Visit<'a, 'p> {
         stage: Stage,
         info: &'p StageInfo,
         packet: &'p Packet,
-        steps: Steps,
+        wanted: Steps,
     ) -> Visit<'a, 'p> {
         let seen = Seen::new(packet, info);
-        Visit {
-            steps: (steps == Steps::Recorded).then(Vec::new),
-            evaluator,
-            endpoint,
-            stage,
-            info,
-            packet,
-            seen,
-            is_limited: false,
-        }
+        Visit { steps: Vec::new(), wanted, evaluator, endpoint, stage, info, packet, seen, is_limited: false }
     }
 
     pub(super) fn decide(&mut self) -> Decision<'a> {
@@ -245,9 +244,12 @@ impl<'a, 'p> Visit<'a, 'p> {
             self.record(Step { tier, policy, rule: None });
         }
         for (index, rule) in list.iter().enumerate() {
-            if self.steps.is_none() && rule.excludes_port(self.seen.destination.port()) {
+            if self.wanted != Steps::Recorded && rule.excludes_port(self.seen.destination.port()) {
                 continue;
             }
+
+            #[cfg(test)]
+            COMPARED_RULES.set(COMPARED_RULES.get() + 1);
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
             self.record(Step {
                 tier,
@@ -263,8 +265,13 @@ impl<'a, 'p> Visit<'a, 'p> {
     }
 
     fn record(&mut self, step: Step<'a>) {
-        if let Some(steps) = &mut self.steps {
-            steps.push(step);
+        let is_wanted = match self.wanted {
+            Steps::Recorded => true,
+            Steps::OnlyMatches => step.rule.is_some_and(|rule| rule.mismatch.is_none()),
+            Steps::Omitted => false,
+        };
+        if is_wanted {
+            self.steps.push(step);
         }
     }
 }

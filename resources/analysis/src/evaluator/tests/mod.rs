@@ -14,6 +14,7 @@ mod closed;
 mod connections;
 mod exposure;
 mod large_sets;
+mod many_rules;
 mod protected_host;
 pub(crate) mod random;
 mod rules;
