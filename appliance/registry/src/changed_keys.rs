@@ -8,7 +8,7 @@ use appliance_storage::{Key, Reader, Revision};
 /// Identifies a state of the store. The revision alone cannot, because a snapshot can have another history with the same revisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// [`Reader::restores`] in that state.
+    /// How many snapshots the store had restored by then.
     restores: u64,
     pub revision: Revision,
 }
@@ -19,14 +19,21 @@ impl Position {
 
     /// The state that the store has now.
     pub fn newest(reader: &Reader) -> Position {
-        // If a snapshot arrives between these two reads, the count is the old one, and the next comparison finds it.
+        // The count must be read first. In the other order, a restore in between would pair the new count with an old revision.
         let restores = reader.restores();
         Position { restores, revision: reader.revision() }
     }
+
+    /// Whether a snapshot has replaced the state of the store since this position.
+    pub(crate) fn is_before_restore(self, reader: &Reader) -> bool {
+        self.restores != reader.restores()
+    }
 }
 
-/// The newest position, and at least the keys of these kinds that were written since the position `after`, and those of `known` that
-/// were deleted. After a snapshot has replaced the state, all keys count as written.
+/// Returns the newest position, and the keys of these kinds that the caller must read again.
+///
+/// They include each key that was written since `after`, and each key of `known` that was deleted. After a snapshot has replaced the
+/// state, all keys count as written.
 pub fn changed_keys<'a>(
     reader: &Reader,
     kinds: &[Kind],
@@ -43,8 +50,8 @@ pub fn changed_keys<'a>(
         return (Position { revision, ..newest }, keys.collect());
     }
 
-    let after = if has_same_history { after.revision } else { Revision::ZERO };
-    let written = prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after));
+    let since = if has_same_history { after.revision } else { Revision::ZERO };
+    let written = prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, since));
     let deleted = known.filter(|key| !reader.contains(key)).cloned();
     (newest, written.chain(deleted).collect())
 }

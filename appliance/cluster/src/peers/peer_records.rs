@@ -40,7 +40,11 @@ impl Peers {
 
 /// The members of the last list.
 #[derive(Default)]
-pub(super) struct PeerRecords(BTreeMap<Key, Member>);
+pub(super) struct PeerRecords {
+    members: BTreeMap<Key, Member>,
+    /// [`Reader::restores`] at the time of that list.
+    restores: u64,
+}
 
 /// What [`Peers`] needs of the record of a member.
 struct Member {
@@ -53,15 +57,24 @@ struct Member {
 
 impl PeerRecords {
     pub(super) fn read(&mut self, reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-        let (revision, found) =
-            reader.list_again(&PREFIXES.map(Key::from), |_| true, |key| Some(&self.0.get(key)?.record))?;
+        // After a restore, a record can have the same revision and another value.
+        let restores = reader.restores();
+        if restores != self.restores {
+            *self = PeerRecords { members: BTreeMap::new(), restores };
+        }
+
+        let (revision, found) = reader.list_again(
+            &PREFIXES.map(Key::from),
+            |_| true,
+            |key| Some(&self.members.get(key)?.record),
+        )?;
         Ok((revision, self.decode(&found)))
     }
 
     /// Skips records that this version cannot read.
     fn decode(&mut self, found: &[Record]) -> Peers {
         let (members, removed) = (Key::from(records::MEMBERS), Key::from(records::REMOVED));
-        let (mut peers, mut earlier) = (Peers::default(), std::mem::take(&mut self.0));
+        let (mut peers, mut earlier) = (Peers::default(), std::mem::take(&mut self.members));
         for record in found {
             if record.key.starts_with(&members) {
                 let known = earlier
@@ -73,7 +86,7 @@ impl PeerRecords {
                 peers.demoted.extend(member.demoted.then_some(id));
                 peers.restricted.extend(member.restricted.then_some(id));
                 peers.seen.extend((!member.seen.is_empty()).then(|| (id, member.seen.clone())));
-                self.0.insert(record.key.clone(), member);
+                self.members.insert(record.key.clone(), member);
             } else if record.key.starts_with(&Key::from(records::ABSENT)) {
                 peers.seen.extend(records::decode::<MemberRecord>(&record.value).map(|host| {
                     let advertised =
@@ -97,5 +110,49 @@ impl Member {
         let addresses = MemberAddresses::from(&member);
         let MemberRecord { demoted, restricted, seen, .. } = member;
         Some(Member { record: record.clone(), addresses, demoted, restricted, seen })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_storage::{Author, Command, Op, Store, StoreOptions};
+    use tempfile::TempDir;
+    use time::OffsetDateTime;
+
+    use super::*;
+
+    /// A store whose first revision adds one member, in the log entry with this index.
+    fn with_member(index: u64, restricted: bool) -> (TempDir, Store) {
+        let id = "00000000000000a1".parse().unwrap();
+        let member = MemberRecord { restricted, ..MemberRecord::new(id, "edge", OffsetDateTime::UNIX_EPOCH) };
+        let put = Op::Put { key: records::member_key(id), value: records::encode(&member).unwrap() };
+        let write = Command::Txn {
+            author: Author::default(),
+            compare: Vec::new(),
+            then: vec![put],
+            otherwise: Vec::new(),
+        };
+
+        let directory = tempfile::tempdir().unwrap();
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(directory.path(), options).unwrap();
+        store.apply(&[(index, Some(write))]).unwrap();
+        (directory, store)
+    }
+
+    #[test]
+    fn member_is_read_again_after_a_snapshot_with_another_history() {
+        let (_directory, mut store) = with_member(1, false);
+        let mut records = PeerRecords::default();
+        let (revision, peers) = records.read(&store.reader()).unwrap();
+        assert_eq!((peers.members.len(), peers.restricted.len()), (1, 0));
+
+        let (other_directory, other) = with_member(2, true);
+        let file = other_directory.path().join("copy");
+        other.snapshot().unwrap().save(&file).unwrap();
+        store.restore_from(&file).unwrap();
+
+        let (next_revision, peers) = records.read(&store.reader()).unwrap();
+        assert_eq!((next_revision, peers.restricted.len()), (revision, 1));
     }
 }

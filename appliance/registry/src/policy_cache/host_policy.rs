@@ -39,7 +39,8 @@ impl HostPolicy {
         let HostScope { revision, is_excluded } = scope;
         let is_wanted =
             move |key: &Key| !has_owner(key) && !object_key(key).is_some_and(|key| is_excluded(&key));
-        let known = |key: &Key| base.records.get(&object_key(key)?);
+        let restores = reader.restores();
+        let known = |key: &Key| base.reusable(key, restores);
         let (current, mut records) = reader.list_again(&prefixes(), &is_wanted, known)?;
         if current > revision {
             // If the history no longer has the revision, the current policy is the nearest one.
@@ -48,8 +49,10 @@ impl HostPolicy {
         }
         records.retain(|record| !stored::is_block(&record.key, &record.value));
         let staged = records.iter().filter_map(decode_staged).collect();
-        let prepared = Arc::new(Prepared::new(revision, records, base, prepared::now(reader)));
-        Ok(HostPolicy { prepared, staged })
+
+        let mut prepared = Prepared::new(revision, records, base, prepared::now(reader));
+        prepared.restores = restores;
+        Ok(HostPolicy { prepared: Arc::new(prepared), staged })
     }
 }
 

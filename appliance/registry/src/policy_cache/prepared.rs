@@ -32,8 +32,10 @@ pub struct Prepared {
     pub records: Records,
     /// The records of the members, of their addresses and of their networks.
     hosts: Vec<Record>,
-    /// [`Reader::restores`] at the time when this copy was read. `None` if the copy differs from the store, as that of one host does.
-    restores: Option<u64>,
+    /// [`Reader::restores`] at the time when the records were read.
+    pub(super) restores: u64,
+    /// Whether this copy has all objects of its revision and no others. The copy of one host does not.
+    is_complete: bool,
     /// The last change that was tried, and its result. It often becomes the next revision.
     last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
 }
@@ -48,22 +50,29 @@ impl Prepared {
             return Ok(next);
         }
 
-        let restores = Some(reader.restores());
-        let is_reusable = !earlier.is_before_restore(reader);
-        let known = |key: &Key| if is_reusable { earlier.records.get(&object_key(key)?) } else { None };
-        let (revision, records) = bans.list_others(reader, &prefixes(), known)?;
-        Ok(Prepared { restores, ..Prepared::new(revision, records, earlier, now(reader)) })
+        let restores = reader.restores();
+        let (revision, records) =
+            bans.list_others(reader, &prefixes(), |key| earlier.reusable(key, restores))?;
+        Ok(Prepared { restores, is_complete: true, ..Prepared::new(revision, records, earlier, now(reader)) })
+    }
+
+    /// The record that this copy has for a key, unless the store has another count of restores by now.
+    pub(super) fn reusable(&self, key: &Key, restores: u64) -> Option<&Record> {
+        self.records.get(&object_key(key)?).filter(|_| self.restores == restores)
     }
 
     /// Whether a snapshot has replaced the store since this copy was read. The same revision may have other objects now.
     pub(super) fn is_before_restore(&self, reader: &Reader) -> bool {
-        self.restores.is_some_and(|restores| restores != reader.restores())
+        self.restores != reader.restores()
     }
 
     /// The current state without a list of all objects. `None` if that is not possible, or if the hosts have changed.
     fn with_recent_events(&self, reader: &Reader) -> Option<Prepared> {
         let (revision, events) = reader.recent_events(self.revision)?;
-        if self.restores != Some(reader.restores()) || events.iter().any(|event| is_of_host(&event.key)) {
+        if !self.is_complete
+            || self.is_before_restore(reader)
+            || events.iter().any(|event| is_of_host(&event.key))
+        {
             return None;
         }
 
@@ -95,6 +104,7 @@ impl Prepared {
             records,
             hosts,
             restores: self.restores,
+            is_complete: true,
             last_change: Mutex::default(),
         })
     }
@@ -121,7 +131,15 @@ impl Prepared {
             earlier.tracer_with(changes(&earlier.records, &records, None))
         };
         let tracer = at_time(tracer, now);
-        Prepared { revision, tracer, records, hosts, restores: None, last_change: Mutex::default() }
+        Prepared {
+            revision,
+            tracer,
+            records,
+            hosts,
+            restores: earlier.restores,
+            is_complete: false,
+            last_change: Mutex::default(),
+        }
     }
 
     /// The same state with the stored bans of these addresses. The call blocks.
@@ -155,7 +173,8 @@ impl Prepared {
             tracer,
             records,
             hosts,
-            restores: None,
+            restores: self.restores,
+            is_complete: false,
             last_change: Mutex::default(),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use appliance_dataplane::policy::set_cost::{Cost, SetUse, Totals};
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Fatal, Key, Reader, Revision};
+use appliance_storage::{Fatal, Key, Reader};
 
 use crate::bans::Bans;
 use crate::changed_keys::Position;
@@ -68,8 +68,9 @@ pub(super) struct Proposal {
 }
 
 impl Known {
-    pub(super) fn revision(&self) -> Revision {
-        self.position.revision
+    /// Whether [`Known::update`] has at most this many bytes to decode.
+    pub(super) fn has_few_changes(&self, reader: &Reader, bytes_max: usize) -> bool {
+        !self.position.is_before_restore(reader) && reader.has_few_changes(self.position.revision, bytes_max)
     }
 
     pub(super) fn propose(&self, changes: Vec<(Key, Arc<SetUse>)>) -> Proposal {

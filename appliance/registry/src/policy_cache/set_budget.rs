@@ -105,7 +105,7 @@ impl SetBudget {
     /// Checks on this thread, if no other check runs and there is little to decode. The switch to another thread would cost more.
     fn fits_at_once(&self, reader: &Reader, changes: &BTreeMap<ResourceKey, Changed>) -> Result<bool, Fatal> {
         let Ok(mut known) = self.known.try_lock() else { return Ok(false) };
-        if !reader.has_few_changes(known.revision(), SMALL_BYTES) {
+        if !known.has_few_changes(reader, SMALL_BYTES) {
             return Ok(false);
         }
         known.update(reader, &self.bans)?;

@@ -121,13 +121,16 @@ fn copy_from_before_a_restore_gives_nothing_to_the_next() {
     };
     let mut store = TwoHistories::begin_with(with_order(1));
     let bans = Bans::default();
-    let earlier = Prepared::read(&store.reader(), &bans, &Prepared::default()).unwrap();
+    let complete = Prepared::read(&store.reader(), &bans, &Prepared::default()).unwrap();
+    let partial = Prepared::new(complete.revision, complete.list(), &complete, Time(0));
 
     store.replace_by(with_order(2));
-    let next = Prepared::read(&store.reader(), &bans, &earlier).unwrap();
 
-    assert_eq!(next.revision, earlier.revision);
-    assert_eq!(find(&next, "own").unwrap().policy().unwrap().order, Some(2.0));
+    for earlier in [complete, partial] {
+        let next = Prepared::read(&store.reader(), &bans, &earlier).unwrap();
+        assert_eq!(next.revision, earlier.revision);
+        assert_eq!(find(&next, "own").unwrap().policy().unwrap().order, Some(2.0));
+    }
 }
 
 #[test]

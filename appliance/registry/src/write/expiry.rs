@@ -65,8 +65,8 @@ impl Known {
         node_name: &str,
         now: Time,
     ) -> Result<(), ApiError> {
-        if self.position == Position::START {
-            // The first update reads all objects, and can take seconds.
+        if self.position == Position::START || self.position.is_before_restore(registry.reader()) {
+            // This update reads all objects, and can take seconds.
             off_runtime(|| self.update(registry))?;
         } else if Position::newest(registry.reader()) != self.position {
             self.update(registry)?;
