@@ -165,6 +165,8 @@ impl Node {
         command.args(words);
         command.arg("run").arg("--data-dir").arg(data_dir).arg("--run-dir").arg(self.run_dir());
         command.args(["--config", "/dev/null", "--node-name", &self.name]).args(&self.arguments);
+        // The node would warn that the seed of the tests is not a setting.
+        command.env_remove("APPLIANCE_SEED");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command
     }
