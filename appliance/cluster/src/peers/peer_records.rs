@@ -74,7 +74,9 @@ impl PeerRecords {
     /// Skips records that this version cannot read.
     fn decode(&mut self, found: &[Record]) -> Peers {
         let (members, removed) = (Key::from(records::MEMBERS), Key::from(records::REMOVED));
-        let (mut peers, mut earlier) = (Peers::default(), std::mem::take(&mut self.members));
+        let mut peers = Peers::default();
+        let mut earlier = std::mem::take(&mut self.members);
+
         for record in found {
             if record.key.starts_with(&members) {
                 let known = earlier

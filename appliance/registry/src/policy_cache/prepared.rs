@@ -58,7 +58,10 @@ impl Prepared {
 
     /// The record that this copy has for a key, unless the store has another count of restores by now.
     pub(super) fn reusable(&self, key: &Key, restores: u64) -> Option<&Record> {
-        self.records.get(&object_key(key)?).filter(|_| self.restores == restores)
+        if self.restores != restores {
+            return None;
+        }
+        self.records.get(&object_key(key)?)
     }
 
     /// Whether a snapshot has replaced the store since this copy was read. The same revision may have other objects now.
