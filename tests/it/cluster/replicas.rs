@@ -110,6 +110,34 @@ fn replicas_follow_a_member_in_their_own_site() {
     }
 }
 
+/// The first connection can fail directly after a join or a restart: the address is not known yet, or the port is still closed.
+#[test]
+fn replica_is_promoted_although_the_first_connection_fails() {
+    const REFUSE_ONE_CONNECTION: &str = "nft add table inet once; \
+        nft add chain inet once in '{ type filter hook input priority -200; }'; \
+        nft add rule inet once in tcp dport 2380 tcp flags syn \
+        limit rate 1/hour burst 1 packets counter reject with tcp reset";
+
+    let cluster = Cluster::form(2, seed());
+    let (leader, replica) = (0, 1);
+    cluster.make_leader(leader);
+
+    // The node that gets the command connects to the other one.
+    for (asked, other) in [(leader, replica), (replica, leader)] {
+        let _ = cluster.ctl(leader, &["member", "demote", "--replica", &name(replica)]).success();
+        wait_group(&cluster, 1);
+        write(&cluster, replica, &format!("before-the-promotion-at-{}", name(asked)));
+
+        let namespace = &cluster.hosts[other].namespace;
+        assert_eq!(namespace.shell(REFUSE_ONE_CONNECTION), "");
+        let _ = cluster.ctl(asked, &["member", "promote", &name(replica)]).success();
+
+        let rule = namespace.shell("nft list table inet once; nft delete table inet once");
+        assert!(rule.contains("counter packets 1 "), "no connection was refused: {rule}");
+        wait_group(&cluster, 2);
+    }
+}
+
 /// Each host applies each revision, so the joins of a fleet depend on their number.
 #[test]
 fn join_writes_no_report_to_the_store() {

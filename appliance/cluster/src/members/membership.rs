@@ -20,6 +20,10 @@ use crate::retry::Retry;
 /// How often a change of a record is repeated when another write was faster.
 const ATTEMPTS: usize = 10;
 
+/// For the connection between a replica and the voters. The first attempts can fail directly after a join, because the new
+/// address takes a moment to reach the transport, and while the host restarts.
+const REPLICA_PROBE: Retry = Retry { timeout: Duration::from_secs(5), pause: Duration::from_millis(200) };
+
 /// For the promotion of a replica, which first becomes a learner.
 const NEW_LEARNER: Retry = Retry { timeout: Duration::from_secs(10), pause: Duration::from_millis(200) };
 
@@ -107,16 +111,19 @@ pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> 
 
 async fn promote_in_raft(cluster: &ClusterHandle, id: MemberId) -> Result<(), ChangeError> {
     let raft = cluster.records.raft();
-    let status = raft.status();
-    let was_replica = !status.is_in_group(id.0);
+    let was_replica = !raft.status().is_in_group(id.0);
     if was_replica {
-        check_reachable(cluster, id, status.leader).await?;
+        REPLICA_PROBE.run(|_| true, || check_reachable(cluster, id)).await?;
+
         // The leader removes surplus learners, so this one takes the place of another.
-        if let Some(other) = status.learners.last().filter(|_| status.group().count() >= GROUP_SIZE) {
+        let status = raft.status();
+        let needs_room = !status.is_in_group(id.0) && status.group().count() >= GROUP_SIZE;
+        if needs_room && let Some(other) = status.learners.last() {
             proposal::change_members(raft, MemberChange::Remove(*other)).await?;
         }
         proposal::change_members(raft, MemberChange::AddLearner(id.0)).await?;
     }
+
     // The leader refuses a new learner until it has answered and caught up.
     let is_temporary = |error: &ChangeError| matches!(error, ChangeError::Refused { .. });
     let promote = || proposal::change_members(raft, MemberChange::Promote(id.0));
@@ -128,15 +135,13 @@ async fn promote_in_raft(cluster: &ClusterHandle, id: MemberId) -> Result<(), Ch
 }
 
 /// Voters connect to each other. A learner that accepts no connection would be cut off, so a replica is checked before it becomes one.
-async fn check_reachable(
-    cluster: &ClusterHandle,
-    id: MemberId,
-    leader: Option<u64>,
-) -> Result<(), ChangeError> {
-    let other = if id == cluster.member { leader } else { Some(id.0) };
+async fn check_reachable(cluster: &ClusterHandle, id: MemberId) -> Result<(), ChangeError> {
+    let status = cluster.records.raft().status();
+    let other = if id == cluster.member { status.leader } else { Some(id.0) };
     let Some(other) = other else { return Ok(()) };
+
     // The leader decides. Another replica may be behind NAT itself, so its failure says nothing about that host.
-    let can_tell = id == cluster.member || !cluster.records.raft().status().is_replica;
+    let can_tell = id == cluster.member || !status.is_replica;
     if !can_tell || cluster.transport.probe(other).await.is_some() {
         return Ok(());
     }
