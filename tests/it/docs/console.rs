@@ -170,7 +170,10 @@ fn without_numbers(line: &str) -> String {
 
 /// A view in one line and without its times, counts and ids, which also decide about the widths of its columns.
 fn stable(lines: &[String]) -> String {
-    stable_words(&lines.join(" ")).join(" ").replace(" …", "…").replace("… ", "…")
+    let words = stable_words(&lines.join(" ")).join(" ");
+
+    // A client that retries sends one packet or several while a command runs, so the plural differs with the count.
+    words.replace("packets", "packet").replace(" …", "…").replace("… ", "…")
 }
 
 fn same_lines(shown: &[String], printed: &[String]) -> bool {
@@ -232,6 +235,17 @@ fn view_may_differ_only_in_times_counts_and_ids() {
     assert!(block.accepts(step, "3  now  5432/tcp  denied"));
     assert!(!block.accepts(step, "3  now  5433/tcp  denied"));
     assert!(!block.accepts(step, "3  now  5432/tcp"));
+}
+
+#[test]
+fn view_may_count_one_packet_or_several() {
+    let page = "```console\n# appliance trace --live\nmy-host: 1 packet in eth0: denied\n```";
+    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+    let step = &block.steps()[0];
+
+    assert!(block.accepts(step, "my-host: 2 packets in eth0: denied"));
+    assert!(!block.accepts(step, "my-host: 2 packets in eth0: allowed"));
+    assert!(!block.accepts(step, "my-host: no packets in eth0: denied"));
 }
 
 #[test]
