@@ -29,6 +29,19 @@ fn write(cluster: &Cluster, at: usize, name: &str) {
     );
 }
 
+/// Kills a follower of the leader `h1`, so that the next process with its id receives a heartbeat before any entries.
+///
+/// Only a heartbeat tells a process that its log lacks acknowledged entries. If entries come first, an older copy simply catches up.
+fn stop_and_pause_replication(cluster: &mut Cluster, follower: usize) {
+    let seen = |cluster: &Cluster| cluster.member_seen_by(0, follower).unwrap_or_default();
+    cluster.eventually("the acknowledgement of all entries", || seen(cluster), |member| member["lag"] == 0);
+    cluster.nodes[follower].kill();
+
+    // The leader sends one entry to a lost follower, and no further ones until the follower has answered a heartbeat.
+    write(cluster, 0, "while-it-is-off");
+    cluster.eventually("the loss of contact", || seen(cluster), |member| member["reachable"] == false);
+}
+
 /// Checks that all nodes name the copy, that the real node follows, and that nothing else is written.
 fn check_real_host_wins(cluster: &Cluster, real: usize) {
     let alarm = format!("the host at 172.17.0.77 runs with a copy of the data directory of {}", name(real));
@@ -73,7 +86,7 @@ fn older_copy_does_not_replace_a_voter_that_restarts() {
     let (mut copy, _host) = copy_of(&mut cluster, 2);
     cluster.nodes[2].spawn();
     write(&cluster, 2, "newer");
-    cluster.nodes[2].kill();
+    stop_and_pause_replication(&mut cluster, 2);
     copy.spawn();
     let _ = copy.logged("was first used on other hardware");
     cluster.nodes[2].spawn();
