@@ -119,7 +119,8 @@ fn replica_is_promoted_although_the_first_connection_fails() {
         limit rate 1/hour burst 1 packets counter reject with tcp reset";
 
     let cluster = Cluster::form(2, seed());
-    let (leader, replica) = (0, 1);
+    let leader = 0;
+    let replica = 1;
     cluster.make_leader(leader);
 
     // The node that gets the command connects to the other one.

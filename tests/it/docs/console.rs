@@ -195,6 +195,12 @@ fn same_line(shown: &str, printed: &str) -> bool {
     ends.any(|end| same_line(rest, &printed[end..]))
 }
 
+/// The block of a page that must have exactly one.
+fn only_block(page: &str) -> Block {
+    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+    block
+}
+
 #[test]
 fn commands_are_separated_from_their_output() {
     let page = "
@@ -211,7 +217,7 @@ client$ ls \\
 b'
 ```
 ";
-    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+    let block = only_block(page);
     let step = |host: &str, command: &str, output: &[&str], output_start: usize| Step {
         output_start,
         host: host.to_owned(),
@@ -229,7 +235,7 @@ b'
 #[test]
 fn view_may_differ_only_in_times_counts_and_ids() {
     let page = "```console\n# appliance drops\n12  5 s ago  5432/tcp  denied\n```";
-    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+    let block = only_block(page);
     let step = &block.steps()[0];
 
     assert!(block.accepts(step, "3  now  5432/tcp  denied"));
@@ -240,7 +246,7 @@ fn view_may_differ_only_in_times_counts_and_ids() {
 #[test]
 fn view_may_count_one_packet_or_several() {
     let page = "```console\n# appliance trace --live\nmy-host: 1 packet in eth0: denied\n```";
-    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+    let block = only_block(page);
     let step = &block.steps()[0];
 
     assert!(block.accepts(step, "my-host: 2 packets in eth0: denied"));

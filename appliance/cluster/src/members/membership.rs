@@ -20,8 +20,8 @@ use crate::retry::Retry;
 /// How often a change of a record is repeated when another write was faster.
 const ATTEMPTS: usize = 10;
 
-/// For the connection between a replica and the voters. The first attempts can fail directly after a join, because the new
-/// address takes a moment to reach the transport, and while the host restarts.
+/// For the connection between a replica and the voters. Directly after a join, the transport may not know the new address
+/// yet. The first attempts also fail while the host restarts.
 const REPLICA_PROBE: Retry = Retry { timeout: Duration::from_secs(5), pause: Duration::from_millis(200) };
 
 /// For the promotion of a replica, which first becomes a learner.
