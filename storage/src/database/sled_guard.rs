@@ -30,8 +30,9 @@ const SEGMENT_BYTES: usize = 512 * 1024;
 /// sled's page cache. Current values have their own cache, and keys their index. The pages need twice this size in memory.
 const CACHE_BYTES: u64 = 1024 * 1024;
 
-/// Attempts to get sled's own lock, and the time between them: one second in total.
-const LOCK_ATTEMPTS: u32 = 20;
+/// Attempts to get sled's own lock, and the time between them: 30 seconds in total, because the thread that releases the
+/// lock may first wait for a busy disk.
+const LOCK_ATTEMPTS: u32 = 600;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// An open sled database and its first failure.

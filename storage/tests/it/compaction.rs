@@ -1,6 +1,6 @@
 //! Compaction, and crashes before all compacted rows are purged.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{fs, path::Path};
 
 use appliance_storage::{Command, Key, Outcome, Revision, Store};
 
@@ -9,9 +9,10 @@ use crate::support::{Fixture, copy, delete_command, options, put_command};
 /// The number of history rows in a closed store.
 fn history_rows(database: &Path) -> usize {
     // sled releases its lock on another thread, a moment after the store was dropped.
-    let open = || sled::Config::new().path(database).segment_size(512 * 1024).flush_every_ms(None).open();
-    let sled = (0..200).find_map(|_| open().map_err(|_| thread::sleep(Duration::from_millis(25))).ok());
-    let sled = sled.expect("an unlocked database");
+    fs::File::open(database.join("db")).unwrap().lock().unwrap();
+
+    let sled =
+        sled::Config::new().path(database).segment_size(512 * 1024).flush_every_ms(None).open().unwrap();
     let rows = sled.open_tree("rev").unwrap().iter().count();
     drop(sled);
     rows
