@@ -22,7 +22,7 @@ thread_local! {
 
 impl OtherLog {
     fn new() -> OtherLog {
-        let folder = super::folder();
+        let folder = super::folder_in_memory();
         let mut wal = Wal::open(folder.path(), 2 * FILLER as u64).expect("open another log");
         for (index, bytes) in [(1, FILLER), (2, 8)] {
             let entry = Entry { index, term: 1, data: vec![0; bytes].into(), ..Entry::default() };

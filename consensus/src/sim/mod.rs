@@ -32,16 +32,15 @@ pub(crate) use files::TestFiles;
 use std::{
     cell::Cell,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Mutex, Once,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use tempfile::TempDir;
-
 use crate::panics::{self, lock};
+use crate::tests::folder_in_memory;
 use schedule::{InjectedBug, Schedule};
 use simulation::Simulation;
 use statistics::Statistics;
@@ -118,13 +117,6 @@ fn run(seed: u64, bug: Option<InjectedBug>, folder: &Path, trace: bool) -> Outco
     }
 }
 
-/// A directory for the names of simulated files, in memory if possible.
-fn folder() -> TempDir {
-    let memory = PathBuf::from("/dev/shm");
-    let created = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
-    created.expect("create a directory for simulated members")
-}
-
 /// Runs schedules on all cores until one fails. Returns its seed and the broken guarantee.
 fn run_schedules(seeds: &[u64], bug: Option<InjectedBug>) -> Result<Statistics, (u64, String)> {
     let total = Mutex::new(Statistics::default());
@@ -134,7 +126,7 @@ fn run_schedules(seeds: &[u64], bug: Option<InjectedBug>) -> Result<Statistics, 
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                let folder = folder();
+                let folder = folder_in_memory();
                 while failed.load(Ordering::SeqCst) == u64::MAX {
                     let at = next.fetch_add(1, Ordering::SeqCst);
                     let Some(seed) = seeds.get(at as usize) else { break };
@@ -149,13 +141,15 @@ fn run_schedules(seeds: &[u64], bug: Option<InjectedBug>) -> Result<Statistics, 
     });
     match failed.into_inner() {
         u64::MAX => Ok(*lock(&total)),
-        seed => Err((seed, run(seed, bug, folder().path(), false).result.err().unwrap_or_default())),
+        seed => {
+            Err((seed, run(seed, bug, folder_in_memory().path(), false).result.err().unwrap_or_default()))
+        }
     }
 }
 
 /// Runs a schedule, and panics with its trace if it fails.
 fn run_and_report(seed: u64, lines: usize) {
-    let outcome = run(seed, None, folder().path(), true);
+    let outcome = run(seed, None, folder_in_memory().path(), true);
     let from = outcome.trace.len().saturating_sub(lines);
     let Err(broken) = outcome.result else { return };
     panic!(
@@ -197,7 +191,7 @@ fn known_seeds_pass() {
 #[test]
 fn same_seed_gives_the_same_run() {
     for seed in 1..=12 {
-        let [one, other] = [(); 2].map(|()| run(seed, None, folder().path(), false));
+        let [one, other] = [(); 2].map(|()| run(seed, None, folder_in_memory().path(), false));
         assert_eq!(one.digest, other.digest, "seed {seed}");
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::{
     disk::{Disk, Image},
-    folder, number_from_env,
+    folder_in_memory, number_from_env,
     process::{Input, Process, Request, data_dir_of},
     rng::Rng,
     state_machine::{History, TestStateMachine},
@@ -187,7 +187,7 @@ impl<'a> Cluster<'a> {
 
 /// Returns whether the schedule has ended with a leader and with a node that has stopped.
 fn run_schedule(seed: u64) -> bool {
-    let folder = folder();
+    let folder = folder_in_memory();
     let mut rng = Rng::for_simulation(seed);
     let mut cluster = Cluster::new(folder.path(), rng.fork());
     let reverted: Vec<u64> = (1..=rng.between(1, cluster.voters.len() as u64)).collect();

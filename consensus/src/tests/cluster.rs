@@ -4,10 +4,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use tempfile::TempDir;
+use tokio::sync::mpsc;
 
 use crate::{
     Config, Raft,
@@ -15,7 +15,10 @@ use crate::{
     message::{Incoming, MemberChange, Origin, Outgoing, Payload, Sender},
     panics::lock,
     start,
-    tests::map::Map,
+    tests::{
+        ELECTION_TICKS, NO_ELECTION_TICKS, folder_in_memory,
+        map::{Map, SlowDisk},
+    },
 };
 
 /// The members, and those that are partitioned.
@@ -31,24 +34,20 @@ struct Cluster {
     network: Arc<Mutex<Network>>,
     /// The settings of every member, except its id and its directory.
     settings: Config,
-    flush_time: Duration,
+    /// The disk of member 1.
+    slow_disk: Option<SlowDisk>,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        let settings = Config::new(1, "");
-        Cluster {
-            folder: TempDir::new().unwrap(),
-            network: Arc::default(),
-            settings,
-            flush_time: Duration::ZERO,
-        }
+        let settings = Config { election_ticks: NO_ELECTION_TICKS, ..Config::new(1, "") };
+        Cluster { folder: folder_in_memory(), network: Arc::default(), settings, slow_disk: None }
     }
 
     fn start(&self, id: u64, origin: Origin) -> Raft {
         let dir = self.folder.path().join(id.to_string());
         fs::create_dir_all(&dir).unwrap();
-        let map = Map::open(&dir).with_flush_time(self.flush_time);
+        let map = Map::open(&dir).with_slow_disk(self.slow_disk.clone().filter(|_| id == 1));
         let config = Config { node_id: id, data_dir: dir, ..self.settings.clone() };
         let raft = start(config, map, origin, self.sender(id)).unwrap();
         lock(&self.network).members.insert(id, raft.clone());
@@ -188,28 +187,44 @@ async fn removed_leader_has_no_leader_and_the_others_continue() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_fail_without_a_quorum() {
-    let (cluster, members) = Cluster::of_three().await;
+    let mut cluster = Cluster::new();
+    cluster.settings.election_ticks = ELECTION_TICKS;
+    let members = cluster.start_three().await;
+
     cluster.partition(2);
     cluster.partition(3);
     members[0].wait_status(|status| status.leader.is_none()).await.unwrap();
-    assert_eq!(members[0].propose(b"a=2".to_vec()).await, Err(ProposeError::NoLeader));
-    assert_eq!(members[0].read_index().await, Err(ReadError::NoLeader));
-    assert_eq!(members[0].change_members(MemberChange::Remove(2)).await, Err(ChangeError::NoLeader));
+
+    let (write, read, change) = tokio::join!(
+        members[0].propose(b"a=2".to_vec()),
+        members[0].read_index(),
+        members[0].change_members(MemberChange::Remove(2))
+    );
+    assert_eq!(write, Err(ProposeError::NoLeader));
+    assert_eq!(read, Err(ReadError::NoLeader));
+    assert_eq!(change, Err(ChangeError::NoLeader));
     assert!(!members[0].status().has_quorum());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_stays_leader_while_its_state_is_flushed_for_seconds() {
+async fn leader_serves_writes_while_the_flush_of_its_state_hangs() {
+    let (disk, mut flushes) = mpsc::unbounded_channel();
     let mut cluster = Cluster::new();
     cluster.settings.checkpoint_entries = 30;
     cluster.settings.retained_entries = 0;
-    cluster.flush_time = Duration::from_secs(4);
+    cluster.slow_disk = Some(disk);
     let [leader, ..] = cluster.start_three().await;
     let term = leader.status().term;
+    let write = async || {
+        for turn in 0..30 {
+            assert!(leader.propose(format!("a={turn}").into_bytes()).await.is_ok(), "turn {turn}");
+        }
+    };
 
-    for turn in 0..60 {
-        assert!(leader.propose(format!("a={turn}").into_bytes()).await.is_ok(), "turn {turn}");
-    }
+    write().await;
+    let hanging = flushes.recv().await.expect("a flush begins");
+    write().await;
+    drop((hanging, flushes));
 
     let status = leader.wait_status(|status| status.first > 30).await.unwrap();
     assert_eq!((status.is_leader(), status.term), (true, term), "after the flush the log was compacted");

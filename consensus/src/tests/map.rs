@@ -5,9 +5,9 @@ use std::{
     fmt, fs,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
-    thread,
-    time::Duration,
 };
+
+use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     message::SnapshotBody,
@@ -30,9 +30,11 @@ struct MapFile {
     path: PathBuf,
     /// The last entry in the file.
     applied: Arc<Mutex<u64>>,
-    /// How long the disk takes to make a map durable.
-    flush_time: Duration,
+    slow_disk: Option<SlowDisk>,
 }
+
+/// Gets a sender for each flush. The flush hangs until the test drops that sender, or the receiver of this channel.
+pub(crate) type SlowDisk = mpsc::UnboundedSender<oneshot::Sender<()>>;
 
 impl MapFile {
     fn applied(&self) -> MutexGuard<'_, u64> {
@@ -41,7 +43,12 @@ impl MapFile {
 
     /// Replaces the file, unless it holds a newer map already.
     fn flush(&self, applied: u64, text: &str) {
-        thread::sleep(self.flush_time);
+        if let Some(disk) = &self.slow_disk {
+            let (flush, finished) = oneshot::channel();
+            drop(disk.send(flush));
+            let _ = finished.blocking_recv();
+        }
+
         let mut in_file = self.applied();
         if applied > *in_file {
             fs::write(&self.path, text).expect("write the map");
@@ -53,7 +60,7 @@ impl MapFile {
 impl Map {
     /// Reads the durable copy in `dir`. Without one the map is empty.
     pub(crate) fn open(dir: &Path) -> Map {
-        let file = MapFile { path: dir.join("map"), applied: Arc::default(), flush_time: Duration::ZERO };
+        let file = MapFile { path: dir.join("map"), applied: Arc::default(), slow_disk: None };
         let (values, hashes) = (BTreeMap::new(), BTreeMap::new());
         let mut map = Map { applied: 0, values, hashes, file, fail_at: None };
         if let Ok(text) = fs::read_to_string(&map.file.path) {
@@ -63,9 +70,9 @@ impl Map {
         map
     }
 
-    /// Lets every flush take so long, as a slow disk does.
-    pub(crate) fn with_flush_time(mut self, flush_time: Duration) -> Map {
-        self.file.flush_time = flush_time;
+    /// Lets the test decide when each flush ends.
+    pub(crate) fn with_slow_disk(mut self, disk: Option<SlowDisk>) -> Map {
+        self.file.slow_disk = disk;
         self
     }
 

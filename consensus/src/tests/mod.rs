@@ -6,13 +6,27 @@ mod describe;
 mod malicious_peer;
 pub(crate) mod map;
 mod scripts;
+pub(crate) mod stopped_clock;
 
 use std::{fs::File, path::PathBuf};
+
+use tempfile::TempDir;
 
 use crate::{
     message::{IncomingPayload, Payload},
     state_machine::StateMachine,
 };
+
+/// An election timeout that no test reaches, so that a thread that stalls causes no change of the leader.
+pub(crate) const NO_ELECTION_TICKS: u32 = 6_000;
+
+/// The election timeout of a test that waits for its end. It is longer than the stalls of a busy machine.
+pub(crate) const ELECTION_TICKS: u32 = 30;
+
+/// A directory in memory, if possible. On a busy disk, one sync can take longer than a member waits for another one.
+pub(crate) fn folder_in_memory() -> TempDir {
+    TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a temporary directory")
+}
 
 impl Payload {
     /// The payload as the receiver gets it. Like the transport, this writes the state of a snapshot to `file` and checks

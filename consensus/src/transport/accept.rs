@@ -41,11 +41,11 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Each pending connection costs the memory of a TLS handshake for a few seconds. The replicas of a member that fails can
 /// reconnect at once, and hundreds of them from behind one NAT address.
-const PENDING_LIMITS: PendingLimits = PendingLimits { total: 2_048, per_source: 512 };
+pub(crate) const PENDING_LIMITS: PendingLimits = PendingLimits { total: 2_048, per_source: 512 };
 
 /// Accepts connections until the transport stops.
-pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
-    let pending = PendingConnections::new(PENDING_LIMITS);
+pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, limits: PendingLimits) {
+    let pending = PendingConnections::new(limits);
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

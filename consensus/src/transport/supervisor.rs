@@ -43,7 +43,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running transport. It stops when this is dropped.
 pub struct TransportHandle {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     stop: watch::Sender<bool>,
     supervisor: JoinHandle<()>,
     /// The channel closes when the supervisor ends, also by a panic.
@@ -172,7 +172,8 @@ impl TransportHandle {
 }
 
 async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>, _running: watch::Sender<()>) {
-    let accepting = listener.map(|listener| tokio::spawn(accept::run(shared.clone(), listener)));
+    let accepting =
+        listener.map(|listener| tokio::spawn(accept::run(shared.clone(), listener, accept::PENDING_LIMITS)));
     let mut removed = shared.removed.clone();
     let mut roles = shared.raft.roles.clone();
     let (mut following, mut reporting) = (None, None);

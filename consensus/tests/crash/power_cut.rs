@@ -95,7 +95,7 @@ fn freeze(writer: &Writer) {
     let pid = writer.pid();
     kill_process(pid, Signal::STOP).expect("freeze the writer");
     let tasks = format!("/proc/{}/task", pid.as_raw_nonzero());
-    for _ in 0..10_000 {
+    for _ in 0..60_000 {
         let threads = fs::read_dir(&tasks).expect("the writer's threads");
         if threads.map(|thread| thread.expect("a thread").path()).all(|thread| is_stopped(&thread)) {
             return;

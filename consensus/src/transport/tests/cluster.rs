@@ -1,5 +1,7 @@
 //! Three members with raft and the real transport.
 
+use futures_util::FutureExt;
+
 use super::*;
 use crate::{
     config::Config,
@@ -7,7 +9,7 @@ use crate::{
     error::{ChangeError, ProposeError},
     message::{MemberChange, NodeReport, Origin},
     start,
-    tests::map::Map,
+    tests::{ELECTION_TICKS, folder_in_memory, map::Map},
     transport::NodeQuestion,
 };
 
@@ -23,7 +25,7 @@ struct Node {
 }
 
 async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
-    let folder = TempDir::new().unwrap();
+    let folder = folder_in_memory();
     let listener = bind().await;
     let address = listener.local_addr().unwrap();
     let (tls, tls_receiver) = watch::channel(authority.tls(CLUSTER, member));
@@ -56,7 +58,12 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
     };
     let (send, new_transport) = crate::transport::new(options);
     // The log keeps few entries, so that a new member needs a snapshot.
-    let config = Config { checkpoint_entries: 20, retained_entries: 5, ..Config::new(member, folder.path()) };
+    let config = Config {
+        checkpoint_entries: 20,
+        retained_entries: 5,
+        election_ticks: ELECTION_TICKS,
+        ..Config::new(member, folder.path())
+    };
     let raft = start(config, Map::open(folder.path()), origin, send).unwrap();
     let transport = new_transport.serve(raft.clone(), Some(listener), addresses_receiver, removed_receiver);
     Node { raft, transport, address, addresses, reports: received_reports, _kept: (tls, removed, folder) }
@@ -161,7 +168,7 @@ async fn wait_for_reports(leader: &mut Node, reports: &[(u64, Option<Vec<u8>>)])
     assert!(result.is_ok(), "not received in time: {missing:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn leader_receives_reports_and_answers_of_all_nodes_and_the_end_of_a_connection() {
     let authority = Authority::new();
     let mut leader = node(&authority, 1, Origin::NewCluster).await;
@@ -180,8 +187,13 @@ async fn leader_receives_reports_and_answers_of_all_nodes_and_the_end_of_a_conne
         leader.transport.status().ask_all(vec![9], &nodes, time_limit).await
     };
     let answers = BTreeMap::from([(1, vec![9, 1]), (2, vec![9, 2]), (3, vec![9, 3])]);
+
+    // The nodes answer in order. So the first question has all its answers when it is polled again and notices its time limit.
+    let mut incomplete = Box::pin(ask(&[1, 2, 3, 4], Duration::from_millis(10)));
+    assert_eq!(incomplete.as_mut().now_or_never(), None);
     assert_eq!(ask(&[1, 2, 3], TIMEOUT).await, answers);
-    assert_eq!(ask(&[1, 2, 3, 4], Duration::from_secs(1)).await, answers, "node 4 does not exist");
+    assert_eq!(incomplete.await, answers, "node 4 does not exist");
+
     replica.transport.stop().await;
     wait_for_reports(&mut leader, &[(3, None)]).await;
 }

@@ -42,8 +42,9 @@ async fn member_receives_messages_and_proposals_of_another_member() {
     assert!(connections.clock_ms.is_some_and(|clock| clock > 1_700_000_000_000), "{connections:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn heartbeat_is_sent_before_a_backlog_of_100_megabytes() {
+    let _clock = StoppedClock::new();
     let authority = Authority::new();
     // The peer's port is open, but no process accepts connections yet.
     let listener = bind().await;
@@ -75,9 +76,10 @@ async fn heartbeat_is_sent_before_a_backlog_of_100_megabytes() {
 async fn request_to_an_unreachable_leader_is_refused_at_once() {
     let authority = Authority::new();
     let mut one = Spec::new(&authority, 1).start().await;
-    // The port is closed.
-    let closed = bind().await.local_addr().unwrap();
-    one.set_addresses(&[(2, closed)]);
+    // The socket does not listen, and keeps other tests from taking its port.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(unused_address()).unwrap();
+    one.set_addresses(&[(2, closed.local_addr().unwrap())]);
     one.send(2, Payload::Propose { id: id(1), command: vec![0; 100] });
     let incoming = one.receive().await;
     let IncomingPayload::Refused { id: refused, refusal: Refusal::NoLeader } = incoming.payload else {
@@ -197,19 +199,26 @@ async fn certificates_change_without_closing_connections() {
     four.wait_until(1, |peer| matches!(&peer.outbound, OutboundState::Connecting { failure: Some(reason) } if reason.contains("certificate"))).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn queued_messages_are_sent_before_the_transport_stops() {
     let authority = Authority::new();
     let (mut one, mut two) = pair(&authority).await;
     one.send_until_received(&mut two, 1).await;
+
+    let clock = StoppedClock::new();
     let Member { mut send, transport, .. } = one;
     send(vec![Outgoing { to: 2, payload: Payload::Message(message(MessageType::MsgTimeoutNow, 1, 2)) }]);
-    transport.stop().await;
-    two.wait_for_payload(|payload| match payload {
-        IncomingPayload::Message(message) if message.msg_type == MessageType::MsgTimeoutNow => Some(()),
-        _ => None,
-    })
-    .await;
+
+    let received = async {
+        two.wait_for_payload(|payload| match payload {
+            IncomingPayload::Message(message) if message.msg_type == MessageType::MsgTimeoutNow => Some(()),
+            _ => None,
+        })
+        .await;
+        // The tasks for the other members end only after a short pause.
+        drop(clock);
+    };
+    tokio::join!(transport.stop(), received);
 }
 
 /// The source still takes the replica for a member. Only a status on a connection between members reaches its raft thread.

@@ -50,10 +50,15 @@ pub(super) async fn connect_with(
     hello: &Hello,
 ) -> (Connection, frame::Frame) {
     let mut connection = connect(address, tls).await;
+    let answer = greet(&mut connection, hello).await;
+    (connection, answer)
+}
+
+/// Sends a hello, and returns the answer.
+pub(super) async fn greet(connection: &mut Connection, hello: &Hello) -> frame::Frame {
     hello.write(1, connection.writer.out());
     connection.writer.flush().await.unwrap();
-    let answer = connection.reader.frame(FRAME_BYTES_MAX).await.unwrap();
-    (connection, answer)
+    connection.reader.frame(FRAME_BYTES_MAX).await.unwrap()
 }
 
 /// Accepts one connection and answers its hello.
@@ -73,7 +78,7 @@ pub(super) async fn wait_until_closed(mut connection: Connection) {
     timeout(TIMEOUT, closed).await.expect("not closed in time");
 }
 
-async fn wait_until_closed_tcp(mut stream: TcpStream) {
+pub(super) async fn wait_until_closed_tcp(mut stream: TcpStream) {
     let mut discarded = [0; 1_024];
     let closed = async { while stream.read(&mut discarded).await.is_ok_and(|read| read > 0) {} };
     timeout(TIMEOUT, closed).await.expect("not closed in time");
@@ -181,11 +186,11 @@ async fn connection_to_a_silent_peer_is_replaced() {
     drop((first, second));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn peer_that_reads_nothing_uses_limited_memory() {
+    let _clock = StoppedClock::new();
     let (mut one, listener, tls) = member_and_test_peer().await;
-    let Connection { reader: _unread, mut writer } = accept(&listener, &tls, 2).await;
-    let keepalives = tokio::spawn(async move { writer.send_keepalives().await });
+    let _unread = accept(&listener, &tls, 2).await;
     one.wait_until(2, |peer| matches!(peer.outbound, crate::transport::OutboundState::Connected { .. }))
         .await;
     let mut index = 0;
@@ -203,7 +208,6 @@ async fn peer_that_reads_nothing_uses_limited_memory() {
     }
     let connections = one.connections(2);
     assert!(connections.dropped > 300 && connections.queued_bytes > 8 << 20, "{connections:?}");
-    keepalives.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,7 +216,7 @@ async fn urgent_payload_is_sent_before_waiting_appends() {
     let socket = TcpSocket::new_v4().unwrap();
     // Payloads in the peer's receive buffer cannot be overtaken, so it is small here.
     socket.set_recv_buffer_size(64 * 1_024).unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket.bind(unused_address()).unwrap();
     let listener = socket.listen(16).unwrap();
     let mut one = Spec::new(&authority, 1).start().await;
     one.set_addresses(&[(2, listener.local_addr().unwrap())]);

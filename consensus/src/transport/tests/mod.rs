@@ -10,7 +10,16 @@ mod requests;
 mod restricted;
 mod snapshots;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use raft::eraftpb::{Entry, Message, MessageType};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType, string::Ia5String};
@@ -31,15 +40,16 @@ use crate::{
     },
     message::{Incoming, IncomingPayload, Outgoing, Payload, Sender, StatusReport},
     status::{Roles, Status},
+    tests::stopped_clock::StoppedClock,
 };
 
 /// The cluster id of most tests.
 const CLUSTER: u128 = 0xc1;
 
 /// Time limit for what must happen. It is long, because the machine may be busy.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Interval between two looks at the inputs of raft.
+/// Interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// An authority that signs members' certificates.
@@ -186,7 +196,14 @@ impl Spec {
 
 /// A listener on a free port.
 async fn bind() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").await.unwrap()
+    TcpListener::bind(unused_address()).await.unwrap()
+}
+
+/// Each listener has an IP address of its own. Members keep connecting to a listener that has closed, and would disturb another
+/// test that gets the same port.
+fn unused_address() -> SocketAddr {
+    static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
+    (Ipv4Addr::from_bits(NEXT.fetch_add(1, Ordering::Relaxed)), 0).into()
 }
 
 /// The snapshots of these tests start with their index.
@@ -236,7 +253,7 @@ impl Member {
                 match self.inputs.try_recv().map(&mut wanted) {
                     Some(Some(found)) => return found,
                     Some(None) => {}
-                    None => sleep(POLL_INTERVAL).await,
+                    None => pause_polling().await,
                 }
             }
         };
@@ -287,7 +304,7 @@ impl Member {
                     assert!(reports.is_empty(), "more than one snapshot has ended: {report:?}, {reports:?}");
                     return report;
                 }
-                sleep(POLL_INTERVAL).await;
+                pause_polling().await;
             }
         };
         timeout(TIMEOUT, waiting).await.expect("no snapshot has ended in time")
@@ -327,10 +344,15 @@ impl Member {
 async fn eventually(condition: impl Fn() -> bool) -> bool {
     let holds = async {
         while !condition() {
-            sleep(Duration::from_millis(10)).await;
+            pause_polling().await;
         }
     };
     timeout(TIMEOUT, holds).await.is_ok()
+}
+
+/// Waits in real time, so that it also returns while the clock is stopped.
+async fn pause_polling() {
+    tokio::task::spawn_blocking(|| std::thread::sleep(POLL_INTERVAL)).await.unwrap();
 }
 
 /// Two members with each other's address.

@@ -1,90 +1,67 @@
 //! Clients that open connections and never authenticate, while members connect.
+//!
+//! The clock stands still, so no pending connection ends by its time limit: the transport must close one to make room.
 
-use std::{
-    io::Write,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
-    thread,
-    time::Instant,
+use std::{collections::VecDeque, ops::RangeInclusive};
+
+use tokio::{
+    io::AsyncWriteExt,
+    net::{TcpSocket, TcpStream},
 };
 
-use socket2::{Domain, Socket, Type};
-
 use super::{hostile, *};
-use crate::transport::{wire::frame::Kind, wire::hello::Purpose};
+use crate::transport::{
+    accept,
+    pending::PendingLimits,
+    wire::{frame::Kind, hello::Purpose},
+};
 
-/// Connections that an attacker keeps open.
-const FLOOD: usize = 2_000;
+/// Smaller than the real limits, because an ordinary user may have only 1,024 open files.
+const LIMITS: PendingLimits = PendingLimits { total: 32, per_source: 8 };
 
-/// Time limit for one member to connect during an attack. It is shorter than the time after which the transport closes
-/// a pending connection, so a member that had to wait for that fails the test.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// So many new connections replace all earlier ones twice.
+const BURST: usize = 2 * LIMITS.total;
 
-/// What the attacker sends on each connection.
-#[derive(Clone, Copy)]
-enum Attack {
-    Nothing,
-    /// The first message of TLS, and nothing after it.
-    ClientHello,
+/// Connections that only the transport closes.
+struct Flood {
+    /// The addresses from which it connects in turn.
+    sources: VecDeque<Ipv4Addr>,
+    first_bytes: Vec<u8>,
+    /// The oldest connection is the first.
+    open: VecDeque<TcpStream>,
 }
 
-/// A thread that opens connections as fast as it can until it is dropped.
-struct Attacker {
-    stop: Arc<AtomicBool>,
-    opened: Arc<AtomicUsize>,
-    thread: Option<thread::JoinHandle<()>>,
-}
+impl Flood {
+    /// `hosts` are numbers in 127.0.0.0/24. The members connect from host 1.
+    fn new(hosts: RangeInclusive<u8>, first_bytes: Vec<u8>) -> Flood {
+        let sources = hosts.map(|host| Ipv4Addr::new(127, 0, 0, host)).collect();
+        Flood { sources, first_bytes, open: VecDeque::new() }
+    }
 
-impl Attacker {
-    /// Connects to `target` from these addresses in turn.
-    fn start(sources: &[&str], target: SocketAddr, attack: Attack) -> Attacker {
-        let sources: Vec<SocketAddr> = sources.iter().map(|ip| format!("{ip}:0").parse().unwrap()).collect();
-        let first_bytes = match attack {
-            Attack::Nothing => Vec::new(),
-            Attack::ClientHello => client_hello(),
-        };
-        let (stop, opened) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (stopped, count) = (stop.clone(), opened.clone());
-        let thread = thread::spawn(move || {
-            let mut open = Vec::new();
-            for source in sources.iter().cycle() {
-                if stopped.load(Ordering::Relaxed) {
-                    break;
-                }
-                if let Ok(socket) = connect(*source, target, &first_bytes) {
-                    open.push(socket);
-                    count.fetch_add(1, Ordering::Relaxed);
-                }
-                // Keeps the oldest ones, so that only the transport can close them.
-                if open.len() > FLOOD {
-                    open.pop();
-                }
+    /// Opens more connections. For each one beyond the limit, it waits until the transport has closed the oldest.
+    ///
+    /// A faster flood would fill the backlog of the listener. The kernel then drops the SYN of a member before the transport
+    /// sees it, and TCP repeats it only after a second.
+    async fn open(&mut self, target: SocketAddr, count: usize) {
+        let limit = LIMITS.total.min(self.sources.len() * LIMITS.per_source);
+
+        for _ in 0..count {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind((self.sources[0], 0).into()).unwrap();
+            self.sources.rotate_left(1);
+
+            let mut stream = socket.connect(target).await.unwrap();
+            stream.write_all(&self.first_bytes).await.unwrap();
+            self.open.push_back(stream);
+
+            if self.open.len() > limit {
+                hostile::wait_until_closed_tcp(self.open.pop_front().unwrap()).await;
             }
-        });
-        Attacker { stop, opened, thread: Some(thread) }
-    }
-
-    fn opened(&self) -> usize {
-        self.opened.load(Ordering::Relaxed)
+        }
     }
 }
 
-impl Drop for Attacker {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(thread::JoinHandle::join);
-    }
-}
-
-fn connect(source: SocketAddr, target: SocketAddr, first_bytes: &[u8]) -> std::io::Result<Socket> {
-    let mut socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // Closes with a reset, so that a long attack does not use up the ports of the machine.
-    socket.set_linger(Some(Duration::ZERO))?;
-    socket.bind(&source.into())?;
-    socket.connect_timeout(&target.into(), Duration::from_millis(500))?;
-    socket.write_all(first_bytes)?;
-    Ok(socket)
-}
-
+/// The first message of TLS.
 fn client_hello() -> Vec<u8> {
     let config = Authority::new().tls(CLUSTER, 9).client;
     let mut client = rustls::ClientConnection::new(config, SERVER_NAME.try_into().unwrap()).unwrap();
@@ -93,44 +70,46 @@ fn client_hello() -> Vec<u8> {
     bytes
 }
 
-/// Connects members from 127.0.0.1 while the attack runs.
-async fn check_members_connect(sources: &[&str], attack: Attack) {
+/// Each member connects when the flood has reached its limit. The flood opens `during_handshake` more connections while
+/// the member's own connection is pending.
+async fn check_members_connect(mut flood: Flood, during_handshake: usize) {
+    let _clock = StoppedClock::new();
+    let start = tokio::time::Instant::now();
     let authority = Authority::new();
     let one = Spec::new(&authority, 1).start().await;
-    let attacker = Attacker::start(sources, one.address, attack);
-    assert!(eventually(|| attacker.opened() >= FLOOD).await, "{} connections", attacker.opened());
-    for member in 2..12 {
-        let tls = authority.tls(CLUSTER, member);
-        let hello = hostile::hello(member, 1, Purpose::Raft);
-        let started = Instant::now();
-        let (_connection, answer) =
-            timeout(CONNECT_TIMEOUT, hostile::connect_with(one.address, &tls, &hello))
-                .await
-                .unwrap_or_else(|_| panic!("member {member} cannot connect"));
-        assert_eq!(answer.kind, Kind::Hello);
-        println!("member {member} connected in {:?}", started.elapsed());
+
+    let listener = bind().await;
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(accept::run(one.transport.shared.clone(), listener, LIMITS));
+
+    for member in 2..5 {
+        flood.open(address, BURST).await;
+        let mut connection = hostile::connect(address, &authority.tls(CLUSTER, member)).await;
+        flood.open(address, during_handshake).await;
+
+        let answer = hostile::greet(&mut connection, &hostile::hello(member, 1, Purpose::Raft)).await;
+        assert_eq!(answer.kind, Kind::Hello, "member {member}");
     }
-    println!("{} connections were opened", attacker.opened());
+    assert!(start.elapsed().is_zero(), "a connection has waited for a timer");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn members_connect_while_one_address_opens_connections() {
-    check_members_connect(&["127.0.0.2"], Attack::Nothing).await;
+    check_members_connect(Flood::new(2..=2, Vec::new()), BURST).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn members_connect_while_one_address_starts_handshakes() {
-    check_members_connect(&["127.0.0.2"], Attack::ClientHello).await;
+    check_members_connect(Flood::new(2..=2, client_hello()), BURST).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn members_connect_while_many_addresses_open_connections() {
-    let sources: Vec<String> = (2..34).map(|host| format!("127.0.0.{host}")).collect();
-    let sources: Vec<&str> = sources.iter().map(String::as_str).collect();
-    check_members_connect(&sources, Attack::Nothing).await;
+    check_members_connect(Flood::new(2..=17, Vec::new()), BURST).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// The transport cannot tell the member from the flood, so one more connection during the handshake would replace the member's.
+#[tokio::test]
 async fn members_connect_while_their_own_address_opens_connections() {
-    check_members_connect(&["127.0.0.1"], Attack::Nothing).await;
+    check_members_connect(Flood::new(1..=1, Vec::new()), LIMITS.per_source - 1).await;
 }

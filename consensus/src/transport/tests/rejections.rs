@@ -136,8 +136,9 @@ async fn unsupported_protocol_version_is_rejected_with_the_supported_ones() {
     assert_eq!(Rejection::read(&answer.body), Rejection::Protocol { oldest: 1, newest: 6 });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn process_that_has_run_longer_replaces_a_copy() {
+    let _clock = StoppedClock::new();
     let authority = Authority::new();
     let one = Spec::new(&authority, 1).start().await;
     let tls = authority.tls(CLUSTER, 2);

@@ -279,8 +279,8 @@ async fn restriction_ends_an_open_connection_and_the_connections_to_the_node() {
     let scene = Scene::new(By::Nothing, true).await;
     let connection = scene.send([]).await;
     let listener = bind().await;
-    scene.member.set_addresses(&[(DEVICE, listener.local_addr().unwrap())]);
     scene.restricted.send_replace([DEVICE].into());
+    scene.member.set_addresses(&[(DEVICE, listener.local_addr().unwrap())]);
     wait_until_closed(connection).await;
     assert_eq!(scene.member.transport.status().probe(DEVICE).await, None);
     assert!(

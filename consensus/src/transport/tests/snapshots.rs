@@ -19,6 +19,7 @@ use super::{
 use crate::{
     message::SnapshotBody,
     transport::{
+        OutboundState,
         connection::Connection,
         snapshot::chunks::BodyChecksum,
         wire::frame::{self, FRAME_BYTES_MAX, Kind},
@@ -232,6 +233,7 @@ async fn snapshot_fails_when_the_receiver_stops_and_the_next_one_arrives() {
     connection.reader.frame(FRAME_BYTES_MAX).await.unwrap();
     drop((connection, raft, listener));
     assert_eq!(one.snapshot_result().await, (2, false));
+    one.wait_until(2, |peer| matches!(peer.outbound, OutboundState::Connecting { .. })).await;
 
     let mut two = Spec { incarnation: 2, ..Spec::new(&authority, 2) }.start().await;
     one.set_addresses(&[(2, two.address)]);
@@ -240,8 +242,9 @@ async fn snapshot_fails_when_the_receiver_stops_and_the_next_one_arrives() {
     assert_eq!(one.snapshot_result().await, (2, true));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn newer_snapshot_replaces_one_that_is_being_sent() {
+    let _clock = StoppedClock::new();
     let (mut one, listener, tls) = member_and_test_peer().await;
     let _raft = accept(&listener, &tls, 2).await;
     (one.send)(vec![snapshot(2, 7, body(7, 64).0)]);
@@ -275,7 +278,7 @@ async fn snapshot_without_a_receiver_is_reported_as_failed() {
     let listener = bind().await;
     one.set_addresses(&[(2, listener.local_addr().unwrap())]);
     (one.send)(vec![snapshot(2, 7, body(7, 1).0)]);
-    sleep(Duration::from_millis(50)).await;
+    let _for_raft_and_snapshot = [listener.accept().await.unwrap(), listener.accept().await.unwrap()];
     one.removed.send_replace(Removed::from([2]));
     assert_eq!(one.snapshot_result().await, (2, false));
 }
