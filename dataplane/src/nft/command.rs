@@ -308,15 +308,13 @@ fn run_blocking(nft: &Path, arguments: &[&str], input: &str) -> Result<Output, P
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
+    use crate::nft::shell_script;
 
     /// Writes a shell script that runs instead of nft.
     fn script(directory: &tempfile::TempDir, body: &str) -> PathBuf {
         let path = directory.path().join("nft");
-        std::fs::write(&path, format!("#!/bin/sh\n{body}\n")).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        shell_script::write(&path, body);
         path
     }
 

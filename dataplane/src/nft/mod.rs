@@ -25,6 +25,8 @@ pub mod plan;
 mod rule_text;
 pub mod ruleset;
 pub mod script;
+#[cfg(test)]
+mod shell_script;
 mod statement;
 pub mod summary;
 pub mod transaction;

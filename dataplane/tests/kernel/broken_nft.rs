@@ -2,7 +2,6 @@
 //! enforced when nft works again.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use appliance_dataplane::{Options, Report};
@@ -11,6 +10,7 @@ use appliance_resources::EnforcementState;
 use crate::listing::listing;
 use crate::netns::{Namespace, inside};
 use crate::reconciler::{POLICY, Running, veth};
+use crate::shell_script;
 
 /// A shell script that runs instead of nft. It can fail, or run the real nft.
 struct Wrapper {
@@ -30,12 +30,9 @@ impl Wrapper {
 
     /// Runs `body` before the real nft.
     fn set_body(&self, body: &str) {
-        let unfinished = self.directory.path().join("nft.new");
         let log = self.directory.path().join("log");
-        let text = format!("#!/bin/sh\necho \"$@\" >> {}\n{body}\nexec nft \"$@\"\n", log.display());
-        fs::write(&unfinished, text).expect("write");
-        fs::set_permissions(&unfinished, fs::Permissions::from_mode(0o755)).expect("make it a program");
-        fs::rename(unfinished, self.path()).expect("put it in place");
+        let text = format!("echo \"$@\" >> {}\n{body}\nexec nft \"$@\"", log.display());
+        shell_script::write(&self.path(), &text);
     }
 
     /// How often it has run.

@@ -130,16 +130,21 @@ fn members_of_a_timed_set_expire_without_an_event() {
                 kernel.run(&transaction).await.expect("create the table");
             }
             let members: Elements = Family::ALL.map(Element::Family).into_iter().collect();
-            let timeout = Duration::from_secs(1);
             let kind = SetKind::Families;
-            let fill =
-                Operation::FillTimedSet { name: "timed".into(), kind, members: members.clone(), timeout };
-            kernel.run(&[fill]).await.expect("fill the set");
-            let generation = kernel.generation().expect("netlink");
+            let fill = |timeout| Operation::FillTimedSet {
+                name: "timed".into(),
+                kind,
+                members: members.clone(),
+                timeout,
+            };
+            kernel.run(&[fill(Duration::from_secs(3_600))]).await.expect("fill the set");
             let listed = kernel.list().await.expect("list");
-            let filled = Set { elements: members, ..Set::timed(kind) };
+            let filled = Set { elements: members.clone(), ..Set::timed(kind) };
             assert_eq!(listed.sets["timed"], ActualSet::Known(filled));
             assert!(diff(&listed, &wanted).is_empty(), "members of a timed set are no difference");
+
+            kernel.run(&[fill(Duration::from_secs(1))]).await.expect("shorten the time");
+            let generation = kernel.generation().expect("netlink");
             eventually(async || {
                 let mut listed = kernel.list().await.expect("list");
                 let set = listed.sets.remove("timed");

@@ -1,6 +1,5 @@
 //! Opens and closes a host with real packets, while a reconciler runs and after it was killed.
 
-use std::net::UdpSocket;
 use std::time::Duration;
 
 use appliance_dataplane::Report;
@@ -8,7 +7,7 @@ use appliance_dataplane::disarm::{DisarmError, Firewall};
 use appliance_resources::EnforcementState;
 
 use crate::listing::listing;
-use crate::netns::{Namespace, eventually, inside};
+use crate::netns::{Namespace, arrives_over_loopback, eventually, inside};
 use crate::reconciler::Running;
 use crate::rulesets::TABLE;
 
@@ -25,17 +24,14 @@ metadata: {name: raw}
 spec: {selector: role == 'lo', doNotTrack: true, applyOnForward: true, ingress: [{action: Deny}], egress: [{action: Deny}]}
 ";
 
+const ADDRESSES: [&str; 2] = ["127.0.0.1", "::1"];
+
 /// Longer than each test.
 const LONG: Duration = Duration::from_secs(600);
 
 /// Whether packets over `lo` arrive, over both families.
 fn is_open() -> bool {
-    let arrives = ["127.0.0.1", "::1"].map(|address| {
-        let receiver = UdpSocket::bind((address, 7_001)).expect("bind");
-        receiver.set_read_timeout(Some(Duration::from_millis(20))).expect("a time limit");
-        let sender = UdpSocket::bind((address, 0)).expect("bind");
-        sender.send_to(b"x", (address, 7_001)).is_ok() && receiver.recv(&mut [0; 8]).is_ok()
-    });
+    let arrives = ADDRESSES.map(arrives_over_loopback);
     assert_eq!(arrives[0], arrives[1], "both families are open or closed");
     arrives[0]
 }
@@ -52,9 +48,16 @@ fn kernel_closes_the_host_again_without_a_process() {
             let before = listing(namespace);
             let firewall = Firewall::open(TABLE).expect("enforcing");
             assert!(!is_open());
-            firewall.disarm(Duration::from_secs(1)).expect("disarmed");
+            firewall.disarm(LONG).expect("disarmed");
             assert!(is_open());
-            eventually(async || if is_open() { Err("open") } else { Ok(()) }).await;
+
+            firewall.disarm(Duration::from_secs(1)).expect("disarmed");
+            // The time can end between the packets of the two families.
+            eventually(async || match ADDRESSES.map(arrives_over_loopback) {
+                [false, false] => Ok(()),
+                open => Err(open),
+            })
+            .await;
             assert_eq!(listing(namespace), before, "only the members of the set have changed");
         });
     });

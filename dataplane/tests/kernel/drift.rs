@@ -1,14 +1,11 @@
 //! Changes the table as other processes can, while a reconciler runs. Each change must be undone without the periodic audit, which
 //! comes later than the end of each wait, and reported with the process.
 
-use std::net::UdpSocket;
-use std::time::Duration;
-
 use appliance_dataplane::Report;
 use appliance_dataplane::nft::{Actual, Kernel, Nft};
 
 use crate::listing::{listing, listing_without_handles, sorted_blocks};
-use crate::netns::{NFT, Namespace, eventually, inside, sh};
+use crate::netns::{NFT, Namespace, arrives_over_loopback, eventually, inside, sh};
 use crate::reconciler::{POLICY, Running, veth};
 use crate::rulesets::TABLE;
 
@@ -20,31 +17,22 @@ metadata: {name: lo}
 spec: {node: here, interfaceName: lo}
 ";
 
-/// Whether packets over `lo` arrive.
-fn arrives(port: u16) -> bool {
-    let receiver = UdpSocket::bind(("127.0.0.1", port)).expect("bind");
-    receiver.set_read_timeout(Some(Duration::from_millis(5))).expect("a time limit");
-    // Sending fails if the packet is dropped in `output`.
-    let sent = UdpSocket::bind("127.0.0.1:0").expect("bind").send_to(b"x", ("127.0.0.1", port));
-    sent.is_ok() && receiver.recv(&mut [0; 8]).is_ok()
-}
-
 #[test]
 fn dormant_table_is_activated_and_not_written_again() {
     inside(|namespace, runtime| {
         runtime.block_on(async {
             let mut running = Running::enforcing(LOOPBACK, None).await;
             let before = listing(namespace);
-            assert!(!arrives(7_001), "denied");
+            assert!(!arrives_over_loopback("127.0.0.1"), "denied");
             let mut kernel = Kernel::open(NFT.as_ref(), TABLE);
             for round in 1..=3 {
                 let generation = kernel.generation().expect("ask").expect("known");
                 namespace.nft(&format!("add table inet {TABLE} {{ flags dormant; }}"));
                 // The reconciler runs on this thread, so the change is not undone yet.
-                assert!(arrives(7_001), "the table is dormant");
+                assert!(arrives_over_loopback("127.0.0.1"), "the table is dormant");
                 assert!(kernel.dormant().await.expect("ask"));
                 let report = running.wait_report(|report| report.drift.repairs == round).await;
-                assert!(!arrives(7_001), "denied again");
+                assert!(!arrives_over_loopback("127.0.0.1"), "denied again");
                 let change = &report.drift.last_change;
                 assert!(change.starts_with("the table was set dormant (by nft (pid "), "{change}");
                 assert!(change.ends_with("): set the table dormant)"), "{change}");
@@ -57,7 +45,7 @@ fn dormant_table_is_activated_and_not_written_again() {
             let mut without = Kernel::without_netlink(NFT.as_ref(), TABLE);
             assert!(without.dormant().await.expect("ask"), "found without netlink");
             Running::enforcing(LOOPBACK, None).await.kill().await;
-            assert!(!arrives(7_001), "a start activates the table");
+            assert!(!arrives_over_loopback("127.0.0.1"), "a start activates the table");
             assert_eq!(listing(namespace), before);
         });
     });

@@ -1,7 +1,6 @@
 //! Set members by netlink: large batches, refused ones, and the listing of a large table.
 
 use std::net::Ipv4Addr;
-use std::os::unix::fs::PermissionsExt;
 
 use appliance_dataplane::nft::diff::diff;
 use appliance_dataplane::nft::plan::{LoadMode, plan};
@@ -12,6 +11,7 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::netns::{NFT, inside};
 use crate::rulesets::{TABLE, everything, nets, set};
+use crate::shell_script;
 
 const MANY: u32 = 100_000;
 
@@ -96,8 +96,7 @@ fn error_of_a_refused_batch_names_the_set() {
 fn large_table_is_listed_by_an_nft_with_little_memory() {
     let directory = tempfile::tempdir().unwrap();
     let limited = directory.path().join("nft");
-    std::fs::write(&limited, format!("#!/bin/sh\nexec prlimit --data=20000000 {NFT} \"$@\"\n")).unwrap();
-    std::fs::set_permissions(&limited, std::fs::Permissions::from_mode(0o755)).unwrap();
+    shell_script::write(&limited, &format!("exec prlimit --data=20000000 {NFT} \"$@\""));
     inside(|namespace, runtime| {
         runtime.block_on(async {
             let mut wanted = everything();

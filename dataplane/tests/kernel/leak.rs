@@ -1,7 +1,7 @@
 //! Counts packets that pass while the policy changes a thousand times. Every version of the policy drops them.
 
 use std::net::UdpSocket;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use appliance_dataplane::Update;
@@ -24,6 +24,8 @@ const CHANGES: u32 = 1_000;
 const FILLINGS: u32 = 1_000;
 /// Members of each set. With this many, the kernel needs a measurable time to fill an interval set.
 const MEMBERS: u32 = 300;
+/// Each change waits until the flood has sent this many packets for it, because the thread of the flood may get little time.
+const PACKETS_PER_CHANGE: u32 = 128;
 /// Pause between bursts of 64 packets.
 const PAUSE: Duration = Duration::from_micros(100);
 
@@ -112,14 +114,19 @@ fn count_leaks(
         );
         here.nft("add rule inet measurement behind ip saddr 10.9.0.1 udp dport 9 counter comment \"leaked\"");
         let stop = AtomicBool::new(false);
+        let sent = AtomicU32::new(0);
         std::thread::scope(|scope| {
             runtime.block_on(async {
                 let mut kernel = Kernel::open(NFT.as_ref(), TABLE);
                 let mut known = Actual::default();
                 for number in 0..=last {
                     if number == 1 {
-                        scope.spawn(|| flood(&there, &stop));
+                        scope.spawn(|| flood(&there, &sent, &stop));
                     }
+                    while sent.load(Ordering::Relaxed) < number * PACKETS_PER_CHANGE {
+                        std::thread::sleep(PAUSE);
+                    }
+
                     let changed = change(&mut kernel, &mut known, number).await;
                     if changed.is_err() {
                         stop.store(true, Ordering::Relaxed);
@@ -314,7 +321,7 @@ fn no_packet_passes_while_a_timed_set_is_filled_again() {
 }
 
 /// Sends packets until `stop` is set.
-fn flood(from: &Namespace, stop: &AtomicBool) {
+fn flood(from: &Namespace, sent: &AtomicU32, stop: &AtomicBool) {
     from.enter();
     let socket = UdpSocket::bind("10.9.0.1:0").expect("bind");
     socket.connect("10.9.0.2:9").expect("connect");
@@ -322,6 +329,7 @@ fn flood(from: &Namespace, stop: &AtomicBool) {
         for _ in 0..64 {
             // ICMP errors and full queues do not matter.
             let _ = socket.send(&[0; 8]);
+            sent.fetch_add(1, Ordering::Relaxed);
         }
         // Leaves time for the thread that changes the policy.
         std::thread::sleep(PAUSE);

@@ -28,4 +28,6 @@ mod recorded;
 mod rng;
 mod rulesets;
 mod saved;
+#[path = "../../src/nft/shell_script.rs"]
+mod shell_script;
 mod trials;

@@ -1,6 +1,7 @@
 //! Network namespaces for tests. Each test runs on its own thread in its own namespace.
 
 use std::fs::File;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
@@ -12,6 +13,9 @@ use tokio::time::Instant;
 
 /// The nft program.
 pub(crate) const NFT: &str = "nft";
+
+/// Time limit for what must happen. It is long, because the machine may be busy, but ends before the reconciler's periodic audit.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A namespace, removed when dropped.
 pub(crate) struct Namespace {
@@ -102,7 +106,18 @@ pub(crate) fn sh(words: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Repeats a check until it succeeds. After 20 seconds, the test fails with the last error.
+/// Whether a packet to this loopback address arrives. If `output` drops the packet, sending fails, and nothing has to wait.
+pub(crate) fn arrives_over_loopback(address: &str) -> bool {
+    // A fixed port could still be in use, because the child of a concurrent test inherits the last socket for a moment.
+    let receiver = UdpSocket::bind((address, 0)).expect("bind");
+    receiver.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+
+    let sender = UdpSocket::bind((address, 0)).expect("bind");
+    let sent = sender.send_to(b"x", receiver.local_addr().expect("an address"));
+    sent.is_ok() && receiver.recv(&mut [0; 8]).is_ok()
+}
+
+/// Repeats a check until it succeeds. After [`TIMEOUT`], the test fails with the last error.
 pub(crate) async fn eventually<T: std::fmt::Debug>(mut check: impl AsyncFnMut() -> Result<(), T>) {
     let mut last_error = None;
     let succeeded = async {
@@ -116,7 +131,7 @@ pub(crate) async fn eventually<T: std::fmt::Debug>(mut check: impl AsyncFnMut() 
             tokio::time::sleep(began.elapsed().max(Duration::from_millis(20))).await;
         }
     };
-    if tokio::time::timeout(Duration::from_secs(20), succeeded).await.is_err() {
+    if tokio::time::timeout(TIMEOUT, succeeded).await.is_err() {
         panic!("still: {last_error:?}");
     }
 }

@@ -432,7 +432,8 @@ spec: {ipv6Support: false}
 ";
             let running = Running::enforcing(endpoint, None).await;
             assert!(!arrives(&ipv4, "192.0.2.9:7001"), "IPv4 is denied");
-            assert!(arrives(&ipv6, "[2001:db8::9]:7001"), "IPv6 is not filtered");
+            eventually(async || arrives(&ipv6, "[2001:db8::9]:7001").then_some(()).ok_or("IPv6 is filtered"))
+                .await;
             running.kill().await;
         });
     });

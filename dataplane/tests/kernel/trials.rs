@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use appliance_dataplane::Update;
+use appliance_dataplane::nft::{Kernel, Nft};
 use appliance_dataplane::trial::{Trial, TrialChange};
+use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{Kind, ResourceKey, TrialState};
 use tokio::sync::Mutex;
 
 use crate::golden_case::updates;
 use crate::leak::counted;
 use crate::listing::listing_without_handles;
-use crate::netns::{Namespace, eventually, inside};
-use crate::reconciler::Running;
+use crate::netns::{NFT, Namespace, eventually, inside};
+use crate::reconciler::{Running, veth};
 use crate::rulesets::TABLE;
 
 const ENDPOINT: &str = "
@@ -31,8 +33,12 @@ const PORTS: [u16; 2] = [7001, 7002];
 const DENIED: u16 = 7003;
 /// How long a probe waits for its packet.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(100);
-/// How often a trial is confirmed while packets arrive.
+/// How often a trial is confirmed while packets arrive. More trials follow until [`PACKETS_MIN`] packets have arrived.
 const CONFIRMED_TRIALS: u64 = 15;
+const CONFIRMED_TRIALS_MAX: u64 = 1_000;
+const PACKETS_MIN: u64 = 10_000;
+/// No trial of this duration ends while a test sends its packets. The test then moves the clock.
+const DURATION: Duration = Duration::from_secs(120);
 
 /// Allows packets to one port of this host, and of the hosts behind it.
 fn policy(port: u16) -> String {
@@ -54,11 +60,15 @@ fn stored(port: u16) -> String {
 }
 
 fn start(put: &str, delete: Vec<ResourceKey>) -> TrialChange {
+    start_for(DURATION, put, delete)
+}
+
+fn start_for(duration: Duration, put: &str, delete: Vec<ResourceKey>) -> TrialChange {
     let resources = updates(put).into_iter().filter_map(|update| match update {
         Update::Set(resource) => Some(*resource),
         _ => None,
     });
-    let (name, duration) = ("t".to_owned(), Duration::from_secs(1));
+    let name = "t".to_owned();
     TrialChange::Started(Box::new(Trial { name, revision: 1, put: resources.collect(), delete, duration }))
 }
 
@@ -162,6 +172,25 @@ async fn until(running: &mut Running, state: TrialState) {
     running.wait_report(|report| report.trial.as_ref().is_some_and(|trial| trial.state == state)).await;
 }
 
+/// Moves the clock of the reconciler to the end of the trial.
+async fn skip_to_end_in_reconciler() {
+    tokio::time::pause();
+    tokio::time::advance(DURATION + RETURN_DELAY).await;
+    tokio::time::resume();
+}
+
+/// Checks that the kernel would end the trial in time, and then leaves only its last second.
+fn skip_to_end_in_kernel(here: &Namespace) {
+    let set = format!("inet {TABLE} trial");
+    let listed = here.nft(&format!("list set {set}"));
+    assert_eq!(listed.matches("expires").count(), 2, "{listed}");
+
+    let left = Kernel::open(NFT.as_ref(), TABLE).expires_in("trial").expect("netlink");
+    assert!(left.is_some_and(|left| left <= DURATION + RETURN_DELAY), "{listed}");
+
+    here.nft(&format!("flush set {set}; add element {set} {{ ipv4 timeout 1s, ipv6 timeout 1s }}"));
+}
+
 /// Enforces `stored`, tries a change, and expects the stored policy again after the time is over. The arguments are the
 /// open ports.
 #[track_caller]
@@ -175,6 +204,8 @@ fn check(stored: &str, open: &[u16], put: &str, delete: Vec<ResourceKey>, open_i
             running.send_with_trials(2, "", vec![start(put, delete)]).await;
             until(&mut running, TrialState::InForce).await;
             network.until_open(open_in_trial).await;
+
+            skip_to_end_in_reconciler().await;
             until(&mut running, TrialState::Returned).await;
             network.until_open(open).await;
             let report = running.wait_report(|_| true).await;
@@ -188,6 +219,26 @@ fn check(stored: &str, open: &[u16], put: &str, delete: Vec<ResourceKey>, open_i
 #[test]
 fn trial_opens_and_closes_ports_and_returns_by_itself() {
     check(&stored(7001), &[7001], &policy(7002), Vec::new(), &[7002]);
+}
+
+/// In real time, the timers of the kernel and of the reconciler end together.
+#[test]
+fn end_of_a_trial_in_the_kernel_causes_no_repair() {
+    inside(|here, runtime| {
+        runtime.block_on(async {
+            veth(here);
+            let mut running = Running::enforcing(&stored(7001), None).await;
+            let before = listing_without_handles(here);
+
+            let trial = start_for(Duration::from_secs(1), &policy(7002), Vec::new());
+            running.send_with_trials(2, "", vec![trial]).await;
+            until(&mut running, TrialState::Returned).await;
+
+            assert_eq!(running.report.borrow().drift.repairs, 0);
+            assert_eq!(listing_without_handles(here), before, "nothing of the trial is left");
+            running.kill().await;
+        });
+    });
 }
 
 #[test]
@@ -238,6 +289,8 @@ fn kernel_returns_after_the_process_is_killed() {
             until(&mut running, TrialState::InForce).await;
             running.kill().await;
             network.until_open(&[7002]).await;
+            skip_to_end_in_kernel(here);
+
             // A new process keeps the table as it is until it knows the store.
             let mut restarted = Running::start(Some(state.path()));
             network.until_open(&[7001]).await;
@@ -264,9 +317,8 @@ fn other_processes_cannot_prolong_a_trial() {
             ));
             let report = running.wait_report(|report| report.drift.repairs == 1).await;
             assert!(report.drift.last_change.contains("set trial was changed"), "{report:?}");
-            let set = here.nft(&format!("list set inet {TABLE} trial"));
-            assert_eq!(set.matches("expires").count(), 2, "{set}");
             running.kill().await;
+            skip_to_end_in_kernel(here);
             network.until_open(&[7001]).await;
         });
     });
@@ -310,7 +362,7 @@ fn confirmed_trial_drops_no_packet() {
                 let mut running = Running::enforcing(&stored(7001), None).await;
                 scope.spawn(|| network.flood(7002, &pause, &stop));
                 scope.spawn(|| network.flood(DENIED, &Mutex::new(()), &stop));
-                for round in 1..=CONFIRMED_TRIALS {
+                for round in 1..=CONFIRMED_TRIALS_MAX {
                     running.send_with_trials(3 * round, "", vec![start(&policy(7002), Vec::new())]).await;
                     until(&mut running, TrialState::InForce).await;
                     drop(paused);
@@ -320,17 +372,22 @@ fn confirmed_trial_drops_no_packet() {
                     paused = pause.lock().await;
                     running.send(3 * round + 2, &policy(7001)).await;
                     running.wait_report(|report| report.revision == 3 * round + 2).await;
+
+                    let has_enough = |comment| counted(here, comment) > PACKETS_MIN;
+                    if round >= CONFIRMED_TRIALS && has_enough("arrived") && has_enough("denied") {
+                        break;
+                    }
                 }
                 running.kill().await;
             });
         });
         let (arrived, passed) = (counted(here, "arrived"), counted(here, "passed"));
-        println!("{arrived} packets during {CONFIRMED_TRIALS} confirmed trials, {passed} passed");
-        assert!(arrived > 10_000, "too few packets for this test: {arrived}");
+        println!("{arrived} packets during the confirmed trials, {passed} passed");
+        assert!(arrived > PACKETS_MIN, "too few packets for this test: {arrived}");
         assert_eq!(passed, arrived);
         let (denied, leaked) = (counted(here, "denied"), counted(here, "leaked"));
         assert!(
-            denied > 10_000 && leaked == 0,
+            denied > PACKETS_MIN && leaked == 0,
             "{leaked} of {denied} packets passed, and no policy allows them"
         );
     });

@@ -65,6 +65,7 @@ mod tests {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(address).expect("bound");
             let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
+            let _server = listener.accept().expect("accepted");
             let (from, to) =
                 (client.local_addr().expect("an address"), client.peer_addr().expect("an address"));
             let session = format!("{} {} {} {}", from.ip(), from.port(), to.ip(), to.port());

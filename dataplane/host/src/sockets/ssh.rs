@@ -143,7 +143,9 @@ fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
     let greeted: Vec<(SocketAddr, TcpStream)> = thread::scope(|scope| {
         let greet = |row: &Row| {
             let address = row.local;
-            thread::Builder::new().spawn_scoped(scope, move || Some((address, connect_to_ssh(address)?))).ok()
+            thread::Builder::new()
+                .spawn_scoped(scope, move || Some((address, connect_to_ssh(address, GREETING_TIMEOUT)?)))
+                .ok()
         };
         let greetings: Vec<_> = listeners.iter().take(GREETINGS_MAX).filter_map(greet).collect();
         greetings.into_iter().filter_map(|greeting| greeting.join().ok()?).collect()
@@ -159,7 +161,7 @@ fn is_proxy(listener: SocketAddr, targets: &BTreeSet<SocketAddr>) -> bool {
         return false;
     }
     let before = outgoing_ssh();
-    let _open = connect_to_ssh(listener);
+    let _open = connect_to_ssh(listener, GREETING_TIMEOUT);
     !new_targets(&before).is_disjoint(targets)
 }
 
@@ -174,15 +176,15 @@ fn new_targets(before: &BTreeSet<TcpConnection>) -> BTreeSet<SocketAddr> {
 }
 
 /// A connection to this listener, if it greets as SSH.
-fn connect_to_ssh(mut address: SocketAddr) -> Option<TcpStream> {
+fn connect_to_ssh(mut address: SocketAddr, timeout: Duration) -> Option<TcpStream> {
     match address.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
         _ => {}
     }
     let mut greeting = [0; 4];
-    let mut stream = TcpStream::connect_timeout(&address, GREETING_TIMEOUT).ok()?;
-    stream.set_read_timeout(Some(GREETING_TIMEOUT)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
     stream.read_exact(&mut greeting).ok()?;
     if greeting == *b"SSH-" { Some(stream) } else { None }
 }
@@ -225,7 +227,7 @@ mod tests {
             let server = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = server.local_addr().unwrap();
             let server = thread::spawn(move || server.accept().unwrap().0.write_all(greeting.as_bytes()));
-            assert_eq!(connect_to_ssh(address).is_some(), expected, "{greeting}");
+            assert_eq!(connect_to_ssh(address, Duration::from_secs(60)).is_some(), expected, "{greeting}");
             server.join().unwrap().unwrap();
         }
     }
