@@ -101,6 +101,7 @@ pub(crate) async fn metrics(api: &Api, call: &Call<'_>) -> Answer {
 mod tests {
     use super::*;
     use crate::harness::Harness;
+    use crate::stopped_clock::StoppedClock;
 
     #[test]
     fn healthy_report_is_ok() {
@@ -123,6 +124,7 @@ mod tests {
     #[tokio::test]
     async fn only_probes_need_no_authentication() {
         let api = Harness::start().await;
+        let _clock = StoppedClock::new();
         let anonymous = api.anonymous();
         for path in ["/healthz", "/livez", "/readyz"] {
             let reply = anonymous.get(path).await;

@@ -35,7 +35,14 @@ pub mod metrics;
 pub(crate) mod queries;
 pub(crate) mod request;
 pub mod response;
+#[cfg(test)]
+#[path = "../../../tests/src/rng.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
+mod rng;
 pub(crate) mod router;
+#[cfg(test)]
+#[path = "../../../consensus/src/tests/stopped_clock.rs"]
+mod stopped_clock;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verbs;

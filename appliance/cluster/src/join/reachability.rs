@@ -23,19 +23,17 @@ const PORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Whether the node answers at one of its peer addresses. With `own_port`, it does so only if it reaches that peer port too.
 pub(crate) async fn check(addresses: &[String], member: MemberId, own_port: Option<u16>) -> bool {
-    let ask = async |address: &String| {
-        let mut stream = TcpStream::connect(address).await?;
-        if let Some(port) = own_port {
-            stream.write_u16(port).await?;
-        }
-        if stream.read_u64().await? == member.0 {
-            Ok(())
-        } else {
-            Err(io::Error::from(io::ErrorKind::InvalidData))
-        }
-    };
-    let attempts = addresses.iter().map(|address| Box::pin(ask(address)));
+    let attempts = addresses.iter().map(|address| Box::pin(ask(address, member, own_port)));
     !addresses.is_empty() && matches!(timeout(TIMEOUT, select_ok(attempts)).await, Ok(Ok(_)))
+}
+
+async fn ask(address: &str, member: MemberId, own_port: Option<u16>) -> io::Result<()> {
+    let mut stream = TcpStream::connect(address).await?;
+    if let Some(port) = own_port {
+        stream.write_u16(port).await?;
+    }
+
+    if stream.read_u64().await? == member.0 { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
 /// Answers a check at each of the node's addresses. Later connections are those of Raft, and wait for the transport.
@@ -67,9 +65,9 @@ mod tests {
     #[tokio::test]
     async fn other_host_at_the_address_does_not_count() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = [listener.local_addr().expect("an address").to_string()];
-        let checks =
-            async { [check(&address, MemberId(8), None).await, check(&address, MemberId(7), None).await] };
+        let address = listener.local_addr().expect("an address").to_string();
+        let is_found = async |member| ask(&address, MemberId(member), None).await.is_ok();
+        let checks = async { [is_found(8).await, is_found(7).await] };
         tokio::select! {
             found = checks => assert_eq!(found, [false, true]),
             never = answer(&listener, MemberId(7), 2) => match never {},

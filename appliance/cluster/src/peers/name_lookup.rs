@@ -160,7 +160,7 @@ pub(crate) mod tests {
         lookup.addresses().collect()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn name_keeps_its_last_addresses_when_a_lookup_fails() {
         let zone = Zone::default();
         let set = |answer| zone.lock().expect("zone").insert("b:2380".to_owned(), answer);
@@ -197,7 +197,7 @@ pub(crate) mod tests {
         assert!(lookup.next_change().await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn name_server_that_does_not_answer_delays_no_other_name() {
         let zone = Zone::default();
         zone.lock().expect("zone").insert("c:2380".to_owned(), Ok(vec![address("10.0.0.2:2380")]));

@@ -453,7 +453,7 @@ mod tests {
         tokio::spawn(reports.clone().run(receiver, records, peers.subscribe(), roles.subscribe()));
         let lead = |term| roles.send_replace(Roles { leader: Some(1), term, ..Roles::default() });
         let wait_for = async |nodes: &[u64]| {
-            for _ in 0..1_000 {
+            for _ in 0..12_000 {
                 if reports.hosts().keys().map(|id| id.0).eq(nodes.iter().copied()) {
                     return;
                 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use time::{Duration, OffsetDateTime};
 
 use crate::harness::{Harness, Reply, endpoint};
+use crate::stopped_clock::StoppedClock;
 
 /// A cluster with the record of member n1.
 pub(super) async fn cluster_of_n1() -> Harness {
@@ -285,6 +286,8 @@ async fn bearer_token_expires_and_does_not_replace_a_certificate() {
     let record = CredentialRecord { expires, ..stored.value };
     put(&harness, record_store::put(key, &record).expect("encodes")).await;
     assert_eq!(as_bearer(&harness, "GET", "/cluster/tokens", token, Value::Null).await.code, 401);
+
+    let _clock = StoppedClock::new();
     assert_eq!(
         as_bearer(&harness, "GET", "/readyz", token, Value::Null).await.code,
         200,

@@ -119,7 +119,7 @@ mod tests {
         timeout(Duration::ZERO, future).await.is_ok()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn connection_with_a_request_in_progress_is_not_idle() {
         let (activity, limit) = (Activity::default(), Duration::from_millis(1));
         let request = activity.begin_request();
@@ -128,7 +128,7 @@ mod tests {
         activity.idle(limit).await;
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_unauthenticated_connections_are_closed_for_newer_ones() {
         let limits = ConnectionLimits::new();
         let (authenticated, silent) = (Activity::default(), Activity::default());

@@ -93,3 +93,47 @@ fn on_trial(registry: &Registry) -> Result<Changes, ApiError> {
         None => Ok(Changes::new()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use appliance_registry::testing::TestRegistry;
+    use appliance_resources::ResourceKey;
+    use futures_util::FutureExt;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::stopped_clock::StoppedClock;
+
+    /// More than the resolution of tokio's timers.
+    const MOMENT: Duration = Duration::from_millis(5);
+
+    #[tokio::test]
+    async fn reading_and_comparing_end_together_at_the_time_limit_with_a_warning() {
+        let node = TestRegistry::start().await;
+        let read = || Baseline::read(&node.registry, Changes::new(), prepared::now(node.registry.reader()));
+        let deleted = ResourceKey::global(Kind::GlobalNetworkPolicy, "p");
+        let change = || Change::of_manifests(Changes::from([(deleted.clone(), None)]));
+
+        let _clock = StoppedClock::new();
+        assert_eq!(read().await.warnings(change()).await, [], "a comparison in time gives no warning");
+
+        // Reading the policy takes half of the time.
+        let mut reading = pin!(read());
+        assert!(reading.as_mut().now_or_never().is_none());
+        advance(TIME_LIMIT / 2).await;
+        let baseline = reading.await;
+
+        // The comparison finds no free thread.
+        let _busy = queries::CALCULATIONS.acquire_many(queries::CALCULATIONS_MAX.into()).await.unwrap();
+        let mut warnings = pin!(baseline.warnings(change()));
+        assert_eq!(warnings.as_mut().now_or_never(), None);
+
+        advance(TIME_LIMIT / 2 - MOMENT).await;
+        assert_eq!(warnings.as_mut().now_or_never(), None);
+
+        advance(2 * MOMENT).await;
+        assert_eq!(warnings.now_or_never(), Some(vec![effects::not_checked()]));
+    }
+}

@@ -35,7 +35,8 @@ use crate::response;
 const API_VERSION: &str = "appliance/v1";
 
 /// Upper limit for concurrent calculations. Each uses a thread, and memory for all policies.
-static CALCULATIONS: Semaphore = Semaphore::const_new(2);
+const CALCULATIONS_MAX: u8 = 2;
+static CALCULATIONS: Semaphore = Semaphore::const_new(CALCULATIONS_MAX as usize);
 
 /// Upper limit for requests that wait for one of these threads.
 static WAITING: Semaphore = Semaphore::const_new(32);

@@ -5,6 +5,7 @@ use appliance_storage::Revision;
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, Reply};
+use crate::stopped_clock::StoppedClock;
 
 const TRANSACTIONS: &str = "/apis/appliance/v1/transactions";
 const POLICIES: &str = "globalnetworkpolicies";
@@ -58,13 +59,17 @@ async fn apply(api: &Harness, objects: &[Value]) {
 }
 
 /// A cluster whose test requires what the only policy does with port 80 of the endpoint `web`.
-async fn tested(policy: Value) -> Harness {
+///
+/// The clock is stopped, because a write waits only half a second for the PolicyTests.
+async fn tested(policy: Value) -> (Harness, StoppedClock) {
     let api = Harness::start_upgraded().await;
+    let clock = StoppedClock::new();
+
     let case = json!({"from": {"nets": ["192.0.2.1/32"]}, "to": {"nets": ["10.0.0.9/32"]}, "protocol": "TCP",
         "ports": [80], "expect": policy["spec"]["ingress"][0]["action"]});
     apply(&api, &[endpoint("web", "eth0"), policy, object("PolicyTest", "t", json!({"cases": [case]}))])
         .await;
-    api
+    (api, clock)
 }
 
 async fn write(api: &Harness, way: Way, policy: &Value, dry_run: bool) -> Reply {
@@ -127,7 +132,7 @@ async fn assert_refused(
 
 #[tokio::test]
 async fn broken_test_refuses_each_way() {
-    let api = tested(policy("allow", 10, "Allow")).await;
+    let (api, _clock) = tested(policy("allow", 10, "Allow")).await;
     for (ways, policy) in [
         (&CREATES[..], policy("deny", 1, "Deny")),
         (&UPDATES, policy("allow", 10, "Deny")),
@@ -179,7 +184,7 @@ async fn open_trial_refuses_each_real_write() {
 async fn with_a_finalizer_only_its_removal_breaks_the_test() {
     let allow = with_finalizer(policy("allow", 10, "Allow"));
     for way in DELETIONS {
-        let api = tested(allow.clone()).await;
+        let (api, _clock) = tested(allow.clone()).await;
         for dry_run in [true, false] {
             let marked = write(&api, way, &allow, dry_run).await;
             assert_eq!(marked.code, 200, "{way:?}, dry run: {dry_run}: {}", marked.summary());
@@ -191,7 +196,7 @@ async fn with_a_finalizer_only_its_removal_breaks_the_test() {
 
 #[tokio::test]
 async fn refused_deletion_of_a_node_deletes_none_of_its_endpoints() {
-    let api = tested(policy("deny", 10, "Deny")).await;
+    let (api, _clock) = tested(policy("deny", 10, "Deny")).await;
     // They need several transactions, and `web` is in the last one.
     let mut others =
         Vec::from_iter((0..501).map(|number| endpoint(&format!("e{number}"), &format!("x{number}"))));

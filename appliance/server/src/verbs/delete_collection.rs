@@ -43,8 +43,6 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use serde_json::json;
 
     use crate::harness::{Harness, endpoint};
@@ -92,10 +90,13 @@ mod tests {
         for number in 0..200 {
             api.post("hostendpoints", endpoint(&format!("e{number:03}"))).await;
         }
+
+        // Both futures are in one task, so the deletion cannot finish while the other one stalls.
+        let before = api.registry.reader().revision();
         let deleting = api.send("DELETE", "hostendpoints", &[], "");
         let stopping = async {
-            while api.get("hostendpoints/e000?resourceVersion=0").await.code == 200 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+            while api.registry.reader().revision() == before {
+                tokio::task::yield_now().await;
             }
             api.raft.stop().await;
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::harness::{Harness, endpoint, policy};
+use crate::rng::{Rng, seed};
 
 #[tokio::test]
 async fn watch_without_a_version_starts_with_the_state() {
@@ -181,23 +182,12 @@ async fn events_can_be_tables() {
     assert_eq!(yaml.code, 406);
 }
 
-/// Random numbers, the same for the same seed.
-fn random(seed: u64) -> impl FnMut(u64) -> u64 {
-    let mut state = seed | 1;
-    move |below| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state % below
-    }
-}
-
 async fn change_objects(api: &Harness, seed: u64) {
-    let mut random = random(seed);
+    let mut rng = Rng::new(seed);
     for _ in 0..40 {
-        let path = format!("hostendpoints/e{}", random(4));
-        let app = ["web", "db"][usize::try_from(random(2)).expect("small")];
-        match random(3) {
+        let path = format!("hostendpoints/e{}", rng.below(4));
+        let app = ["web", "db"][usize::try_from(rng.below(2)).expect("small")];
+        match rng.below(3) {
             0 => drop(api.post("hostendpoints", endpoint(&path["hostendpoints/".len()..])).await),
             1 => drop(api.merge(&path, json!({"metadata": {"labels": {"app": app}}})).await),
             _ => drop(api.delete(&path, json!({})).await),
@@ -226,8 +216,7 @@ async fn state_from_events(mut events: crate::harness::Events) -> BTreeMap<Strin
 #[tokio::test]
 async fn state_built_from_events_equals_the_list() {
     let api = Harness::start().await;
-    let seed = u64::from(std::process::id());
-    println!("seed {seed}");
+    let seed = seed();
     let queries = ["", "&labelSelector=app%3Dweb", "&labelSelector=app!%3Ddb", "&labelSelector=app"];
     let open = async |query: &str| api.watch(&format!("hostendpoints?watch=1{query}")).await;
     let mut watches = Vec::new();

@@ -233,7 +233,11 @@ mod tests {
                 list.version()
             );
             let mut events = api.watch(&format!("{path}?{query}")).await;
+
+            // The clock jumps to the end of the watch.
+            tokio::time::pause();
             assert_eq!(events.summary().await, format!("BOOKMARK @{}", list.version()));
+            tokio::time::resume();
         }
     }
 
