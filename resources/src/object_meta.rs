@@ -49,6 +49,9 @@ object! {
         /// its old place.
         #[serde(skip)]
         pub unknown_fields: UnknownFields,
+        /// Whether this is the [policy of a NatPolicy](crate::nat::admission). No client can set this, and it is never stored.
+        #[serde(skip)]
+        pub is_derived: bool,
     }
 
     /// An owner of an object.

@@ -28,6 +28,8 @@ type ByScope = BTreeMap<Scope, Vec<Arc<Policy>>>;
 pub(crate) struct ActivePolicies {
     index: LabelIndex<Arc<str>, ResourceKey>,
     policies: BTreeMap<Arc<ResourceKey>, Arc<Policy>>,
+    /// The policies that are derived from a NatPolicy.
+    derived: BTreeSet<ResourceKey>,
     by_scope: ByScope,
     /// Valid policies that cannot be enforced, with the reason.
     unsupported: BTreeMap<Arc<ResourceKey>, String>,
@@ -59,6 +61,20 @@ impl ActivePolicies {
         }
         self.add(policy);
         was_concerned || is_concerned
+    }
+
+    /// Notes whether the policy with this key is derived from a NatPolicy.
+    pub(crate) fn set_derived(&mut self, key: &ResourceKey, is_derived: bool) {
+        if is_derived {
+            self.derived.insert(key.clone());
+        } else {
+            self.derived.remove(key);
+        }
+    }
+
+    /// The policy with this key, unless it is derived.
+    pub(crate) fn stored(&self, key: &ResourceKey) -> Option<&Policy> {
+        self.policies.get(key).map(Arc::as_ref).filter(|_| !self.derived.contains(key))
     }
 
     fn add(&mut self, mut policy: Policy) {
@@ -185,10 +201,6 @@ impl ActivePolicies {
     /// The same for all endpoints that have an interface.
     pub(crate) fn used(&self) -> &Used {
         &self.used
-    }
-
-    pub(crate) fn get(&self, key: &ResourceKey) -> Option<&Policy> {
-        self.policies.get(key).map(Arc::as_ref)
     }
 
     pub(crate) fn of_scope<'a>(&'a self, scope: &Scope) -> impl Iterator<Item = &'a Policy> + use<'a> {

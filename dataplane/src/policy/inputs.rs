@@ -138,6 +138,11 @@ impl Inputs {
         (before != now).then_some(ResourceChange { key, before, now })
     }
 
+    /// One resource that is no policy, even if it is invalid.
+    pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        Some(self.resources.get(&key.kind)?.get(key)?.resource().as_ref())
+    }
+
     /// The resources of one kind, with the invalid ones.
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
         let known = self.resources.get(&kind).into_iter().flatten();

@@ -53,7 +53,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
-use appliance_resources::nat::admission;
+use appliance_resources::nat::admission::{self, Keys};
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     AnyResource, EntityRule, InterfaceAddresses, Kind, PolicySpec, Refusal, ResourceKey, Selector,
@@ -73,6 +73,7 @@ use crate::policy::rule_scanner::{policy_selector, positive_selector};
 
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
 pub use crate::policy::inputs::Update;
+pub use crate::policy::rules::by_name;
 pub use crate::policy::settings::{NodeSettings, effective as effective_settings, with_default_settings};
 pub use crate::policy::shared_sets::LOOKUP_COST;
 
@@ -164,10 +165,27 @@ impl Calculator {
             self.blocks.on_ban(&key.name, ban);
             self.changed = self.changed.max(Changed::Members);
         }
-        if let Some(derived) = admission::key(&key) {
-            let policy = resource.as_ref().and_then(admission::policy);
-            self.on_update(policy.map_or(Update::Deleted(derived), |policy| Update::Set(Box::new(policy))));
+        match Keys::of(&key) {
+            Some(keys) => self.on_nat_or_namesake(&keys, key, resource),
+            None => self.on_resource(key, resource),
         }
+    }
+
+    /// Stores a NatPolicy, or a policy with the usual name of its derived policy. Either change can rename the derived policy.
+    fn on_nat_or_namesake(&mut self, keys: &Keys, key: ResourceKey, resource: Option<AnyResource>) {
+        self.on_resource(key, resource);
+
+        let is_taken = self.policies.stored(&keys.usual).is_some();
+        if !is_taken {
+            self.on_resource(keys.fallback.clone(), None);
+        }
+
+        let derived = if is_taken { &keys.fallback } else { &keys.usual };
+        let policy = self.inputs.get(&keys.nat).and_then(|nat| admission::policy(nat, derived));
+        self.on_resource(derived.clone(), policy);
+    }
+
+    fn on_resource(&mut self, key: ResourceKey, resource: Option<AnyResource>) {
         if let Some(change) = self.inputs.on_resource(key, resource) {
             self.on_change(&change);
         }
@@ -385,6 +403,9 @@ impl Calculator {
 
     /// Returns whether this node is concerned.
     fn on_policy(&mut self, change: &ResourceChange) -> bool {
+        let is_derived = change.now.as_ref().is_some_and(|now| now.resource().meta().is_derived);
+        self.policies.set_derived(&change.key, is_derived);
+
         let (resource, refusal) = match &change.now {
             Some(StoredResource::Valid(resource)) => (resource, None),
             Some(StoredResource::Invalid { resource, reason }) => (resource, Some(reason.as_str())),

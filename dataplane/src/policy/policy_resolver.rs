@@ -57,8 +57,10 @@ impl<'a> Tiered<'a> {
         let mut lists = self.selected.enforced.clone();
         for (key, staged) in &self.selected.staged {
             lists.edit(Edit::Add, staged);
-            let replaced =
-                key.kind.enforced_kind().and_then(|kind| all.get(&ResourceKey { kind, ..(**key).clone() }));
+            let replaced = key
+                .kind
+                .enforced_kind()
+                .and_then(|kind| all.stored(&ResourceKey { kind, ..(**key).clone() }));
             let applies =
                 |policy: &&Policy| self.scopes.contains(&policy.scope) && policy.problem().is_none();
             let Some(replaced) = replaced.filter(applies) else { continue };

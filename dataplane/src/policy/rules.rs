@@ -212,7 +212,7 @@ impl Order {
 impl Eq for Order {}
 
 /// The order of policies with the same `order`, as in Calico: by the text `name/namespace/kind`, so `x-1` comes before `x`.
-fn by_name(left: &ResourceKey, right: &ResourceKey) -> Ordering {
+pub fn by_name(left: &ResourceKey, right: &ResourceKey) -> Ordering {
     fn text(ResourceKey { kind, namespace, name }: &ResourceKey) -> impl Iterator<Item = u8> {
         [name, "/", namespace.as_deref().unwrap_or_default(), "/", kind.name()]
             .into_iter()

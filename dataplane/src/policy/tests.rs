@@ -2,6 +2,7 @@
 
 mod large_sets;
 mod long_lists;
+mod nat_names;
 
 use std::collections::BTreeMap;
 

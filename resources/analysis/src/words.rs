@@ -88,7 +88,7 @@ pub fn rule(policy: &Reference, command: Option<&str>) -> String {
 
 /// The words that are left of a command in the name of its policy: `allow 80 tcp to web1`.
 pub fn command_in_name(name: &str) -> Option<String> {
-    let (slug, hash) = name.trim_start_matches(admission::PREFIX).rsplit_once('-')?;
+    let (slug, hash) = admission::nat_name(name).unwrap_or(name).rsplit_once('-')?;
     let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
     let has_verb =
         ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));

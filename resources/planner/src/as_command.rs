@@ -10,7 +10,6 @@ use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
-use appliance_resources::nat::admission;
 use appliance_resources::protection::{
     self, COMMAND, COMMENT, FORWARD, OUTGOING, Outgoing, Ssh, comment_text,
 };
@@ -213,7 +212,7 @@ impl Change {
 
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
 pub fn of_policy(object: &AnyResource) -> Option<String> {
-    if object.meta().name.starts_with(admission::PREFIX) {
+    if object.meta().is_derived {
         let command = object.meta().annotations.get(COMMAND)?.split(' ').map(str::to_owned);
         return Some(quoted_words(command.chain(rule_flags(object, RuleOption::Plain))));
     }

@@ -9,7 +9,7 @@ use crate::validate::{Checker, name};
 pub(crate) fn check(checker: &mut Checker, kind: &KindInfo, meta: &ObjectMeta) {
     if meta.name.is_empty() {
         checker.required("metadata.name", "name must be specified");
-    } else {
+    } else if !meta.is_derived {
         checker.text("metadata.name", &meta.name, kind.name_rule);
     }
     check_namespace(checker, kind, meta.namespace.as_deref().unwrap_or_default());

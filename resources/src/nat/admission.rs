@@ -3,6 +3,9 @@
 //! A protected host filters a connection to one of its addresses before NAT, so a port forward needs the rule of an `allow` for its
 //! port. Masquerading needs that of an `allow --forward`. Endpoints that somebody has written in YAML get no such policy, because it
 //! would take the decision away from their profiles.
+//!
+//! Scripts and saved counters know the policy by its usual name, `appliance-nat-NAME`. While a stored policy has that name, the derived
+//! policy has a fallback name, which no stored policy can have.
 
 use super::{Nat, NatAction};
 use crate::address::Family;
@@ -16,25 +19,61 @@ use crate::{
 };
 
 /// The beginning of the name of such a policy. The name of the NatPolicy follows.
-pub const PREFIX: &str = "appliance-nat-";
+const PREFIX: &str = "appliance-nat-";
 
-/// The key of the policy for the NatPolicy with this key. `None` for another kind.
-pub fn key(nat: &ResourceKey) -> Option<ResourceKey> {
-    let name = format!("{PREFIX}{}", nat.name);
+/// The end of a fallback name. Two dots are invalid in a stored name, and keep the policy's place among those that are sorted by name.
+const FALLBACK_SUFFIX: &str = "..derived";
 
-    (nat.kind == Kind::NatPolicy).then(|| ResourceKey::global(Kind::GlobalNetworkPolicy, name))
+/// The key of a NatPolicy, and the two keys that its policy can have.
+pub struct Keys {
+    /// The NatPolicy.
+    pub nat: ResourceKey,
+    /// A stored policy can have this key too.
+    pub usual: ResourceKey,
+    /// The key while a stored policy has the usual one.
+    pub fallback: ResourceKey,
 }
 
-/// The key of the NatPolicy from which the policy with this key is derived. `None` for any other object.
-pub fn source(policy: &ResourceKey) -> Option<ResourceKey> {
-    let name = policy.name.strip_prefix(PREFIX)?;
+impl Keys {
+    /// Finds all three keys from one of them, whether or not the objects exist. `None` for any other key.
+    pub fn of(key: &ResourceKey) -> Option<Keys> {
+        let name = match key.kind {
+            Kind::NatPolicy => key.name.as_str(),
+            Kind::GlobalNetworkPolicy => nat_name(&key.name)?,
+            _ => return None,
+        };
 
-    (policy.kind == Kind::GlobalNetworkPolicy).then(|| ResourceKey::global(Kind::NatPolicy, name))
+        Some(Keys {
+            nat: ResourceKey::global(Kind::NatPolicy, name),
+            usual: ResourceKey::global(Kind::GlobalNetworkPolicy, [PREFIX, name].concat()),
+            fallback: ResourceKey::global(
+                Kind::GlobalNetworkPolicy,
+                [PREFIX, name, FALLBACK_SUFFIX].concat(),
+            ),
+        })
+    }
+}
+
+/// The usual key of the policy for the NatPolicy with this key. `None` for another kind.
+pub fn key(nat: &ResourceKey) -> Option<ResourceKey> {
+    Keys::of(nat).filter(|keys| keys.nat == *nat).map(|keys| keys.usual)
+}
+
+/// The name of the NatPolicy whose policy can have this name.
+pub fn nat_name(policy: &str) -> Option<&str> {
+    policy.strip_suffix(FALLBACK_SUFFIX).unwrap_or(policy).strip_prefix(PREFIX)
+}
+
+/// The key of the NatPolicy from which this policy is derived. `None` for any other object.
+pub fn source(policy: &AnyResource) -> Option<ResourceKey> {
+    let name = nat_name(&policy.meta().name).filter(|_| policy.meta().is_derived)?;
+
+    Some(ResourceKey::global(Kind::NatPolicy, name))
 }
 
 /// The policy for a NatPolicy, with its annotations. `None` for another kind, and for an object that the hosts ignore because it is
 /// invalid or has fields of a newer version.
-pub fn policy(object: &AnyResource) -> Option<AnyResource> {
+pub fn policy(object: &AnyResource, key: &ResourceKey) -> Option<AnyResource> {
     let AnyResource::NatPolicy(stored) = object else { return None };
     if object.validate().is_err() || !stored.metadata.unknown_fields.is_empty() {
         return None;
@@ -52,7 +91,7 @@ pub fn policy(object: &AnyResource) -> Option<AnyResource> {
     };
 
     let annotations = stored.metadata.annotations.clone();
-    let metadata = ObjectMeta { annotations, ..ObjectMeta::named(key(&object.key())?.name) };
+    let metadata = ObjectMeta { annotations, is_derived: true, ..ObjectMeta::named(&key.name) };
     let mut policy = AnyResource::from(GlobalNetworkPolicy { metadata, spec });
     policy.set_defaults();
     Some(policy)

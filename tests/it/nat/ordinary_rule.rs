@@ -2,6 +2,7 @@
 
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packets::{Listeners, tcp};
+use appliance_tests::testbed::object;
 
 use super::{Gateway, INNER};
 use crate::firewall::assert_has;
@@ -173,13 +174,48 @@ fn forward_is_not_called_useless_because_another_rule_allows_its_port_first() {
 }
 
 #[test]
-fn name_of_a_derived_policy_is_reserved() {
-    let gateway = Gateway::new();
-    let policy =
-        "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {name: appliance-nat-web}}";
+fn policy_with_the_name_of_a_derived_one_applies_beside_the_forward() {
+    let gateway = Gateway::protected();
+    let _server = Listeners::new(&gateway.r1.namespace, &[8099]);
+    let open_ports = || [8080, 8099].map(|port| tcp(&gateway.p0.namespace, gateway.outside(), port));
+    let trace = |port: u16| {
+        gateway.ctl(&format!("trace {} {}:{port} -o json", gateway.p0.ipv4, gateway.outside())).success()
+    };
 
-    assert_has(
-        &gateway.node.ctl_with(&["apply", "-f", "-"], policy).failure(),
-        &["reserved", "NatPolicy(web)"],
-    );
+    gateway.change(FORWARD);
+    let stored: serde_json::Value =
+        serde_json::from_str(&gateway.ctl("get natpolicies -o json").success()).expect("JSON");
+    let name = format!("appliance-nat-{}", stored["items"][0]["metadata"]["name"].as_str().expect("a name"));
+    let fallback = format!("{name}..derived");
+    let policy = |kind: &str, name: &str| {
+        let spec = "ingress: [{action: Allow, protocol: TCP, destination: {ports: [8099]}}]";
+        object(kind, &format!("name: {name}"), spec)
+    };
+
+    // Other kinds do not take the name away, and nobody can take the fallback name.
+    for kind in ["StagedGlobalNetworkPolicy", "NetworkPolicy", "StagedNetworkPolicy"] {
+        gateway.node.apply(&policy(kind, &name));
+    }
+    assert_has(&trace(8080), &[&format!("{name:?}")]);
+    let refused = gateway.node.ctl_with(&["apply", "-f", "-"], &policy("GlobalNetworkPolicy", &fallback));
+    assert_has(&refused.failure(), &["at most one '.'"]);
+
+    gateway.node.apply(&policy("GlobalNetworkPolicy", &name));
+    gateway.node.wait_enforced();
+    assert_eq!(open_ports(), [true, true]);
+    assert_has(&trace(8080), &[&fallback, "root"]);
+    assert_has(&trace(8099), &[&format!("{name:?}"), "root"]);
+
+    gateway.change(&format!("{FORWARD} --remove"));
+    assert_eq!(open_ports(), [false, true]);
+
+    // The warnings of the command are about the derived policy.
+    gateway.change("deny 8080/tcp");
+    assert_has(&gateway.change(FORWARD), &["deny 8080/tcp"]);
+    gateway.change("deny 8080/tcp --remove");
+
+    gateway.node.delete("gnp", &name);
+    gateway.node.wait_enforced();
+    assert_eq!(open_ports(), [true, false]);
+    assert_has(&trace(8080), &[&format!("{name:?}")]);
 }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use appliance_dataplane::traffic::RuleNames;
+use appliance_resources::nat::admission;
 use appliance_resources::{Kind, NodeReportStatus, ResourceKey, SharedList};
 
 /// The policies that select an endpoint of this host.
@@ -32,6 +33,8 @@ impl OwnPolicies {
         let unlisted = self.unlisted.clone();
         move |key| {
             matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy)
+                // Such a policy decides which name the policy of a NatPolicy has in the kernel.
+                && admission::nat_name(&key.name).is_none()
                 && !listed.contains(key.full_name().as_str())
                 && !unlisted.as_ref().is_some_and(|kernel| kernel.has(key))
         }
@@ -56,6 +59,8 @@ fn only_policies_that_the_report_lacks_are_excluded() {
     let excluded =
         |report: &NodeReportStatus| keys.each_ref().map(OwnPolicies::of(report, &kernel).excludes());
     assert_eq!(excluded(&report), [false, false, false, true]);
+    let beside_nat = ResourceKey::global(Kind::GlobalNetworkPolicy, "appliance-nat-web");
+    assert!(!OwnPolicies::of(&report, &kernel).excludes()(&beside_nat));
     report.endpoints[0].unlisted_policies = Some(30_000);
     assert_eq!(excluded(&report), [false, false, false, true], "the kernel lacks the last one too");
 }

@@ -20,7 +20,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 13;
+const SUPPORTED: u32 = 14;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -61,6 +61,9 @@ const DOMAINS: u32 = 12;
 
 /// From this level on, there are port forwards and masquerading.
 const NAT: u32 = 13;
+
+/// From this level on, a stored policy can have the name that the hosts derive from a NatPolicy.
+pub const SHARED_NAT_NAMES: u32 = 14;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[

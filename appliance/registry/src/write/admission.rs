@@ -5,7 +5,6 @@
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier;
-use appliance_resources::nat;
 use appliance_resources::{
     AnyResource, Cause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status, Unknown,
 };
@@ -61,13 +60,6 @@ pub fn node_reports_are_read_only(name: Option<&str>) -> ApiError {
 
 /// Turns the resource of a client into a new object.
 pub(crate) fn create(resource: AnyResource, new_metadata: &NewMetadata) -> Result<AnyResource, ApiError> {
-    if let Some(source) = nat::admission::source(&resource.key()) {
-        let message = format!(
-            "this name is reserved for the policy that the hosts derive from {source}; choose another one"
-        );
-        return Err(Status::bad_request(message).into());
-    }
-
     let mut resource = keep_status(resource, None)?;
     let meta = resource.meta_mut();
     if meta.resource_version.take().is_some_and(|version| !version.is_empty()) {

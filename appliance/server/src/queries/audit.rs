@@ -6,7 +6,7 @@ use appliance_agent::traffic::{Reply, Subject};
 use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};
 use appliance_dataplane::traffic::rule_id;
 use appliance_registry::error::ApiError;
-use appliance_resources::nat::admission;
+use appliance_resources::nat::admission::Keys;
 use appliance_resources::protection::configuration_key;
 use appliance_resources::{Kind, PolicyType, ResourceKey, RevisionSpec};
 use appliance_storage::Key;
@@ -37,7 +37,10 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
                 namespace: rule.policy.namespace.clone(),
                 name: rule.policy.name.clone(),
             };
-            rule.change = last_change(api, &key)?;
+            rule.change = match (last_change(api, &key)?, Keys::of(&key)) {
+                (None, Some(derived)) => last_change(api, &derived.nat)?,
+                (change, _) => change,
+            };
             rule.usage = usages.get(&rule_id(&key, PolicyType::Ingress, rule.number - 1)).copied();
         }
     }
@@ -46,8 +49,7 @@ pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Re
 
 /// `None` if the object is not stored.
 fn last_change(api: &Api, key: &ResourceKey) -> Result<Option<LastChange>, ApiError> {
-    let path = admission::source(key).as_ref().unwrap_or(key).path();
-    let Some(record) = api.registry.reader().get(&Key::from(path))? else { return Ok(None) };
+    let Some(record) = api.registry.reader().get(&Key::from(key.path()))? else { return Ok(None) };
     let spec = api
         .registry
         .history()

@@ -57,7 +57,7 @@ pub(super) async fn of_address(
     queries::calculate(move |may_continue| {
         let policy = stored.with_changes(tried);
         let mut answer = BlockedAddress::new(&policy.tracer, address, now);
-        let mut authors = Authors::new(&history, &policy.records, may_continue);
+        let mut authors = Authors::new(&history, &policy, may_continue);
         for block in &mut answer.blocks {
             let key = ResourceKey::global(Kind::GlobalNetworkSet, &block.name);
             block.change = authors.of(&Origin { key, rule: None })?;

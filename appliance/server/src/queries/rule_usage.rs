@@ -200,7 +200,7 @@ fn describe(
             "text": RuleText::of(rule).to_string(), "packets": usage.map(|usage| usage.packets),
             "lastSecondsAgo": usage.and_then(|usage| usage.last), "watchedSeconds": usage.map(|usage| usage.watched)})
     };
-    let path = admission::source(&key).as_ref().unwrap_or(&key).path();
+    let path = admission::source(policy).as_ref().unwrap_or(&key).path();
     let revision = reader.get(&Key::from(path)).ok().flatten().map(|record| record.mod_revision);
     let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
 

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_planner::as_command::is_shared;
 use appliance_planner::plan::{Operation, Plan, StatedRule, manifest};
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::nat::admission::Keys;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
-use crate::evaluator::{Changes, with_admissions};
+use crate::evaluator::Changes;
 use crate::tracer::{KINDS, Tracer};
 
 /// The search for conflicts goes through all rules of the written policies, at each host. With more policies, it is left out.
@@ -114,7 +115,7 @@ impl Statement {
         };
         let mut changes = SplitChanges::default();
 
-        for (key, mut object) in with_admissions(change.objects) {
+        for (key, mut object) in stored.objects().with_admissions(change.objects) {
             let earlier = stored.objects().get(&key);
             if let (None, Some(AnyResource::HostEndpoint(new))) = (earlier, &mut object) {
                 assume_addresses(new, stored);
@@ -135,7 +136,10 @@ impl Statement {
         for rule in change.rules {
             match rule {
                 StatedRule::Added { policy, sets_option } => {
-                    statement.rules.insert(policy, Claim::Added { sets_option });
+                    // The planner knows only the usual key of a derived policy.
+                    let derived =
+                        Keys::of(&policy).map(|keys| stored.objects().admission_key(&changes.others, &keys));
+                    statement.rules.insert(derived.unwrap_or(policy), Claim::Added { sets_option });
                 }
                 StatedRule::Removed(policy) => {
                     statement.rules.insert(policy.key(), Claim::Removed);

@@ -8,7 +8,6 @@ use appliance_planner::text::command_line;
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::nat::admission;
 use appliance_resources::protection::{COMMAND, configuration_key};
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
@@ -185,8 +184,7 @@ impl Wording<'_> {
     /// A policy by its command, if it has one.
     fn quoted(&self, policy: &ResourceKey) -> String {
         let of_nat = || {
-            let object =
-                self.object(policy).filter(|object| object.meta().name.starts_with(admission::PREFIX))?;
+            let object = self.object(policy).filter(|object| object.meta().is_derived)?;
             object.meta().annotations.get(COMMAND).cloned()
         };
 

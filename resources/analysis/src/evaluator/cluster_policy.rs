@@ -17,7 +17,7 @@ use super::address_set::Addresses;
 use super::blocks::Blocks;
 use super::host::Settings;
 use super::members::Members;
-use super::objects::{AllLabels, Changes, Objects, with_admissions};
+use super::objects::{AllLabels, Changes, Objects};
 use super::policies::Rules;
 use super::selectors::policy_selector;
 
@@ -90,7 +90,7 @@ impl Reusable {
 impl ClusterPolicy {
     /// The state after a change. The policies that do not depend on the changed objects stay prepared.
     pub(crate) fn with_changes(&self, changes: Changes) -> ClusterPolicy {
-        let changes = with_admissions(changes);
+        let changes = self.objects.with_admissions(changes);
         let changed: Vec<ResourceKey> = changes.keys().cloned().collect();
         let mut objects = self.objects.clone();
         objects.change(changes);
@@ -324,6 +324,44 @@ mod tests {
         let object = AnyResource::from_value(object, Unknown::Refuse).unwrap();
 
         Changes::from([(object.key(), Some(object))])
+    }
+
+    #[test]
+    fn derived_policy_has_its_usual_name_unless_a_stored_policy_has_it() {
+        let nat = change(
+            Kind::NatPolicy,
+            "web",
+            &json!({"selector": "all()", "portForward": {"port": 80, "toPort": 81}}),
+        );
+        let namesake = change(Kind::GlobalNetworkPolicy, "appliance-nat-web", &json!({}));
+        let states = [
+            (false, false, vec![]),
+            (true, false, vec![("appliance-nat-web", true)]),
+            (false, true, vec![("appliance-nat-web", false)]),
+            (true, true, vec![("appliance-nat-web..derived", true), ("appliance-nat-web", false)]),
+        ];
+        let difference = |before: [bool; 2], after: [bool; 2]| -> Changes {
+            let objects = nat.iter().chain(&namesake).enumerate();
+            let changed = objects.filter(|(index, _)| before[*index] != after[*index]);
+            changed
+                .map(|(index, (key, object))| (key.clone(), object.clone().filter(|_| after[index])))
+                .collect()
+        };
+
+        for (had_nat, had_namesake, _) in &states {
+            let before = [*had_nat, *had_namesake];
+            let stored = ClusterPolicy::default().with_changes(difference([false; 2], before));
+
+            for (has_nat, has_namesake, expected) in &states {
+                let next = stored.with_changes(difference(before, [*has_nat, *has_namesake]));
+                let policies = next
+                    .policies
+                    .iter()
+                    .map(|policy| next.objects.get(&policy.placement.key).unwrap().meta());
+                let found: Vec<_> = policies.map(|meta| (meta.name.as_str(), meta.is_derived)).collect();
+                assert_eq!(&found, expected, "after {before:?}");
+            }
+        }
     }
 
     #[test]

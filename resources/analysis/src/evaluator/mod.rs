@@ -61,7 +61,7 @@ pub(crate) use self::{
     difference::Difference,
     distinctions::{Distinctions, DistinctionsId},
     explanation::{Explanation, MatchingRule},
-    objects::{AllLabels, Objects, with_admissions},
+    objects::{AllLabels, Objects},
     open_ports::OpenPorts,
     rule::only_family,
     trace::Steps,

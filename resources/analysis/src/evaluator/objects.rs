@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
-use appliance_resources::nat::admission;
+use appliance_resources::nat::admission::{self, Keys};
 use appliance_resources::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, Rule, TierAction,
     WorkloadEndpoint, labels,
@@ -46,18 +46,38 @@ pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 /// The labels of an object, with those that it inherits.
 pub(crate) type AllLabels<'a> = BTreeMap<&'a str, &'a str>;
 
-/// Adds the changes of the policies that admit the connections of NAT, which are not stored.
-pub(crate) fn with_admissions(mut changes: Changes) -> Changes {
-    let derived = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
-        Some((admission::key(key)?, object.as_ref().and_then(admission::policy)))
-    };
-
-    let mut admissions = changes.iter().filter_map(derived).collect();
-    changes.append(&mut admissions);
-    changes
-}
-
 impl Objects {
+    /// Adds the changes of the policies that admit the connections of NAT, which are not stored.
+    pub(crate) fn with_admissions(&self, mut changes: Changes) -> Changes {
+        // A caller can try another version of a derived policy, which must then stay as it is.
+        let of_stored = changes
+            .iter()
+            .filter(|(_, object)| !object.as_ref().is_some_and(|object| object.meta().is_derived));
+        let affected: Vec<Keys> = of_stored.filter_map(|(key, _)| Keys::of(key)).collect();
+
+        for keys in affected {
+            let key = self.admission_key(&changes, &keys);
+            let policy = self.get_after(&changes, &keys.nat).and_then(|nat| admission::policy(nat, &key));
+
+            if self.get(&keys.fallback).is_some() {
+                changes.insert(keys.fallback, None);
+            }
+            changes.insert(key, policy);
+        }
+        changes
+    }
+
+    /// The key that the policy of a NatPolicy has after these changes.
+    pub(crate) fn admission_key(&self, changes: &Changes, keys: &Keys) -> ResourceKey {
+        let is_taken = self.get_after(changes, &keys.usual).is_some_and(|policy| !policy.meta().is_derived);
+
+        if is_taken { keys.fallback.clone() } else { keys.usual.clone() }
+    }
+
+    fn get_after<'a>(&'a self, changes: &'a Changes, key: &ResourceKey) -> Option<&'a AnyResource> {
+        changes.get(key).map_or_else(|| self.get(key), Option::as_ref)
+    }
+
     pub(super) fn change(&mut self, changes: Changes) {
         for (key, object) in changes {
             match object {

@@ -1,7 +1,6 @@
 //! The endpoints of a host with their rules, and its failsafe ports.
 
 use appliance_planner::as_command;
-use appliance_resources::nat::admission;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::{COMMENT, comment_text};
@@ -211,7 +210,7 @@ impl<'a> Listing<'a> {
             text: RuleText::of(&rule).to_string(),
             rule,
             // NAT still translates a connection that another rule allows first.
-            is_hidden: cause == Some(Cause::Hidden) && admission::source(policy).is_none(),
+            is_hidden: cause == Some(Cause::Hidden) && self.tracer.nat_source(policy).is_none(),
             is_bypassed: cause == Some(Cause::Bypassed),
             absent_interfaces,
             comment,

@@ -32,6 +32,7 @@ use std::sync::OnceLock;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::nat::admission;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::end_observation;
 use appliance_resources::rule_text::RuleText;
@@ -49,7 +50,7 @@ use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey};
 
 use self::ends::unknown_host;
 use self::notes::{dhcp_note, nat_notes, way_notes};
@@ -93,6 +94,11 @@ impl Tracer {
     fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
         changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
         Tracer::of(hosts, self.policy.with_changes(changes))
+    }
+
+    /// The key of the NatPolicy from which the policy with this key is derived. `None` for any other object.
+    pub fn nat_source(&self, policy: &ResourceKey) -> Option<ResourceKey> {
+        admission::source(self.objects().get(policy)?)
     }
 
     /// The same cluster, in which some hosts enforce objects of their own too.

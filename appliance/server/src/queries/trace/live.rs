@@ -107,7 +107,7 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
         let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
         let history = api.registry.history().clone();
         let found = parallel::calculate(move |may_continue| {
-            let mut authors = Authors::new(&history, &prepared.records, may_continue);
+            let mut authors = Authors::new(&history, &prepared, may_continue);
             origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
         });
         let found = found.await??;

@@ -198,7 +198,7 @@ fn answer(
         let names = Names::new(&prepared.tracer);
         answer.halves.iter_mut().for_each(|half| names.explain(half));
     }
-    Authors::new(history, &prepared.records, may_continue).add_to(&mut answer)?;
+    Authors::new(history, prepared, may_continue).add_to(&mut answer)?;
     if history.is_compacted(prepared.revision) {
         answer.notes.push(
             "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),
