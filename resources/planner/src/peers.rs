@@ -228,6 +228,7 @@ pub(crate) struct Resolved {
     /// The selectors for lists.
     pub(crate) lists: Vec<String>,
     pub(crate) hosts: Vec<String>,
+    /// The DNS names, sorted.
     pub(crate) domains: Vec<String>,
     /// The sets behind some of the `lists`.
     pub(crate) sites: Vec<SiteSet>,

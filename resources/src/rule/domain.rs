@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Upper limit for the names in one rule.
+/// Upper limit for the names in one rule of a policy. A command with more names writes several rules.
 pub const PATTERNS_MAX: usize = 256;
 
 /// The limits of DNS, in characters.

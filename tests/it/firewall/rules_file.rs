@@ -290,12 +290,10 @@ fn refusals_name_the_line_and_a_long_file_is_not_read_to_its_end() {
     let testbed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
     let node = &testbed.node;
     change(node, "never-block 198.51.100.0/24");
-    let names: Vec<String> = (0..257).map(|number| format!("h{number}.example.org")).collect();
 
     for (file, expected) in [
         ("block 192.0.2.1\n\nblock 198.51.100.7\n".to_owned(), ["line 3: ", "never blocked"]),
         ("block 192.0.2.1\nblock 172.17.0.0/24\n".to_owned(), ["line 2: ", "172.17.0.2"]),
-        (format!("allow 443 --out --from all --to {}\n", names.join(",")), ["line 1: ", "257 DNS names"]),
         ("'\n".repeat(800_000), ["line 50001: ", "more than 25000"]),
         (format!("block \\\n{}x", "192.0.2.1 \\\n".repeat(60_000)), ["line 1: ", "more than 50000 words"]),
     ] {

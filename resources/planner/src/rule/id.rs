@@ -4,6 +4,7 @@
 //! earlier tier of its own, which passes all other packets on, so it closes nothing else. The same is true for a
 //! forwarded Allow, in a later tier: in `default`, it would deny all other forwarded packets.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use appliance_resources::address::Family;
@@ -116,10 +117,12 @@ impl RuleId {
 
     /// The ends with the meanings that their names have in a stored policy.
     pub(crate) fn ends_in(&self, policy: &AnyResource) -> Result<Ends, PlanError> {
+        let domains: BTreeSet<&str> = policy.domains().map(String::as_str).collect();
+
         self.ends(&|name| {
             Ok(if uses_list(policy, list_name(name)) {
                 Meaning::List
-            } else if policy.domains().any(|domain| domain == name) {
+            } else if domains.contains(name) {
                 Meaning::Domain
             } else {
                 Meaning::Host

@@ -192,8 +192,12 @@ impl Rules {
             };
             plan.say(format!("From DNS: {}, {effect}", first_names(domains, NAMED_MAX)));
         }
-        for name in
-            self.common.other.names.iter().filter(|name| domain::is_name(name) && !domains.contains(name))
+        for name in self
+            .common
+            .other
+            .names
+            .iter()
+            .filter(|name| domain::is_name(name) && domains.binary_search(name).is_err())
         {
             if !hosts.contains(name) {
                 plan.say(format!("Not from DNS: {name} is a list of the cluster"));
@@ -248,14 +252,6 @@ impl Rules {
         if !ends.own.selectors.is_empty() && has_addresses {
             let flag = if self.common.direction == PolicyType::Ingress { "--to" } else { "--from" };
             return Err(format!("{flag} has hosts and addresses; use one command for each").into());
-        }
-        let names = ends.other.domains.len().max(ends.forwarded_to.domains.len());
-        if names > domain::PATTERNS_MAX {
-            return Err(format!(
-                "the rule has {names} DNS names, and the limit is {}; use a pattern such as *.example.org, or a second rule",
-                domain::PATTERNS_MAX
-            )
-            .into());
         }
         if let Some(list) = &self.list {
             list.replace(source, plan, Purpose::Rules)?;

@@ -40,10 +40,10 @@ pub(crate) fn plan(source: &dyn Source) -> Result<Plan, PlanError> {
 
 /// What a reader of the file would otherwise miss.
 fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
-    let names = state
-        .rules
-        .values()
-        .flat_map(|rule| rule.id.names().filter(|name| !rule.policy.domains().any(|domain| domain == *name)));
+    let names = state.rules.values().flat_map(|rule| {
+        let domains: BTreeSet<&String> = rule.policy.domains().collect();
+        rule.id.names().filter(move |name| !domains.contains(name))
+    });
     let is_known = |name: &str| state.nodes.contains(name) || state.lists.contains_key(list_name(name));
     let unknown: BTreeSet<&String> = names.filter(|name| !is_known(name)).collect();
     let unprotected = state.nodes.iter().filter(|node| !state.hosts.contains_key(*node));
