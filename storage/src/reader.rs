@@ -159,6 +159,11 @@ impl Reader {
         self.shared.watch_cache.has_few_changes(after, bytes_max)
     }
 
+    /// Counts the keys under a prefix, but not beyond `max`. It reads only the index.
+    pub fn count(&self, prefix: &Key, max: usize) -> usize {
+        self.shared.read().index.range(prefix).take(max).count()
+    }
+
     /// Lists the keys under a prefix with the sizes of their values. It reads only the index.
     pub fn sizes(&self, prefix: &Key) -> Vec<(Key, usize)> {
         let core = self.shared.read();

@@ -143,13 +143,29 @@ impl Api {
             ));
         }
         let written = [object];
-        let mut of_state =
-            warnings::after_write(reader, &self.for_warnings, &unstored, &written, &self.ssh_ports(call));
+        let mut of_state = self.warnings_of_state(call, &unstored, &written);
         if code == StatusCode::CREATED {
             of_state.extend(warnings::notes(written.iter()));
         }
         let response = response::answer(code, renderer.representation.format, body);
         Ok(response::warn_of_state(response::warn(response, &warnings), &of_state))
+    }
+
+    /// The warnings about the state after a write of objects. `unstored` has the changes of a dry run.
+    pub(crate) fn warnings_of_state(
+        &self,
+        call: &Call<'_>,
+        unstored: &[Op],
+        written: &[ResourceKey],
+    ) -> Vec<String> {
+        let reader = self.registry.reader();
+        let kept = &self.for_warnings;
+
+        let mut all = warnings::after_write(reader, kept, unstored, written, &self.ssh_ports(call));
+        if !call.asks_for_effects() {
+            all.extend(warnings::overridden_rules(reader, kept, unstored, written));
+        }
+        all
     }
 
     pub(crate) fn ssh_ports(&self, call: &Call<'_>) -> warnings::SshPorts<'_> {

@@ -234,6 +234,13 @@ impl<'a> Call<'a> {
         Ok(read)
     }
 
+    /// Whether the client asks for the effects of its writes in a request of its own, as `ctl` does since 0.5.0.
+    pub(crate) fn asks_for_effects(&self) -> bool {
+        let version = self.header(&USER_AGENT).and_then(|agent| agent.strip_prefix("appliance-ctl/"));
+
+        version.is_some_and(|version| !["0.1.0", "0.4.0"].contains(&version))
+    }
+
     /// Decodes the body. An empty one is `None`.
     pub(crate) fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
         if body.is_empty() {

@@ -158,6 +158,27 @@ fn kubectl_writes_and_explains() {
 }
 
 #[test]
+fn kubectl_warns_of_a_rule_that_another_policy_overrides() {
+    let testbed =
+        Testbed::enforcing(&format!("{BARE}{}", policy("first", "order: 1, ingress: [{action: Deny}]")));
+
+    for path in kubectls() {
+        for line in [
+            "create -f -",
+            "replace -f -",
+            "apply -f -",
+            "apply --server-side -f -",
+            r#"patch gnp web --type=merge -p {"spec":{"order":5}}"#,
+        ] {
+            let output = run(kubectl(&testbed, &path).args(line.split(' ')), POLICY);
+            let warning = "Warning: GlobalNetworkPolicy(web): spec.ingress[0] has no effect, because GlobalNetworkPolicy(first)";
+            assert!(output.code == 0 && output.err.contains(warning), "{line}: {output:#?}");
+        }
+        testbed.node.delete("gnp", "web");
+    }
+}
+
+#[test]
 fn endpoint_that_waits_for_its_finalizer_is_enforced() {
     let testbed = Testbed::enforcing(BARE);
     for path in kubectls() {

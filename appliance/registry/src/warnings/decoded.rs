@@ -10,7 +10,7 @@ use appliance_resources::Kind;
 use appliance_storage::{Key, Reader};
 use serde::de::DeserializeOwned;
 
-use super::labelled::Labelled;
+use super::labelled::Metadata;
 use crate::bans::records::has_owner;
 use crate::changed_keys::{Position, changed_keys};
 
@@ -19,23 +19,23 @@ pub(super) const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 
 /// The stored objects of some kinds, without bans. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Decoded(Arc<Mutex<BTreeMap<Kind, OfKind>>>);
+pub(crate) struct Decoded<T>(Arc<Mutex<BTreeMap<Kind, OfKind<T>>>>);
 
 #[derive(Default)]
-struct OfKind {
+struct OfKind<T> {
     /// All changes up to this position are included.
     position: Position,
     /// `None` for an object that is unread or unreadable.
-    objects: BTreeMap<Key, Option<Arc<Labelled>>>,
+    objects: BTreeMap<Key, Option<Arc<T>>>,
     unread: BTreeSet<Key>,
     /// The keys by the hash of a label and its value, which needs less memory than the two texts.
     by_label: BTreeSet<(u64, Key)>,
     hasher: RandomState,
 }
 
-impl Decoded {
+impl<T: AsRef<Metadata> + Default + DeserializeOwned> Decoded<T> {
     /// The readable objects of a kind in the order of their keys. `None` if there are more than `max`, or after an error of the store.
-    pub(super) fn all(&self, reader: &Reader, kind: Kind, max: usize) -> Option<Vec<(Key, Arc<Labelled>)>> {
+    pub(super) fn all(&self, reader: &Reader, kind: Kind, max: usize) -> Option<Vec<(Key, Arc<T>)>> {
         self.with_current(reader, kind, max, |known| {
             known.objects.iter().filter_map(|(key, object)| Some((key.clone(), object.clone()?))).collect()
         })
@@ -48,9 +48,9 @@ impl Decoded {
         kind: Kind,
         max: usize,
         label: (&str, &str),
-        test: impl Fn(&Key, &Arc<Labelled>) -> bool,
+        test: impl Fn(&Key, &Arc<T>) -> bool,
     ) -> bool {
-        let search = |known: &OfKind| {
+        let search = |known: &OfKind<T>| {
             let hash = known.hasher.hash_one(label);
             let mut entries =
                 known.by_label.range((hash, Key::from(""))..).take_while(|(other, _)| *other == hash);
@@ -63,13 +63,13 @@ impl Decoded {
         self.with_current(reader, kind, max, search).unwrap_or(false)
     }
 
-    fn with_current<T>(
+    fn with_current<R>(
         &self,
         reader: &Reader,
         kind: Kind,
         max: usize,
-        read: impl FnOnce(&OfKind) -> T,
-    ) -> Option<T> {
+        read: impl FnOnce(&OfKind<T>) -> R,
+    ) -> Option<R> {
         // An update that has panicked has not changed the position, so it is repeated.
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kinds.entry(kind).or_default();
@@ -84,7 +84,7 @@ impl Decoded {
     }
 }
 
-impl OfKind {
+impl<T: AsRef<Metadata> + DeserializeOwned> OfKind<T> {
     fn note_changes(&mut self, reader: &Reader, kind: Kind) {
         let (position, keys) = changed_keys(reader, &[kind], self.position, self.objects.keys());
 
@@ -108,7 +108,7 @@ impl OfKind {
     /// `None` after an error of the store.
     fn read_unread(&mut self, reader: &Reader, kind: Kind) -> Option<()> {
         while let Some(key) = self.unread.first().cloned() {
-            let object = reader.get(&key).ok()?.and_then(|record| decode::<Labelled>(&record.value));
+            let object = reader.get(&key).ok()?.and_then(|record| decode::<T>(&record.value));
             if let Some(set) = &object
                 && SETS.contains(&kind)
             {
@@ -121,8 +121,8 @@ impl OfKind {
         Some(())
     }
 
-    fn index_entries(&self, key: &Key, object: &Labelled) -> Vec<(u64, Key)> {
-        let labels = object.metadata.labels.iter();
+    fn index_entries(&self, key: &Key, object: &T) -> Vec<(u64, Key)> {
+        let labels = object.as_ref().labels.iter();
 
         labels
             .map(|(label, value)| (self.hasher.hash_one((label.as_str(), value.as_str())), key.clone()))

@@ -39,6 +39,12 @@ pub(crate) struct Spec {
     nets: Vec<IgnoredAny>,
 }
 
+impl AsRef<Metadata> for Labelled {
+    fn as_ref(&self) -> &Metadata {
+        &self.metadata
+    }
+}
+
 impl Labelled {
     /// Whether this endpoint is a HostEndpoint. A WorkloadEndpoint has a namespace.
     pub(crate) fn is_host(&self) -> bool {

@@ -3,7 +3,6 @@
 //!
 //! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
 //! the objects in a transaction does not matter. Its files check one subject each; they only read.
-//! Whether a rule of another policy wins is a question for the evaluator ([`appliance_analysis::effects`]).
 
 mod decoded;
 pub(crate) mod endpoints;
@@ -11,6 +10,7 @@ pub(crate) mod felix_configuration;
 mod kept;
 mod labelled;
 pub(crate) mod objects;
+mod policy_order;
 mod relays;
 pub(crate) mod rules;
 pub(crate) mod selectors;
@@ -58,6 +58,22 @@ pub fn after_write(
     warnings.extend(selectors::check(&objects, &written, &matcher));
     warnings.extend(rules::check(&objects, &written, &matcher, &Comparer::default()));
     warnings
+}
+
+/// The warnings about rules that lose to another policy, where one of the two policies is `written`.
+///
+/// This compares only the text of the policies, which is fast enough for each write. `ctl` instead asks the evaluator once for all
+/// of its writes ([`appliance_analysis::effects`]).
+pub fn overridden_rules(
+    reader: &Reader,
+    kept: &Kept,
+    unstored: &[Op],
+    written: &[ResourceKey],
+) -> Vec<String> {
+    let objects = Objects::new(reader, unstored).with_decoded(&kept.labelled);
+    let written = Written(written.iter().collect());
+
+    policy_order::check(&objects, &kept.policies, &written, &Matcher::new(&objects), &Comparer::default())
 }
 
 /// The guard for trials refuses only writes that change something. This is the warning for the others.

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::decoded::{Decoded, SETS, decode};
 pub(crate) use super::labelled::Labelled;
+use super::labelled::Metadata;
 use crate::stored::prefix;
 
 /// A write does not wait until more objects of a kind are read. Then nothing is said about them.
@@ -19,7 +20,7 @@ pub(crate) struct Objects<'a> {
     reader: &'a Reader,
     /// The new values of a dry run; `None` for deleted objects.
     unstored: BTreeMap<&'a Key, Option<&'a [u8]>>,
-    labelled: Decoded,
+    labelled: Decoded<Labelled>,
 }
 
 impl<'a> Objects<'a> {
@@ -37,7 +38,7 @@ impl<'a> Objects<'a> {
     }
 
     /// The same with the objects that earlier writes have decoded.
-    pub(super) fn with_decoded(self, labelled: &Decoded) -> Objects<'a> {
+    pub(super) fn with_decoded(self, labelled: &Decoded<Labelled>) -> Objects<'a> {
         Objects { labelled: labelled.clone(), ..self }
     }
 
@@ -57,7 +58,29 @@ impl<'a> Objects<'a> {
 
     /// All objects of a kind, in the order of their names. `None` if there are more than `max`, or if they cannot be read.
     pub(super) fn labelled(&self, kind: Kind, max: usize) -> Option<Vec<Arc<Labelled>>> {
-        Some(self.with_unstored::<Labelled, _>(kind, self.labelled.all(self.reader, kind, max)?))
+        self.all_from(&self.labelled, kind, max)
+    }
+
+    /// The same for other fields of the objects.
+    pub(super) fn all_from<T: AsRef<Metadata> + Default + DeserializeOwned>(
+        &self,
+        decoded: &Decoded<T>,
+        kind: Kind,
+        max: usize,
+    ) -> Option<Vec<Arc<T>>> {
+        Some(self.with_unstored::<T, _>(kind, decoded.all(self.reader, kind, max)?))
+    }
+
+    /// The number of stored objects of a kind, but at most one more than `max`. It reads no object.
+    pub(super) fn count(&self, kind: Kind, max: usize) -> usize {
+        self.reader.count(&prefix(kind), max + 1)
+    }
+
+    /// The size of the objects of a kind: the stored ones, and those of a dry run. It reads no object.
+    pub(super) fn bytes(&self, kind: Kind) -> u64 {
+        let unstored = self.unstored_of(kind).filter_map(|(_, value)| value);
+
+        self.reader.bytes(&prefix(kind)) + unstored.map(|value| value.len() as u64).sum::<u64>()
     }
 
     /// Whether one of the stored network sets with this label passes a test. The other sets cost no time.

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::decoded::DECODED;
 use super::objects::Objects;
+use super::policy_order::POLICIES_MAX;
 use super::selectors::{self, Matcher};
-use super::{Kept, SshPorts, Written, after_write};
+use super::{Kept, SshPorts, Written, after_write, overridden_rules};
 use crate::options::DeleteOptions;
 use crate::testing::TestRegistry;
 use crate::write::Write;
@@ -101,4 +102,23 @@ async fn kept_objects_follow_changes_and_deletions() {
         .await
         .unwrap();
     assert!(lacks_source());
+}
+
+#[tokio::test]
+async fn comparison_of_policies_decodes_each_once_and_ends_at_its_limit() {
+    let node = TestRegistry::start().await;
+    let kept = Kept::default();
+    let decoded_for = async |number: usize| {
+        let key = ResourceKey::global(Kind::GlobalNetworkPolicy, format!("p{number}"));
+        node.put(key.kind.name(), &key.name, from_all(1_000 + number)).await;
+
+        DECODED.set(0);
+        overridden_rules(node.registry.reader(), &kept, &[], &[key]);
+        DECODED.get()
+    };
+
+    for number in 0..POLICIES_MAX {
+        assert_eq!(decoded_for(number).await, 1);
+    }
+    assert_eq!(decoded_for(POLICIES_MAX).await, 0);
 }

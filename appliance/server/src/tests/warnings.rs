@@ -249,3 +249,72 @@ async fn rules_that_no_packet_reaches_are_named() {
          selector matches none"
     );
 }
+
+#[tokio::test]
+async fn deny_that_is_late_only_because_of_its_name_is_reported_from_both_sides() {
+    let api = Harness::start_upgraded().await;
+    let allow = json!({"ingress": [to_port("Allow", json!(443), &[])]});
+    let mut deny = json!({"ingress": [{"action": "Deny", "source": {"nets": ["192.0.2.0/24"]}}]});
+    let expected = "GlobalNetworkPolicy(deny-attackers): spec.ingress[0] does not deny what GlobalNetworkPolicy(allow-web) \
+                    spec.ingress[0] allows, only because that name is sorted first; set spec.order";
+
+    assert_eq!(apply_policy(&api, "allow-web", allow.clone()).await, "");
+    assert_eq!(
+        apply_policy(&api, "deny-rest", json!({"ingress": [{"action": "Deny"}]})).await,
+        "",
+        "an exception"
+    );
+    assert_eq!(apply_policy(&api, "deny-attackers", deny.clone()).await, expected);
+    assert_eq!(apply_policy(&api, "allow-web", allow).await, expected);
+
+    deny["order"] = json!(1);
+    assert_eq!(apply_policy(&api, "deny-attackers", deny).await, "");
+}
+
+#[tokio::test]
+async fn each_verb_warns_of_a_rule_that_another_policy_overrides() {
+    for (kind, path, namespace) in [
+        ("GlobalNetworkPolicy", "globalnetworkpolicies", ""),
+        ("NetworkPolicy", "namespaces/shop/networkpolicies", "shop/"),
+    ] {
+        let api = Harness::start_upgraded().await;
+        api.post(path, object(kind, "z", json!({"order": 1, "ingress": [{"action": "Allow"}]}))).await;
+        let late = |order: u32| object(kind, "a", json!({"order": order, "ingress": [{"action": "Deny"}]}));
+        let expected = format!(
+            "{kind}({namespace}a): spec.ingress[0] has no effect, because {kind}({namespace}z) spec.ingress[0] decides all of its \
+             packets first"
+        );
+
+        // A newer `ctl` has this warning from the evaluator already.
+        for (client, expected) in [
+            ("kubectl/v1.20.2", &*expected),
+            ("appliance-ctl/0.4.0", &*expected),
+            ("appliance-ctl/0.5.0", ""),
+        ] {
+            let reply = api
+                .send("POST", &format!("{path}?dryRun=All"), &[("user-agent", client)], late(2).to_string())
+                .await;
+            assert_eq!(warnings(&reply), expected, "{client}");
+        }
+
+        let created = api.post(path, late(2)).await;
+        assert_eq!(warnings(&created), expected);
+
+        let path = format!("{path}/a");
+        let mut replacement = late(3);
+        replacement["metadata"]["resourceVersion"] = created.version().into();
+        assert_eq!(warnings(&api.put(&path, replacement).await), expected);
+        assert_eq!(warnings(&api.merge(&path, late(4)).await), expected);
+        assert_eq!(
+            warnings(&api.merge(&path, late(0)).await).matches("a): ").count(),
+            0,
+            "it comes first now"
+        );
+
+        let server_side = [("content-type", "application/apply-patch+yaml")];
+        let applied = api
+            .send("PATCH", &format!("{path}?fieldManager=m&force=true"), &server_side, late(5).to_string())
+            .await;
+        assert_eq!(warnings(&applied), expected);
+    }
+}

@@ -75,7 +75,7 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             let written: Vec<ResourceKey> = written.map(|change| change.key.clone()).collect();
             let (reader, kept) = (api.registry.reader(), &api.for_warnings);
             let mut warnings = warnings::unprotected::after_write(reader, kept, revision, &unstored);
-            warnings.extend(warnings::after_write(reader, kept, &unstored, &written, &api.ssh_ports(call)));
+            warnings.extend(api.warnings_of_state(call, &unstored, &written));
             warnings.extend(warnings::notes(written.iter()));
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
             let answer = json!({

@@ -56,14 +56,11 @@ impl Conflict {
         let is_exception = !has_all_packets && comparer.covers(&loser.conditions, &winner.conditions);
         let is_by_name = winner.spec.order == loser.spec.order;
         if (winner.action, loser.action) == (Action::Allow, Action::Deny) && is_by_name && !is_exception {
-            return Some(format!(
-                "{losing} does not deny what {winning} allows, only because that name is sorted first; set spec.order"
-            ));
+            return Some(loses_by_name(&losing, &winning));
         }
 
         let is_hidden = has_all_packets && winner.conditions.decides() && winner.applies_wherever(&loser);
-        is_hidden
-            .then(|| format!("{losing} has no effect, because {winning} decides all of its packets first"))
+        is_hidden.then(|| loses_all_packets(&losing, &winning))
     }
 
     /// `None` for a rule of a profile.
@@ -94,4 +91,16 @@ impl Side<'_> {
             && self.spec.service_account_selector == other.spec.service_account_selector
             && (self.spec.apply_on_forward || !other.spec.apply_on_forward)
     }
+}
+
+/// The warning for a Deny that comes after an Allow only because of the names of their policies.
+pub fn loses_by_name(losing: &str, winning: &str) -> String {
+    format!(
+        "{losing} does not deny what {winning} allows, only because that name is sorted first; set spec.order"
+    )
+}
+
+/// The warning for a rule that no packet reaches.
+pub fn loses_all_packets(losing: &str, winning: &str) -> String {
+    format!("{losing} has no effect, because {winning} decides all of its packets first")
 }

@@ -25,6 +25,7 @@ mod wording;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::rule::overlap::Comparer;
 
+pub use self::conflicts::{loses_all_packets, loses_by_name};
 use self::search::{States, find};
 pub use self::statement::Change;
 use self::statement::Statement;

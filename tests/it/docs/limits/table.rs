@@ -84,7 +84,7 @@ const SETS: &[Limit] = &[
 
 #[rustfmt::skip]
 const NAMES: &[Limit] = &[
-    limit("names in one rule", "resources/src/rule/domain.rs PATTERNS_MAX", Count, "use a pattern such as *.example.org, or a second rule")
+    limit("names in one rule in YAML; `allow` divides a longer list into several rules", "resources/src/rule/domain.rs PATTERNS_MAX", Count, "use a pattern such as *.example.org, or a second rule")
         .past(|count| {
             let domains = Vec::from_iter((0..count).map(|number| format!("h{number}.example")));
             apply(&[], &policy("p", json!({"egress": [{"action": "Allow", "destination": {"domains": domains}}]})))
@@ -140,7 +140,9 @@ const PROTECTION: &[Limit] = &[
     limit("SSH ports that a host finds", "dataplane/host/src/sockets/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
     limit("listening ports in `status`", "resources/analysis/src/exposure/inventory.rs SERVICES_MAX", Count, "the others are not shown"),
     limit("packets that `status` evaluates for one host", "resources/analysis/src/exposure/probe.rs PACKETS_MAX", Count, "the remaining ports count as open"),
-    limit("policies of one write in YAML that are compared with the others", "resources/analysis/src/effects/statement.rs WRITTEN_POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
+    limit("policies of one write in YAML that `ctl` compares with the others", "resources/analysis/src/effects/statement.rs WRITTEN_POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
+    limit("policies in the cluster that are compared at a write of another client, such as `kubectl`", "appliance/registry/src/warnings/policy_order.rs POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
+    limit("size of these policies, for each kind", "appliance/registry/src/warnings/policy_order.rs POLICY_BYTES_MAX", Bytes, "no warning says that a rule loses to another policy"),
     limit("rules of an endpoint in one direction whose effect `status` tries", "resources/analysis/src/exposure/ineffective.rs TRIED_RULES_MAX", Count, "the others are not marked"),
     limit("rules that `status` marks as without effect", "resources/analysis/src/exposure/ineffective.rs COMPARED_RULES_MAX", Count, "the others are not marked"),
     limit("interfaces in the forwarded paths of `status`", "resources/analysis/src/exposure/forwarding.rs INTERFACES_MAX", Count, "the others are not shown"),
