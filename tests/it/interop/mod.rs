@@ -4,6 +4,8 @@
 //! another release than the newest are ignored, because CI does not build it.
 
 mod clients;
+mod everyday;
+mod installation;
 mod kubectl;
 mod mixed_ctl;
 mod upgrade;

@@ -165,6 +165,40 @@ fn upgrade_from(old: &Path) {
     assert!(expected.len() > 50 && lost.is_empty(), "{lost:?} of {}", expected.len());
 }
 
+/// Version 0.5.0 would enforce only one of the two policies. Ignore this test in CI once that is an older release.
+#[test]
+fn policy_shares_its_name_with_a_derived_one_only_after_the_upgrade() {
+    let old = released("1cf198f1");
+    let options = Options { seed: seed(), enforce: true, binary: Some(old.clone()), ..Options::default() };
+    let mut cluster = Cluster::form_with(2, options);
+    cluster.wait_feature_level(13);
+    restart_as(&mut cluster, 0, &appliance());
+
+    let nat = |name: &str| {
+        format!(
+            "---\napiVersion: appliance/v1\nkind: NatPolicy\nmetadata: {{name: {name}}}\n\
+             spec: {{selector: all(), portForward: {{port: 80, toPort: 81}}}}\n"
+        )
+    };
+    let namesake = |name: &str| toggle("Deny").replace("toggle", &format!("appliance-nat-{name}"));
+    let apply = |cluster: &Cluster, text: &str| {
+        cluster.nodes[0].ctl_of(&old, &["apply", "--atomic", "-f", "-"], text)
+    };
+    let _ = apply(&cluster, &(namesake("a") + &nat("b"))).success();
+
+    let clashes = [nat("a"), namesake("b"), namesake("c") + &nat("c")];
+    for text in &clashes {
+        let refusal = apply(&cluster, text).failure();
+        assert!(refusal.contains("h2 (version 0.5.0)"), "{refusal}");
+    }
+
+    restart_as(&mut cluster, 1, &appliance());
+    cluster.wait_feature_level(feature_level::supported());
+    for text in &clashes {
+        let _ = apply(&cluster, text).success();
+    }
+}
+
 /// A certificate, a bearer token and a copy of an `admin.kubeconfig`, all of the old version.
 fn old_kubeconfigs(cluster: &Cluster, old: &Path) -> [String; 3] {
     let node = &cluster.nodes[1];

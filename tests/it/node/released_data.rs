@@ -25,6 +25,9 @@ use tempfile::TempDir;
 /// The stored policy opens this port for the outside host.
 const ALLOWED: u16 = 8056;
 
+/// In the releases with NAT, the second member forwards this port to its closed one.
+const FORWARDED: u16 = 8060;
+
 const MEMBERS: usize = 2;
 
 #[test]
@@ -172,6 +175,9 @@ impl Release {
             eventually_true(&format!("port {port} of {} to be open", name(number)), || {
                 self.reaches(number, port)
             });
+        }
+        if number == 1 && self.file("objects/natpolicies.json").exists() {
+            eventually_true("the port to be forwarded", || self.reaches(number, FORWARDED));
         }
         assert!(!self.reaches(number, CLOSED), "{} is open", name(number));
     }

@@ -1,0 +1,106 @@
+//! One host on which the node and `ctl` can have different versions.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use appliance_tests::api::Api;
+use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::eventually::eventually;
+use appliance_tests::netns::{Host, Lan};
+use appliance_tests::node::Node;
+use appliance_tests::packets::{self, Listeners};
+use appliance_tests::sets;
+use serde_json::{Value, json};
+
+/// The kinds that the commands write.
+const KINDS: [&str; 7] = [
+    "hostendpoints",
+    "globalnetworkpolicies",
+    "globalnetworksets",
+    "tiers",
+    "felixconfigurations",
+    "nodes",
+    "natpolicies",
+];
+
+/// The commands open and close this port for the client 172.17.0.9.
+pub(super) const PORT: u16 = 8055;
+
+/// A host with a node and a `ctl`, and a client in its network.
+pub(super) struct Installation {
+    pub(super) node: Node,
+    ctl: PathBuf,
+    host: Host,
+    client: Host,
+    _listeners: Listeners,
+    _lan: Lan,
+}
+
+impl Installation {
+    pub(super) fn start(ctl: &Path, node_binary: &Path) -> Installation {
+        let lan = Lan::new();
+        let (host, client) = (lan.host(2), lan.host(9));
+        let listeners = Listeners::new(&host.namespace, &[PORT]);
+        let mut node = Node::prepare(&host, "h1", &["--advertise-address", &host.ipv4.to_string()]);
+        node.set_binary(node_binary);
+        node.run();
+        Installation { node, ctl: ctl.to_owned(), host, client, _listeners: listeners, _lan: lan }
+    }
+
+    /// Whether the client can connect to this port.
+    pub(super) fn accepts(&self, port: u16) -> bool {
+        packets::tcp(&self.client.namespace, IpAddr::V4(self.host.ipv4), port)
+    }
+
+    /// Deletes the counters and the connections in the kernel, as a reboot does.
+    pub(super) fn forget_traffic(&self) {
+        assert_eq!(self.host.namespace.shell("nft flush ruleset"), "");
+        let _ = run(self.host.namespace.command("conntrack").arg("--flush"), "").success();
+    }
+
+    /// Repeats a command that reads until it prints this text, and returns its output.
+    pub(super) fn wait_output(&self, line: &str, expected: &str) -> String {
+        eventually(
+            &format!("`{line}` to print {expected:?}"),
+            || self.ctl(line, ""),
+            |output| output.out.contains(expected),
+        )
+        .out
+    }
+
+    pub(super) fn succeeds(&self, line: &str, input: &str, expected: &str) {
+        eprintln!("{} ctl {line}", self.ctl.display());
+        let printed = self.ctl(line, input).success();
+        assert!(printed.contains(expected), "`{line}` did not print {expected:?}: {printed}");
+    }
+
+    pub(super) fn ctl(&self, line: &str, input: &str) -> CommandOutput {
+        let mut command = self.host.namespace.command(&self.ctl.display().to_string());
+        command.arg("ctl").arg("--socket").arg(self.node.socket()).args(line.split(' '));
+        run(command.env_remove("SSH_CONNECTION"), input)
+    }
+
+    /// The stored objects by kind and name, without the ids, times and revisions that differ between two clusters.
+    pub(super) fn objects(&self) -> BTreeMap<String, Value> {
+        let mut objects = BTreeMap::new();
+        for kind in KINDS {
+            for object in self.list(kind)["items"].as_array().expect("a list") {
+                let metadata = &object["metadata"];
+                let content = json!({"labels": metadata["labels"], "annotations": metadata["annotations"], "spec": object["spec"]});
+                objects.insert(format!("{kind}/{}", metadata["name"].as_str().expect("a name")), content);
+            }
+        }
+        objects
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        sets::revision(&self.list("globalnetworksets"))
+    }
+
+    fn list(&self, kind: &str) -> Value {
+        let group = if kind == "natpolicies" { "appliance/v1" } else { "projectcalico.org/v3" };
+        let path = format!("/apis/{group}/{kind}");
+        Api::new(self.node.socket()).ask("GET", &path, None).expect("a response").body
+    }
+}
