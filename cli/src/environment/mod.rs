@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
+use std::time::Duration;
 
 use appliance_host::sockets::ssh;
 use appliance_resources::text;
@@ -35,6 +36,8 @@ pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
 const SECRET_BYTES_MAX: u64 = 64 * 1_024;
 
 const CTRL_C: u8 = 3;
+
+const CONTEXT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The variables that name a node.
 pub(crate) fn variables() -> EnvironmentVariables {
@@ -60,6 +63,8 @@ pub(crate) struct Environment {
     pub(crate) offline: Offline,
     /// The time at which the command started.
     pub(crate) now: time::OffsetDateTime,
+    /// Time limit for what a view only adds to its result, such as the count of denied packets.
+    pub(crate) context_timeout: Duration,
     /// Standard input is a terminal, so the command can ask questions.
     pub(crate) interactive: bool,
     /// Discards what the operator has typed so far.
@@ -105,6 +110,7 @@ impl Environment {
             commit,
             offline,
             now: time::OffsetDateTime::now_utc(),
+            context_timeout: CONTEXT_TIMEOUT,
             interactive: io::stdin().is_terminal(),
             // This fails if standard input is not a terminal, and then nothing was typed.
             discard_typed: || _ = tcflush(io::stdin(), QueueSelector::IFlush),
@@ -143,6 +149,8 @@ impl Environment {
             commit: "unknown",
             offline,
             now,
+            // A slow machine must print the same text.
+            context_timeout: Duration::MAX,
             interactive: false,
             discard_typed: || (),
             ssh_connection: || None,

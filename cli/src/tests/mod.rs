@@ -1,6 +1,6 @@
 //! Tests of whole commands: command line in, exit code and output out.
 //!
-//! Each test starts an empty node from `fake_api`.
+//! Each test starts an empty node from `fake_api`, except for those in `views`, which replay the responses of a real node.
 
 mod cluster;
 mod describe;
@@ -13,6 +13,7 @@ mod published_examples;
 mod several_servers;
 mod tls;
 mod trial;
+mod views;
 mod write;
 
 use clap::Parser;

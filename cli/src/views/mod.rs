@@ -5,8 +5,8 @@
 //!
 //! Nothing here prints, or asks a node. Each view gets the same rows as its counterpart in `output`.
 //!
-//! A new everyday command needs a view here, a step in `tests/it/terminal/first_hour.rs`, and a step in
-//! `tests/bench/src/programs/scaling.rs`, which runs it at two sizes.
+//! A new everyday command needs a view here, a line in `cli/testdata/views/situations.sh`, a step in `tests/it/terminal/first_hour.rs`,
+//! and a step in `tests/bench/src/programs/scaling.rs`, which runs it at two sizes.
 
 pub(crate) mod change;
 pub(crate) mod flows;

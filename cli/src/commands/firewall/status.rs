@@ -1,7 +1,5 @@
 //! `status`: asks a node what the hosts expose. `views` has the text for people, and `output::status` that for a pipe.
 
-use std::time::Duration;
-
 use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
 use appliance_analysis::traffic::{Direction, Filter, Outcome, TrafficStatus};
 use appliance_host::sockets::listeners;
@@ -18,9 +16,6 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 use crate::views::status::Context;
 use crate::{fleet, output, views};
-
-/// Time limit for what a view only adds to the ports, such as the count of denied packets.
-const CONTEXT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
@@ -54,7 +49,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         (_, None, Some(host)) => env.console.out(&output::status::of_one_host(&status, host, now, limit)),
         (_, None, None) => env.console.out(&output::status::of_all_hosts(&status, now, limit)),
         (_, Some(screen), Some(host)) => {
-            let context = timeout(CONTEXT_TIMEOUT, context(&client, host)).await.unwrap_or_default();
+            let context = timeout(env.context_timeout, context(&client, host)).await.unwrap_or_default();
             env.console.show(views::status::of_one_host(screen, &status, host, &context, now, is_wide));
         }
         (_, Some(screen), None) => {
