@@ -3,17 +3,15 @@
 //! A comment before a block is invisible for readers of the page:
 //!
 //! * `<!-- test: skip, REASON -->`: the block cannot run in a test.
-//! * `<!-- test: numbers differ -->`: words with digits in the output may have other digits, for example times and ids.
+//! * `<!-- test: variable: change {number}; {trial} -->`: these parts of the output differ between two runs, and all others must be equal.
+//!   `terminal/comparison.rs` lists the fields. Mark every revision, age, countdown and count of packets, because a slow machine changes them.
 //!
 //! A whole block inside a comment runs too. It prepares what the reader need not see, such as traffic or a wait.
 
-use crate::terminal::screen::stable_words;
+use crate::terminal::comparison::Marks;
 
 const SKIP: &str = "<!-- test: skip, ";
-const NUMBERS_DIFFER: &str = "<!-- test: numbers differ -->";
-
-/// Stands for omitted lines if it is alone in its line, otherwise for omitted text.
-const OMITTED: char = '…';
+const VARIABLE: &str = "<!-- test: variable: ";
 
 /// A fenced block of a page.
 #[derive(Debug, PartialEq, Eq)]
@@ -86,14 +84,11 @@ impl Block {
 
     /// Whether a command has printed what the page shows.
     pub(super) fn accepts(&self, step: &Step, printed: &str) -> bool {
-        let normal = |line: &str| match self.comment == NUMBERS_DIFFER {
-            true => without_numbers(line),
-            false => line.trim_end().to_owned(),
-        };
-        let shown: Vec<String> = trimmed(step.output.iter().map(|line| normal(line)).collect());
-        let printed: Vec<String> = trimmed(printed.lines().map(normal).collect());
+        self.marks().accept(&step.output.join("\n"), printed)
+    }
 
-        same_lines(&shown, &printed) || (step.has_terminal() && same_line(&stable(&shown), &stable(&printed)))
+    pub(super) fn marks(&self) -> Marks {
+        Marks::parse(self.comment.strip_prefix(VARIABLE).unwrap_or_default().trim_end_matches("-->"))
     }
 }
 
@@ -152,49 +147,6 @@ fn prompt(line: &str) -> Option<(&str, &str)> {
     rest.get(1..)?.strip_prefix(' ').filter(|_| is_name).map(|command| (host, command))
 }
 
-/// The lines without empty ones at the beginning and at the end.
-fn trimmed(mut lines: Vec<String>) -> Vec<String> {
-    while lines.last().is_some_and(String::is_empty) {
-        lines.pop();
-    }
-    let first = lines.iter().position(|line| !line.is_empty()).unwrap_or(0);
-    lines.split_off(first)
-}
-
-/// The words of a line, with `0` for each word that has a digit.
-fn without_numbers(line: &str) -> String {
-    let words = line.split_whitespace();
-    let words = words.map(|word| if word.contains(|c: char| c.is_ascii_digit()) { "0" } else { word });
-    words.collect::<Vec<_>>().join(" ")
-}
-
-/// A view in one line and without its times, counts and ids, which also decide about the widths of its columns.
-fn stable(lines: &[String]) -> String {
-    let words = stable_words(&lines.join(" ")).join(" ");
-
-    // A client that retries sends one packet or several while a command runs, so the plural differs with the count.
-    words.replace("packets", "packet").replace(" …", "…").replace("… ", "…")
-}
-
-fn same_lines(shown: &[String], printed: &[String]) -> bool {
-    match shown.split_first() {
-        None => printed.is_empty(),
-        Some((line, rest)) if line.trim() == "…" => {
-            (0..=printed.len()).any(|omitted| same_lines(rest, &printed[omitted..]))
-        }
-        Some((line, rest)) => printed
-            .split_first()
-            .is_some_and(|(first, others)| same_line(line, first) && same_lines(rest, others)),
-    }
-}
-
-fn same_line(shown: &str, printed: &str) -> bool {
-    let Some((start, rest)) = shown.split_once(OMITTED) else { return shown == printed };
-    let Some(printed) = printed.strip_prefix(start) else { return false };
-    let mut ends = (0..=printed.len()).filter(|end| printed.is_char_boundary(*end));
-    ends.any(|end| same_line(rest, &printed[end..]))
-}
-
 /// The block of a page that must have exactly one.
 fn only_block(page: &str) -> Block {
     let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
@@ -204,7 +156,7 @@ fn only_block(page: &str) -> Block {
 #[test]
 fn commands_are_separated_from_their_output() {
     let page = "
-<!-- test: numbers differ -->
+<!-- test: variable: took {duration} -->
 ```console
 host1# cat <<EOF
 # no prompt
@@ -233,36 +185,10 @@ b'
 }
 
 #[test]
-fn view_may_differ_only_in_times_counts_and_ids() {
-    let page = "```console\n# appliance drops\n12  5 s ago  5432/tcp  denied\n```";
-    let block = only_block(page);
-    let step = &block.steps()[0];
+fn marks_apply_only_to_the_next_block() {
+    let example = "```console\n# appliance trial confirm\nKept as change 19.\n```\n";
+    let page = format!("{VARIABLE}change {{number}} -->\n{example}{example}");
+    let accepts = |block: &Block| block.accepts(&block.steps()[0], "Kept as change 20.");
 
-    assert!(block.accepts(step, "3  now  5432/tcp  denied"));
-    assert!(!block.accepts(step, "3  now  5433/tcp  denied"));
-    assert!(!block.accepts(step, "3  now  5432/tcp"));
-}
-
-#[test]
-fn view_may_count_one_packet_or_several() {
-    let page = "```console\n# appliance trace --live\nmy-host: 1 packet in eth0: denied\n```";
-    let block = only_block(page);
-    let step = &block.steps()[0];
-
-    assert!(block.accepts(step, "my-host: 2 packets in eth0: denied"));
-    assert!(!block.accepts(step, "my-host: 2 packets in eth0: allowed"));
-    assert!(!block.accepts(step, "my-host: no packets in eth0: denied"));
-}
-
-#[test]
-fn dots_stand_for_omitted_text() {
-    let check = |shown: &[&str], printed: &[&str]| {
-        let owned = |lines: &[&str]| lines.iter().map(ToString::to_string).collect::<Vec<_>>();
-        same_lines(&owned(shown), &owned(printed))
-    };
-    assert!(check(&["a", "…", "d"], &["a", "b", "c", "d"]));
-    assert!(check(&["a", "…"], &["a"]));
-    assert!(!check(&["a", "…", "d"], &["a", "b"]));
-    assert!(check(&["took … ms"], &["took 17 ms"]));
-    assert!(!check(&["took … ms"], &["took 17 s"]));
+    assert_eq!(Vec::from_iter(blocks(&page).iter().map(accepts)), [true, false]);
 }

@@ -1,8 +1,7 @@
 //! Runs the examples of the documentation on real hosts, and compares their output with the page.
 //!
 //! Each page has its own network. A host gets a node before its first command as root, unless this command is `appliance run`.
-//! With `APPLIANCE_PAGE=trials`, only the pages with that text in their path run. `UPDATE_EXPECT=1` replaces each output that
-//! differs by the real one. Read the difference before you commit.
+//! `UPDATE_EXPECT=1` replaces each output that differs by the real one. Read the difference before you commit.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,36 +57,120 @@ const WAITS: &str = "Press Enter to revert now.";
 /// How long a command that only reads is repeated before its output replaces that of the page.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The pause before such a command is repeated, which leaves the CPU to the nodes.
+const READ_PAUSE: Duration = Duration::from_millis(200);
+
 /// The beginning of each join token.
 const TOKEN: &str = "at1.";
 
 /// Blocks that cannot run here must stay few.
 const SKIPPED_MAX: usize = 9;
 
+/// Defines a test for each page, so that the pages run side by side and a failure names its page.
+macro_rules! page_tests {
+    ($($test:ident: $path:literal,)*) => {
+        const TESTED_PAGES: &[&str] = &[$($path),*];
+
+        $(#[test]
+        fn $test() {
+            check_page($path);
+        })*
+    };
+}
+
+page_tests! {
+    readme: "README.md",
+    cluster_clusters: "docs/cluster/clusters.md",
+    cluster_edge: "docs/cluster/edge.md",
+    cluster_monitoring: "docs/cluster/monitoring.md",
+    everyday_allow_and_block: "docs/everyday/allow-and-block.md",
+    everyday_bans: "docs/everyday/bans.md",
+    everyday_emergency: "docs/everyday/emergency.md",
+    everyday_forwarded_traffic: "docs/everyday/forwarded-traffic.md",
+    everyday_history: "docs/everyday/history.md",
+    everyday_impact: "docs/everyday/impact.md",
+    everyday_lists: "docs/everyday/lists.md",
+    everyday_names: "docs/everyday/names.md",
+    everyday_nat: "docs/everyday/nat.md",
+    everyday_status: "docs/everyday/status.md",
+    everyday_terminal: "docs/everyday/terminal.md",
+    everyday_trace: "docs/everyday/trace.md",
+    everyday_traffic: "docs/everyday/traffic.md",
+    everyday_trials: "docs/everyday/trials.md",
+    everyday_troubleshooting: "docs/everyday/troubleshooting.md",
+    recipes_database: "docs/recipes/database.md",
+    recipes_device_behind_nat: "docs/recipes/device-behind-nat.md",
+    recipes_file_server: "docs/recipes/file-server.md",
+    recipes_hypervisor: "docs/recipes/hypervisor.md",
+    recipes_ssh_through_vpn: "docs/recipes/ssh-through-vpn.md",
+    recipes_web_server: "docs/recipes/web-server.md",
+    recipes_wireguard_server: "docs/recipes/wireguard-server.md",
+    details_allow_and_block: "docs/reference/details/allow-and-block.md",
+    details_clusters: "docs/reference/details/clusters.md",
+    details_forwarded_traffic: "docs/reference/details/forwarded-traffic.md",
+    details_history: "docs/reference/details/history.md",
+    details_impact: "docs/reference/details/impact.md",
+    details_installation: "docs/reference/details/installation.md",
+    details_other_firewalls: "docs/reference/details/other-firewalls.md",
+    details_policy_tests: "docs/reference/details/policy-tests.md",
+    details_settings: "docs/reference/details/settings.md",
+    details_status: "docs/reference/details/status.md",
+    details_trace: "docs/reference/details/trace.md",
+    details_traffic: "docs/reference/details/traffic.md",
+    details_trials: "docs/reference/details/trials.md",
+    start_first_host: "docs/start/first-host.md",
+    start_installation: "docs/start/installation.md",
+    start_other_firewalls: "docs/start/other-firewalls.md",
+    team_audit: "docs/team/audit.md",
+    team_policy_tests: "docs/team/policy-tests.md",
+    team_rules_file: "docs/team/rules-file.md",
+    team_security: "docs/team/security.md",
+    yaml_api: "docs/yaml/api.md",
+    yaml_calico: "docs/yaml/calico.md",
+    yaml_concepts: "docs/yaml/concepts.md",
+    yaml_containers: "docs/yaml/containers.md",
+    yaml_manifests: "docs/yaml/manifests.md",
+    yaml_protect_a_host: "docs/yaml/protect-a-host.md",
+}
+
+fn check_page(path: &str) {
+    let page = pages().into_iter().find(|page| page.path.as_os_str() == path).expect("the page exists");
+
+    if let Err(difference) = Network::default().play(&page) {
+        panic!("{difference}");
+    }
+}
+
 #[test]
-fn commands_print_what_the_pages_show() {
+fn each_page_with_commands_has_a_test_and_few_commands_are_skipped() {
     let pages = pages();
     let blocks: Vec<Block> = pages.iter().flat_map(|page| blocks(&page.text)).collect();
     let commands = blocks.iter().filter(|block| block.language == "console");
     let (skipped, run): (Vec<&Block>, Vec<&Block>) = commands.partition(|block| block.is_skipped());
     assert!(skipped.len() <= SKIPPED_MAX && run.len() > 30, "{} skipped, {} run", skipped.len(), run.len());
 
-    let wanted = std::env::var("APPLIANCE_PAGE").unwrap_or_default();
-    let pages: Vec<&Page> =
-        pages.iter().filter(|page| page.path.to_string_lossy().contains(&wanted)).collect();
-    assert!(!pages.is_empty(), "no page has {wanted:?} in its path");
-    let failures: Vec<String> = thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for page in &pages {
-            // With a name, the thread counts as a test of its own, which waits for room for its nodes.
-            let thread = thread::Builder::new().name(page.path.display().to_string());
-            threads.push(thread.spawn_scoped(scope, || Network::default().play(page)).expect("a thread"));
-        }
+    for page in &pages {
+        let has_commands = super::console::blocks(&page.text).iter().any(|block| block.language == "console");
+        let is_tested = TESTED_PAGES.iter().any(|path| page.path.as_os_str() == *path);
+        assert!(is_tested || !has_commands, "add {} to page_tests!", page.path.display());
+    }
+}
 
-        let panicked = |_| Err("the example before this line caused a panic".to_owned());
-        threads.into_iter().filter_map(|thread| thread.join().unwrap_or_else(panicked).err()).collect()
-    });
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+#[test]
+fn manifests_on_pages_without_commands_are_valid() {
+    for page in pages().iter().filter(|page| !page.text.contains("```console")) {
+        assert_eq!(Network::default().play(page), Ok(()));
+    }
+}
+
+#[test]
+fn each_mark_quotes_a_part_of_its_example() {
+    for page in pages() {
+        for block in blocks(&page.text) {
+            let example = block.text.join("\n");
+            assert_eq!(block.marks().unused(&example), None, "{}:{}", page.path.display(), block.line);
+        }
+    }
 }
 
 #[test]
@@ -266,6 +349,7 @@ fn run_until_accepted(machine: &mut Machine, block: &Block, step: &Step, command
         if !only_reads || is_accepted(block, step, &printed) || start.elapsed() > timeout {
             return printed;
         }
+        thread::sleep(READ_PAUSE);
     }
 }
 

@@ -8,7 +8,6 @@ use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
-use appliance_tests::node_limit::Reservation;
 use appliance_tests::node_timing::{HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use appliance_tests::prerequisites;
 use appliance_tests::process::kill_tree;
@@ -23,8 +22,8 @@ pub(super) const QUESTION: &str = "[y/N] ";
 /// The beginning of the line after the output of each command. The exit code follows.
 const END: &str = "---- end of the output:";
 
-/// The time limit for all commands of a machine, in seconds.
-const TIME_LIMIT: &str = "240";
+/// The time limit for all commands of a machine, in seconds. It only ends a page that hangs.
+const TIME_LIMIT: &str = "600";
 
 /// What a command has printed, and its exit code.
 #[derive(Debug)]
@@ -41,7 +40,6 @@ pub(super) struct Machine {
     directory: TempDir,
     pub(super) has_node: bool,
     pub(super) has_ssh: bool,
-    _room: Reservation,
 }
 
 impl Machine {
@@ -59,8 +57,6 @@ impl Machine {
 
     /// Starts a shell and a web server on a host.
     pub(super) fn start(host: Host, name: &str) -> Machine {
-        let room = Reservation::wait_for(1);
-
         let mut command = host.namespace.command("timeout");
         command.env(HEARTBEAT_VARIABLE, SLOW_HEARTBEAT);
         command.args([TIME_LIMIT, "unshare", "--uts", "bash", "--noprofile", "--norc"]);
@@ -68,8 +64,7 @@ impl Machine {
         let input = shell.stdin.take().expect("a piped standard input");
         let output = BufReader::new(shell.stdout.take().expect("a piped standard output"));
         let directory = TempDir::new().expect("a temporary directory");
-        let mut machine =
-            Machine { host, shell, input, output, directory, has_node: false, has_ssh: false, _room: room };
+        let mut machine = Machine { host, shell, input, output, directory, has_node: false, has_ssh: false };
         machine.set_up(name);
         machine
     }
@@ -148,7 +143,8 @@ impl Machine {
              echo root::1:::::: >/run/shadow && mount --bind /run/shadow /etc/shadow &&
              echo \"export PATH=$PATH LC_ALL=C.UTF-8 NO_COLOR=1\" >~/.bashrc &&
              dropbearkey -t ed25519 -f /run/host_key &&
-             { dropbear -F -B -r /run/host_key -P /run/dropbear.pid >/dev/null 2>&1 & }",
+             { dropbear -F -B -r /run/host_key -P /run/dropbear.pid >/dev/null 2>&1 & } &&
+             until ss -Hltn sport 22 | grep -q .; do sleep 0.1; done",
         );
         assert_eq!(started.code, 0, "cannot start the SSH server: {started:?}");
         self.has_ssh = true;

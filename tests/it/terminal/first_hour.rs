@@ -11,13 +11,10 @@ use appliance_tests::node::Node;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::tree::root;
 
-use super::screen::stable_words;
-use super::{Shown, Terminal};
+use super::Terminal;
+use super::transcript::Transcript;
 
 const STORED: &str = "tests/it/terminal/first_hour.txt";
-
-/// What begins each command in that file.
-const PROMPT: &str = "\n\n$ ";
 
 const IPTABLES_RULES: &str = "*filter
 :INPUT DROP [0:0]
@@ -29,10 +26,6 @@ const IPTABLES_RULES: &str = "*filter
 COMMIT
 ";
 
-/// The commands so far, each with its output.
-#[derive(Default)]
-struct Transcript(Vec<String>);
-
 #[test]
 fn first_hour_is_in_the_words_of_the_user() {
     let lan = Lan::new();
@@ -43,12 +36,12 @@ fn first_hour_is_in_the_words_of_the_user() {
     let db_node = Node::start_with(&db_host, "db1", &["--advertise-address", "172.17.0.3"]);
     let web = Terminal::new(&web_host, &web_node);
     let db = Terminal::new(&db_host, &db_node);
-    let mut hour = Transcript::default();
+    let mut hour = Transcript::open(root().join(STORED));
 
     // One host, over SSH.
     hour.run(&web, "appliance --help", 0);
     hour.run(&web, "appliance allow -h", 0);
-    hour.run(&web, "appliance status", 0);
+    hour.wait_for(&web, "appliance status");
     let session = packets::open(&client.namespace, IpAddr::V4(web_host.ipv4), 22).expect("an SSH connection");
     let over_ssh = Terminal::new(&web_host, &web_node).in_session(&session);
     let dialogue = [("Continue? [y/N] ", "y\n"), ("Press Enter to revert now. ", "\n")];
@@ -68,7 +61,7 @@ fn first_hour_is_in_the_words_of_the_user() {
     let token = hour.run(&web, "appliance token create", 0);
     let join = token.lines().find(|line| line.contains("at1.")).expect("a command");
     hour.add("appliance join 172.17.0.2:6443 --token TOKEN", &db.run(join), 0);
-    hour.run(&web, "appliance status --all", 0);
+    hour.wait_for(&web, "appliance status --all");
     hour.run(&web, "appliance label web1 role=web env=prod", 0);
     hour.run(&db, "appliance protect --ssh-port 22 --label role=db --yes --wait", 0);
     hour.run(&db, "appliance allow postgresql --from role=web --to role=db --comment 'shop orders' --reason 'ticket 88'", 0);
@@ -80,11 +73,11 @@ fn first_hour_is_in_the_words_of_the_user() {
     assert!(packets::tcp(&web_host.namespace, IpAddr::V4(db_host.ipv4), 5432));
     assert!(!packets::udp(&client.namespace, IpAddr::V4(db_host.ipv4), 5432));
     eventually("the denied packet", || db.run("appliance drops").text(), |text| text.contains("172.17.0.9"));
-    hour.run(&db, "appliance status", 0);
-    hour.run(&db, "appliance status --all", 0);
+    hour.wait_for(&db, "appliance status");
+    hour.wait_for(&db, "appliance status --all");
     hour.run(&db, "appliance status 203.0.113.7", 0);
-    hour.run(&db, "appliance drops", 0);
-    hour.run(&db, "appliance flows --port 5432", 0);
+    hour.wait_for(&db, "appliance drops");
+    hour.wait_for(&db, "appliance flows --port 5432");
     hour.run(&db, "appliance trace 172.17.0.9 db1:postgresql", 1);
     hour.run(&db, "appliance trace role=web db1:5432", 0);
     hour.run(&db, "appliance trace 203.0.113.7 db1:22", 1);
@@ -92,77 +85,19 @@ fn first_hour_is_in_the_words_of_the_user() {
     // Changes are tried, reviewed and taken back.
     hour.run(&db, "appliance deny 5432/tcp --impact", 0);
     hour.run(&db, "appliance deny 8080/tcp --confirm 10m --detach", 0);
-    hour.run(&db, "appliance trial status", 0);
+    hour.wait_for(&db, "appliance trial status");
     hour.run(&db, "appliance trial confirm --at-console", 0);
     hour.run(&db, "appliance allow 8080/tcp --from web1", 0);
     hour.run(&db, "appliance undo --now", 0);
     hour.run(&db, "appliance deny 8080/tcp --to db1 --remove --wait", 0);
     hour.run(&db, "appliance history", 0);
-    hour.run(&db, "appliance report db1", 0);
-    hour.run(&db, "appliance suggest", 0);
+    hour.wait_for(&db, "appliance report db1");
+    hour.wait_for(&db, "appliance suggest");
 
     let rules = db_node.data_dir().with_file_name("rules.v4");
     fs::write(&rules, IPTABLES_RULES).expect("write the rules");
     let import = db.run(&format!("appliance import -f {} --ssh-port 22 --dry-run", rules.display()));
     hour.add("appliance import -f rules.v4 --dry-run", &import, 0);
 
-    hour.compare();
-}
-
-impl Transcript {
-    #[track_caller]
-    fn run(&mut self, terminal: &Terminal<'_>, line: &str, code: i32) -> String {
-        let shown = terminal.run(line);
-        self.add(line, &shown, code);
-        shown.text()
-    }
-
-    #[track_caller]
-    fn add(&mut self, line: &str, shown: &Shown, code: i32) {
-        assert_eq!(shown.code, code, "{line}: {}", shown.text());
-        shown.assert_readable(80);
-
-        // This process has the listening sockets, and its name has the hash of the build.
-        let name = fs::read_to_string("/proc/self/comm").expect("the name of this process");
-        let program = format!("{:width$}", "echo-server-app", width = name.trim().len());
-        let text = shown.text().replace(name.trim(), &program);
-
-        let without_token = |line: &str| {
-            line.split_once("at1.").map_or(line.to_owned(), |(start, _)| format!("{start}TOKEN"))
-        };
-        self.0.push(format!(
-            "{line}\n{}",
-            Vec::from_iter(text.trim_end().lines().map(without_token)).join("\n")
-        ));
-    }
-
-    fn compare(&self) {
-        let path = root().join(STORED);
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            fs::write(
-                &path,
-                format!("The first hour at a terminal of 80 columns.{PROMPT}{}\n", self.0.join(PROMPT)),
-            )
-            .expect("write the copy");
-        }
-
-        let stored = fs::read_to_string(path).expect("the stored copy");
-        let stored: Vec<&str> = stored.trim_end().split(PROMPT).skip(1).collect();
-        assert_eq!(stored.len(), self.0.len(), "the stored copy has other commands");
-
-        for (stored, shown) in stored.into_iter().zip(&self.0) {
-            assert!(
-                stable(stored) == stable(shown),
-                "the stored copy has:\n{stored}\n\nThe terminal shows:\n{shown}"
-            );
-        }
-    }
-}
-
-/// A view as it is in each run. If it has times, counts or ids, the widths of its columns can differ too, so only its other words remain.
-fn stable(view: &str) -> String {
-    let kept = stable_words(view);
-    let is_help =
-        view.lines().next().is_some_and(|command| command.ends_with("-h") || command.ends_with("--help"));
-    if is_help || kept.len() == view.split_whitespace().count() { view.to_owned() } else { kept.join(" ") }
+    hour.finish();
 }

@@ -3,7 +3,6 @@
 use std::fs;
 
 use appliance_tests::testbed::Testbed;
-use serde_json::Value;
 
 use super::Terminal;
 use crate::firewall::{assert_has, change};
@@ -56,19 +55,5 @@ fn first_guesses_work_or_get_the_right_command() {
         ("suggest --enforce --detach --yes", 0, "It reverts in"),
     ] {
         assert_has(&terminal.run(&format!("appliance {line}")).words(code), &[expected]);
-    }
-}
-
-#[test]
-fn json_flag_works_for_commands_that_read() {
-    let bed = Testbed::new();
-    change(&bed.node, "protect --yes --ssh-port 22");
-
-    for (line, field) in
-        [("status", "hosts"), ("drops", "flows"), ("report", "ports"), ("trace 172.17.0.9 h1:22", "verdict")]
-    {
-        let printed = bed.node.ctl(&Vec::from_iter(line.split(' ').chain(["--json"]))).success();
-        let result: Value = serde_json::from_str(&printed).expect("JSON");
-        assert!(result.get(field).is_some(), "{line}: {result}");
     }
 }

@@ -1,9 +1,11 @@
 //! What a person sees and types: the commands run in a pseudo-terminal, without `ctl`.
 
 mod advice;
+pub(crate) mod comparison;
 mod first_hour;
 mod guesses;
 pub(crate) mod screen;
+mod transcript;
 mod views;
 
 use std::io::{Read, Write};
@@ -30,11 +32,13 @@ const CALICO: [&str; 12] = [
     "appliance ctl",
 ];
 
+/// The width of each terminal. `cli/src/tests/views` checks other widths.
+const COLUMNS: usize = 80;
+
 /// The shell of an operator on one host.
 struct Terminal<'a> {
     host: &'a Host,
     node: &'a Node,
-    columns: usize,
     variables: Vec<(&'static str, String)>,
 }
 
@@ -47,15 +51,10 @@ struct Shown {
 }
 
 impl<'a> Terminal<'a> {
-    /// A terminal of 80 columns without colours.
+    /// A terminal without colours.
     fn new(host: &'a Host, node: &'a Node) -> Terminal<'a> {
         let variables = [("TERM", "xterm"), ("LC_ALL", "C.UTF-8"), ("NO_COLOR", "1")];
-        Terminal {
-            host,
-            node,
-            columns: 80,
-            variables: variables.map(|(name, value)| (name, value.to_owned())).into(),
-        }
+        Terminal { host, node, variables: variables.map(|(name, value)| (name, value.to_owned())).into() }
     }
 
     fn with(mut self, name: &'static str, value: &str) -> Terminal<'a> {
@@ -78,6 +77,11 @@ impl<'a> Terminal<'a> {
 
     /// Runs a command, and types each answer as soon as the text before it has appeared.
     fn answer(&self, line: &str, dialogue: &[(&str, &str)]) -> Shown {
+        self.interact(line, dialogue, || ())
+    }
+
+    /// The same, and calls `after_dialogue` while the command still runs.
+    fn interact(&self, line: &str, dialogue: &[(&str, &str)], after_dialogue: impl FnOnce()) -> Shown {
         let mut script =
             self.command(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
         let mut keyboard = script.stdin.take().expect("a piped standard input");
@@ -98,6 +102,7 @@ impl<'a> Terminal<'a> {
             }
             keyboard.write_all(typed.as_bytes()).expect("type an answer");
         }
+        after_dialogue();
 
         screen.read_to_end(&mut raw).expect("read from the terminal");
         let code = script.wait().expect("wait for script").code().unwrap_or(-1);
@@ -107,7 +112,7 @@ impl<'a> Terminal<'a> {
     fn command(&self, line: &str) -> Command {
         let binary = appliance();
         let folder = binary.parent().expect("a folder").display();
-        let shell = format!("stty cols {} rows 50; PATH={folder}:$PATH; {line}", self.columns);
+        let shell = format!("stty cols {COLUMNS} rows 50; PATH={folder}:$PATH; {line}");
 
         let mut script = self.host.namespace.command("script");
         script.args(["--quiet", "--return", "--command", &shell, "/dev/null"]);
@@ -134,7 +139,7 @@ impl Shown {
 
     /// Fails if the text has a word of Calico, the name of a command's policy, or a line that is too wide.
     #[track_caller]
-    fn assert_readable(&self, columns: usize) {
+    fn assert_readable(&self) {
         let text = self.text();
         // A token is a command that must stay on one line, and it has hashes.
         let lines = || text.lines().filter(|line| !line.contains("--token at1."));
@@ -147,8 +152,8 @@ impl Shown {
             assert_eq!(CALICO.into_iter().find(|word| lower.contains(word)), None, "{text}");
             assert!(!line.split_whitespace().any(|word| word.split('-').skip(1).any(is_hash)), "{text}");
             assert!(
-                line.chars().count() <= columns,
-                "this line is wider than {columns} columns: {line}\n{text}"
+                line.chars().count() <= COLUMNS,
+                "this line is wider than {COLUMNS} columns: {line}\n{text}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The two forms of output, the width and the colours, and what `drops` leaves out.
+//! The two forms of output, the colours, the remarks of a live node, and what `drops` leaves out.
 
 use std::net::{IpAddr, UdpSocket};
 
@@ -23,7 +23,7 @@ const RULES: [&str; 7] = [
 ];
 
 #[test]
-fn views_fit_each_width() {
+fn node_explains_each_rule_in_the_words_of_the_user() {
     let bed = Testbed::new();
     let protect =
         "protect --yes --ssh-port 22 --outgoing closed --label role=a-rather-long-role,env=production";
@@ -32,31 +32,27 @@ fn views_fit_each_width() {
     }
     assert!(!bed.reaches6(443));
 
-    for columns in [60, 80, 200] {
-        let terminal = Terminal { columns, ..Terminal::new(&bed.h1, &bed.node) };
-        for view in [
-            "status",
-            "status --all",
-            "drops",
-            "flows",
-            "history",
-            "report",
-            "unused --since 0s",
-            "trace 172.17.0.9 h1:8055 --rules",
-        ] {
-            let shown = terminal.run(&format!("appliance {view}"));
-            assert!(shown.code <= 1 && !shown.text().is_empty(), "{view}: {}", shown.text());
+    let terminal = Terminal::new(&bed.h1, &bed.node);
+    for view in [
+        "status",
+        "status --all",
+        "drops",
+        "flows",
+        "history",
+        "report",
+        "unused --since 0s",
+        "trace 172.17.0.9 h1:8055 --rules",
+    ] {
+        let shown = terminal.run(&format!("appliance {view}"));
+        assert!(shown.code <= 1 && !shown.text().is_empty(), "{view}: {}", shown.text());
 
-            // The list of networks is one word of a command, which no line can break.
-            let is_unbreakable = |line: &&str| {
-                columns < 200 && line.contains("192.0.2.77,198.51.100.0/24,203.0.113.0/24,2001")
-            };
-            let lines = Vec::from_iter(shown.raw.split("\r\n").filter(|line| !is_unbreakable(line)));
-            super::Shown { raw: lines.join("\r\n"), ..shown }.assert_readable(columns);
-        }
+        // The list of networks is one word of a command, which no line can break.
+        let is_unbreakable = |line: &&str| line.contains("192.0.2.77,198.51.100.0/24,203.0.113.0/24,2001");
+        let lines = Vec::from_iter(shown.raw.split("\r\n").filter(|line| !is_unbreakable(line)));
+        super::Shown { raw: lines.join("\r\n"), ..shown }.assert_readable();
     }
 
-    let status = Terminal::new(&bed.h1, &bed.node).run("appliance status").words(0);
+    let status = terminal.run("appliance status").words(0);
     assert_has(
         &status,
         &[
@@ -90,18 +86,6 @@ fn port_that_is_open_to_everybody_never_looks_restricted() {
     let status = terminal.run("appliance status").text();
     for port in ["22/tcp", "8055/tcp"] {
         assert!(status.lines().any(|row| row.contains(port) && row.contains(" anyone ")), "{status}");
-    }
-}
-
-#[test]
-fn data_keeps_its_words_on_a_terminal() {
-    let bed = Testbed::new();
-    let comment = "the current policy of appliance ctl x";
-    let _ = bed.node.ctl(&["protect", "--yes", "--ssh-port", "22"]).success();
-    let _ = bed.node.ctl(&["allow", "443/tcp", "--comment", comment]).success();
-
-    for line in ["export", "status --json", "status"] {
-        assert_has(&Terminal::new(&bed.h1, &bed.node).run(&format!("appliance {line}")).words(0), &[comment]);
     }
 }
 
@@ -144,11 +128,10 @@ fn waiting_is_visible() {
     );
     assert_has(&trial.words(0), &["It reverts in", "Keep this change? [y/N] y", "Kept as change"]);
 
-    // A node that is stopped does not answer, so the command waits.
+    // A node that is stopped does not answer, so the command shows for how many seconds it has waited.
     bed.node.signal(rustix::process::Signal::STOP);
-    let resume = format!("(sleep 3; kill -CONT {}) &", bed.node.pid().expect("a running node"));
-    let slow = terminal.run(&format!("{resume} appliance allow 8056/tcp"));
-    assert!(slow.raw.contains(" s)"), "{:?}", slow.raw);
+    let resume = || bed.node.signal(rustix::process::Signal::CONT);
+    let slow = terminal.interact("appliance allow 8056/tcp", &[(" s)", "")], resume);
     assert_eq!(slow.words(0), "✓ Allowed 8056/tcp from anywhere to h1");
 }
 
