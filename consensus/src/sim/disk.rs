@@ -294,11 +294,11 @@ impl Write {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             Write::At(at, written) => {
-                bytes.resize(bytes.len().max(at + written.len()), 0);
+                grow(bytes, at + written.len());
                 bytes[*at..at + written.len()].copy_from_slice(written);
             }
             Write::Truncate(size) => bytes.resize(*size, 0),
-            Write::Allocate(size) => bytes.resize(bytes.len().max(*size), 0),
+            Write::Allocate(size) => grow(bytes, *size),
         }
     }
 
@@ -318,6 +318,11 @@ impl Write {
             from = to;
         }
     }
+}
+
+/// Appends zeros up to this size. `Vec::resize` writes each byte singly in a build without optimisation.
+fn grow(bytes: &mut Vec<u8>, size: usize) {
+    bytes.append(&mut vec![0; size.saturating_sub(bytes.len())]);
 }
 
 impl StateFiles {

@@ -26,6 +26,9 @@ const REPLICA: u64 = 9;
 /// Enough for an election, and for each node to compare its data.
 const SETTLE_TICKS: u32 = 100;
 
+/// A log file is allocated in advance. With the default size, each start would copy and search megabytes of zeros.
+const WAL_FILE_BYTES: u64 = 16 * 1_024;
+
 struct Cluster<'a> {
     folder: &'a Path,
     rng: Rng,
@@ -68,7 +71,12 @@ impl<'a> Cluster<'a> {
     fn start(&mut self, id: u64, image: &Image) {
         let incarnation = self.next_number();
         let data_dir = data_dir_of(self.folder, id, incarnation);
-        let config = Config { voters_max: 0, replace_after_ticks: None, ..Config::new(id, data_dir) };
+        let config = Config {
+            voters_max: 0,
+            replace_after_ticks: None,
+            wal_file_bytes: WAL_FILE_BYTES,
+            ..Config::new(id, data_dir)
+        };
         let disk = Disk::mount(&config.wal_dir(), image, self.rng.fork());
         let machine = TestStateMachine::open(id, disk.clone(), History::default(), None);
         let voters = if self.voters.contains(&id) { &self.voters[..] } else { &[] };
