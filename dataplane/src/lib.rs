@@ -38,6 +38,7 @@ pub mod reconciler;
 pub mod report;
 pub mod rule_renderer;
 pub mod saved_ruleset;
+pub mod test_clock;
 pub mod traffic;
 pub mod trial;
 

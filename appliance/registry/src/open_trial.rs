@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use appliance_cluster::records::record_store::Versioned;
 use appliance_cluster::records::{self, OPEN_TRIAL, Other};
+use appliance_dataplane::test_clock;
 use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision};
@@ -70,13 +71,15 @@ impl TrialClock {
     /// The time since this member first asked for the age of this trial.
     pub fn age(&self, trial: &Versioned<OpenTrial>) -> Duration {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match *known {
+        let elapsed = match *known {
             Some((revision, since)) if revision == trial.revision => since.elapsed(),
             _ => {
                 *known = Some((trial.revision, Instant::now()));
                 Duration::ZERO
             }
-        }
+        };
+
+        elapsed + test_clock::skipped(&trial.value.name)
     }
 
     /// Makes the known trial older, for tests.

@@ -27,6 +27,7 @@ use crate::policy::{Calculator, Desired, Structure, Update};
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::trial_rules::{self, PREFIX, SWITCH};
 use crate::rule_renderer::{Cache, RenderOptions, refresh, render};
+use crate::test_clock;
 use crate::trial::{Trial, TrialChange};
 
 /// How long a confirmed trial stays in force at least, until the kernel has the new stored policy.
@@ -357,7 +358,10 @@ impl Trials {
     fn remaining(&self, deadline: Deadline) -> Duration {
         let suspended = (self.suspended)().saturating_sub(deadline.suspended);
         let suspended = if suspended < SUSPEND_MIN { Duration::ZERO } else { suspended };
-        deadline.at.saturating_duration_since(Instant::now()).saturating_sub(suspended)
+        let skipped =
+            self.running.as_ref().map_or(Duration::ZERO, |running| test_clock::skipped(&running.name));
+
+        deadline.at.saturating_duration_since(Instant::now()).saturating_sub(suspended + skipped)
     }
 }
 

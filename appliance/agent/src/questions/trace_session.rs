@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_dataplane::test_clock;
 use appliance_resources::packet::live_trace::{Command, Flow, Recording, Reply};
 use appliance_resources::rule::verdict::Verdict;
 use serde::Serialize;
@@ -43,7 +44,7 @@ pub async fn run(
     let longest = duration.unwrap_or(FIRST_PACKET_TIMEOUT);
     let mut ends = Instant::now() + longest;
     let started = session.send(&nodes, Command::Start { flows, duration: longest }).await;
-    while !started.is_empty() && Instant::now() < ends {
+    while !started.is_empty() && Instant::now() + test_clock::skipped("live-trace") < ends {
         sleep_until(ends.min(Instant::now() + READ_INTERVAL)).await;
         session.send(&started, Command::Read).await;
         if duration.is_none() && session.hosts.iter().any(|host| !host.recording.packets.is_empty()) {

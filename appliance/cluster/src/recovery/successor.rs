@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use appliance_consensus::transport::random_fraction;
+use appliance_dataplane::test_clock;
 use tokio::time::{sleep, timeout};
 
 use crate::data_dir::node_identity::NodeIdentity;
@@ -24,7 +25,8 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
     let raft = cluster.records.raft();
     loop {
         let leader = raft.wait_status(|status| status.has_quorum());
-        match timeout(LEADER_TIMEOUT, leader).await {
+        let time_limit = LEADER_TIMEOUT.saturating_sub(test_clock::skipped("no-leader"));
+        match timeout(time_limit, leader).await {
             Ok(None) => return,
             Ok(Some(_)) => {}
             // The cluster may still have a quorum that this node does not reach through the members that it follows.
