@@ -1,7 +1,9 @@
-//! Changes the wall clock of nodes with libfaketime, because namespaces cannot change it.
+//! Changes the wall clock of nodes with libfaketime, because namespaces cannot change it. Single timers, such as that of a trial,
+//! move forward with the test clock of the node (`dataplane/src/test_clock.rs`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::cluster::{Cluster, Options};
 use crate::node::Node;
@@ -59,6 +61,42 @@ impl Node {
         self.stop();
         self.run();
         offset_file
+    }
+
+    /// Makes the node follow [`Node::skip_time`] from its next start on.
+    pub fn use_test_clock(&mut self) {
+        let folder = self.test_clock_folder();
+        fs::create_dir_all(&folder).expect("create the folder of the test clock");
+        self.set_environment("TEST_CLOCK_DIR", &folder.display().to_string());
+    }
+
+    /// The same for a node that runs already.
+    pub fn restart_with_test_clock(&mut self) {
+        self.use_test_clock();
+        self.stop();
+        self.run();
+        self.wait_enforced();
+    }
+
+    /// Sets how far a timer is ahead of the real time. The node notices that within a second.
+    pub fn skip_time(&self, timer: &str, time: Duration) {
+        let file = self.test_clock_folder().join(timer);
+        fs::write(file, time.as_secs().to_string()).expect("the node uses the test clock");
+    }
+
+    /// Lets the time of a trial of one hour pass on this node, and also the ten seconds that the leader waits after it.
+    pub fn skip_trial(&self, trial: &str) {
+        self.skip_time(trial, Duration::from_secs(3_610));
+    }
+
+    /// From its next start on, the node looks for a recovered cluster after one second without a leader, instead of 30.
+    pub fn skip_wait_for_leader(&mut self) {
+        self.use_test_clock();
+        self.skip_time("no-leader", Duration::from_secs(29));
+    }
+
+    fn test_clock_folder(&self) -> PathBuf {
+        self.data_dir().with_file_name("test-clock")
     }
 }
 

@@ -3,7 +3,7 @@
 //! A veth or loopback interface puts each packet into one queue of the current CPU. If all packets are sent on one CPU, a marker that
 //! is sent later arrives only after each earlier packet has made one hop.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::thread;
 
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
@@ -39,4 +39,18 @@ pub fn until_delivered<T: Send>(unfiltered: &Namespace, send: impl FnOnce() -> T
 
     thread::scope(|scope| scope.spawn(on_one_cpu).join())
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Whether one datagram of `sender` reaches `receiver` at this address.
+pub fn datagram_arrives(
+    unfiltered: &Namespace,
+    sender: &UdpSocket,
+    to: SocketAddr,
+    receiver: &UdpSocket,
+) -> bool {
+    // The firewall of the sender refuses a datagram with an error.
+    let is_sent = until_delivered(unfiltered, || sender.send_to(b"?", to).is_ok());
+
+    receiver.set_nonblocking(true).expect("a flag");
+    is_sent && receiver.recv(&mut [0]).is_ok()
 }

@@ -1,14 +1,17 @@
 //! A cluster whose hosts are open by policy, and a trial that closes them.
 
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::closed_port::CLOSED;
-use crate::cluster::Cluster;
-use crate::enforcement::{OPEN, endpoints, enforcing_cluster, outside_host, reached};
+use crate::cluster::{Cluster, Options};
+use crate::enforcement::{OPEN, endpoints, outside_host, reached};
 use crate::netns::Host;
+use crate::node::Node;
 use crate::packets::Listeners;
+use crate::rng::seed;
 
 /// Allows all traffic.
 pub const STORED: &str = "
@@ -26,6 +29,9 @@ kind: GlobalNetworkPolicy
 metadata: {name: access}
 spec: {selector: all(), types: [Ingress, Egress], egress: [{action: Allow}]}
 ";
+
+/// The shortest trial that a node accepts.
+const SHORT_TRIAL: Duration = Duration::from_secs(5);
 
 /// Three hosts that allow all traffic by policy, and a host outside of the cluster.
 pub struct Hosts {
@@ -47,7 +53,15 @@ impl Default for Hosts {
 impl Hosts {
     /// Forms a cluster, and opens its hosts.
     pub fn new() -> Hosts {
-        Hosts::of(enforcing_cluster())
+        let mut cluster = Cluster::prepare(3, Options { seed: seed(), enforce: true, ..Options::default() });
+        cluster.nodes.iter_mut().for_each(Node::use_test_clock);
+
+        cluster.nodes[0].run();
+        cluster.join(1, 0);
+        cluster.join(2, 0);
+        cluster.wait_healthy();
+
+        Hosts::of(cluster)
     }
 
     /// Opens the hosts of a cluster that enforces policy.
@@ -67,19 +81,40 @@ impl Hosts {
         let _ = self.cluster.eventually("the expected hosts to be open", ask, |open| *open == expected);
     }
 
-    /// Starts a trial at a node, and waits until all hosts enforce it. Returns its name.
-    pub fn start(&self, at: usize, duration: &str) -> String {
-        self.start_with(at, duration, TRIED)
+    /// Starts a trial of one hour at a node, and waits until all hosts enforce it. Returns its name.
+    pub fn start(&self, at: usize) -> String {
+        self.start_with(at, TRIED)
     }
 
     /// The same with another manifest.
-    pub fn start_with(&self, at: usize, duration: &str, manifest: &str) -> String {
-        let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
+    pub fn start_with(&self, at: usize, manifest: &str) -> String {
+        let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
         let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
         assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
         self.wait_open([false; 3]);
         assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
         trial_name(&started)
+    }
+
+    /// Starts a trial that ends in real time, for a test of the timers themselves. Returns its name.
+    ///
+    /// On a slow machine, the trial can be over at any later step. A test that needs an open trial uses [`Hosts::start`].
+    pub fn start_short(&self, at: usize) -> String {
+        let before = Instant::now();
+        let duration = format!("{}s", SHORT_TRIAL.as_secs());
+        let arguments = ["apply", "-f", "-", "--confirm", &duration, "--detach"];
+        let started = self.cluster.nodes[at].ctl_with(&arguments, TRIED).success();
+
+        let open = reached(&self.outsider, &self.addresses, CLOSED);
+        let may_be_over = before.elapsed() >= SHORT_TRIAL;
+        assert!(open == [false; 3] || may_be_over, "{open:?} after {started}");
+
+        trial_name(&started)
+    }
+
+    /// Lets the hour of a trial pass on all nodes.
+    pub fn skip_trial(&self, trial: &str) {
+        self.cluster.nodes.iter().for_each(|node| node.skip_trial(trial));
     }
 
     /// Waits until a trial has this phase.

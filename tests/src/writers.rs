@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::api::{Api, Response};
+use crate::eventually::{TIMEOUT, eventually};
 use crate::rng::Rng;
 use crate::sets::{self, SETS, name, revision};
+use crate::stop_on_drop::StopOnDrop;
 
 const WRITERS: u64 = 4;
 
@@ -53,9 +55,12 @@ pub fn write_during(api: &Api, seed: u64, f: impl FnOnce(&AcknowledgedWrites)) -
                 scope.spawn(move || Writer { number, api, writes, rng, content: 0 }.run())
             })
             .collect();
-        // Joined after `f`, so that the panic of a writer is reported.
+
+        let stop = StopOnDrop(&writes.stop);
         f(&writes);
-        writes.stop.store(true, Ordering::SeqCst);
+        drop(stop);
+
+        // Joined after `f`, so that the panic of a writer is reported.
         for writer in writers {
             writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
@@ -64,6 +69,13 @@ pub fn write_during(api: &Api, seed: u64, f: impl FnOnce(&AcknowledgedWrites)) -
 }
 
 impl AcknowledgedWrites {
+    /// Waits until the node has acknowledged this number of further writes.
+    pub fn wait_for_more(&self, count: usize) {
+        let acknowledged = || self.by_revision.lock().expect("the lock").len();
+        let wanted = acknowledged() + count;
+        eventually("more writes", acknowledged, |acknowledged| *acknowledged >= wanted);
+    }
+
     /// Checks that the store contains exactly `objects`.
     pub fn assert_stored_in(&self, api: &Api) {
         let list = api.ask("GET", SETS, None).expect("a list");
@@ -152,6 +164,7 @@ impl Writer<'_> {
     /// Repeats a request until there is a response. Returns it, and whether an earlier attempt had no response.
     fn request_until_answered(&self, method: &str, path: &str, body: &Value) -> (Response, bool) {
         let body = Some(body).filter(|body| !body.is_null());
+        let start = Instant::now();
         let mut repeated = false;
         loop {
             match self.api.ask(method, path, body) {
@@ -164,6 +177,7 @@ impl Writer<'_> {
                 self.writes.unanswered.fetch_add(1, Ordering::Relaxed);
             }
             repeated = true;
+            assert!(start.elapsed() < 2 * TIMEOUT, "no response to {method} {path}");
             thread::sleep(RETRY_PAUSE);
         }
     }

@@ -6,6 +6,8 @@ use appliance_tests::testbed::Testbed;
 #[test]
 fn unauthenticated_clients_can_only_read_health_checks() {
     let testbed = Testbed::new();
+    testbed.node.wait_enforced();
+
     let curl = |path: &str, more: &[&str]| {
         let url = format!("https://127.0.0.1:6443{path}");
         let mut command = testbed.h1.namespace.command("curl");

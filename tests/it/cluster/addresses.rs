@@ -172,6 +172,9 @@ fn join_finds_the_cluster_again_after_all_voters_have_moved() {
     let mut cluster = routed_hosts(3);
     cluster.join(1, 0);
     cluster.join(2, 0);
+    cluster.wait_healthy();
+    cluster.wait_same_history();
+
     for number in 0..3 {
         cluster.nodes[number].kill();
         move_host(&cluster.hosts[number], &format!("172.17.0.20{number}"));

@@ -15,11 +15,13 @@ fn clock_jumps_lose_nothing_and_cause_no_election() {
     let directory = tempfile::tempdir().expect("a directory");
     let (mut cluster, offset_files) = cluster_with_adjustable_clocks(directory.path(), seed);
     let mut rng = Rng::new(seed);
-    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
+    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, |load| {
         let leader = cluster.wait_leader(&[0, 1, 2]);
         for offset in [3_600, -3_600, TEN_YEARS, 7_200, -TEN_YEARS, -86_400, 0] {
             let offset_file: &PathBuf = rng.choose(&offset_files);
             set_clock_offset(offset_file, offset);
+            load.wait_for_writes();
+            // An election would begin at one of the next ticks.
             thread::sleep(Duration::from_millis(1_200));
         }
         assert_eq!(cluster.leader_according_to(&[0, 1, 2]), Some(leader), "a clock jump caused an election");

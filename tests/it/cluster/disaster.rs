@@ -3,12 +3,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, PEER_PORT};
 use appliance_tests::ctl::{self, CommandOutput};
-use appliance_tests::eventually::{eventually, within};
+use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -88,7 +87,9 @@ fn periodic_snapshot_can_be_restored_on_another_host() {
     let mut node = Node::start_with(&lan.host(2), "h1", &arguments);
     let api = Api::new(node.socket());
     let written = create(&api, "kept", 7);
-    let file = snapshot_of(&node, written);
+    // The node keeps only its two newest files.
+    let file = node.data_dir().with_file_name("backup.snap");
+    fs::copy(snapshot_of(&node, written), &file).expect("the backup");
     create(&api, "too-late", 8);
     let before = list(&api);
     node.kill();
@@ -362,21 +363,18 @@ fn recover_is_refused_while_the_other_members_have_a_quorum() {
     assert_eq!(cluster_id(&cluster.nodes[2]), before);
 }
 
-/// A member looks for a recovered cluster after 30 seconds without a leader, and then every 10 to 20 seconds.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(180);
-
 /// Waits until a node belongs to this cluster and reaches its quorum.
 fn wait_followed(cluster: &Cluster, number: usize, new: &str) {
     let status =
         || cluster.status(number).map(|status| (status["cluster"].clone(), status["quorum"].clone()));
-    let _ = within(SEARCH_TIMEOUT, "the lost member to follow", status, |status| {
+    let _ = cluster.eventually("the lost member to follow", status, |status| {
         status.as_ref().is_some_and(|(cluster, quorum)| *cluster == new && *quorum == true)
     });
 }
 
 #[test]
 fn recover_continues_with_one_member_and_accepts_new_ones() {
-    let cluster = &mut Cluster::form_for_elections(3, seed());
+    let cluster = &mut Cluster::form(3, seed());
     let api = Api::new(cluster.nodes[2].socket());
     let clients = Clients::of(&cluster.nodes[0]);
     create(&api, "kept", 7);
@@ -385,7 +383,6 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
 
-    // `recover` fails until the loss of the quorum is noticed, because there may be an election.
     let status = || cluster.status(2);
     let _ = cluster.eventually("the quorum to be lost", status, |status| {
         status.as_ref().is_some_and(|status| {
@@ -394,7 +391,11 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
             status["quorum"] == false && reachable == 1
         })
     });
-    let printed = cluster.ctl(2, &["recover", "--yes", "--cluster", &before]);
+    // `recover` is refused for two election timeouts after the last contact.
+    let recover = || cluster.ctl(2, &["recover", "--yes", "--cluster", &before]);
+    let printed = cluster.eventually("the time of an election to pass", recover, |printed| {
+        !printed.err.contains("An election may be in progress")
+    });
     assert_eq!(printed.code, 0, "{printed:?}");
     let alone = || cluster.status(2);
     let status = cluster.eventually("the member to serve alone", alone, |status| {
@@ -415,6 +416,9 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
     // does not exist any more.
     cluster.nodes[0].set_argument("--join", "172.17.0.98:6443");
     cluster.nodes[0].spawn();
+    super::wait_quorum_lost(cluster, 0);
+    assert_ne!(cluster_id(&cluster.nodes[0]), cluster_id(&cluster.nodes[2]));
+
     let number = cluster.add_host();
     cluster.begin_join(number, 2);
     let seen = || cluster.member_seen_by(2, number);
@@ -423,15 +427,17 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
     });
     let joined = || list(&Api::new(cluster.nodes[number].socket()))["items"].as_array().map(Vec::len);
     let _ = cluster.eventually("the new member to have all data", joined, |items| *items == Some(2));
-    assert_ne!(cluster_id(&cluster.nodes[0]), cluster_id(&cluster.nodes[2]));
-    assert!(cluster.status(0).is_none_or(|status| status["quorum"] == false));
 
     // Without a leader it looks for the recovered cluster, and joins it without a command.
     let new = cluster_id(&cluster.nodes[2]);
+    cluster.nodes[0].skip_wait_for_leader();
+    cluster.restart(0);
     wait_followed(cluster, 0, &new);
     // Another one returns while the member that was recovered is off.
     cluster.wait_role(0, "voter");
     cluster.nodes[2].stop();
+    cluster.wait_leader(&[0, number]);
+    cluster.nodes[1].skip_wait_for_leader();
     cluster.nodes[1].spawn();
     wait_followed(cluster, 1, &new);
     let items = list(&Api::new(cluster.nodes[0].socket()))["items"].as_array().map(Vec::len);

@@ -34,16 +34,17 @@ fn fill_disk(number: usize) {
     cluster.join(2, 0);
     cluster.wait_healthy();
     cluster.make_leader(0);
-    let plan = Plan { retries: true, pause: Duration::from_millis(2), ..Plan::of(seed, 3) };
-    let recorded = record(&cluster.apis(), &plan, || {
+    let plan = Plan { retries: true, ..Plan::of(seed, 3) };
+    let recorded = record(&cluster.apis(), &plan, |load| {
         let filler = disk.fill();
-        let status = cluster.nodes[number].wait();
+        let status = load.at_full_speed(|| cluster.nodes[number].wait());
         let output = cluster.nodes[number].log();
         assert!(
             status.code() == Some(1) && output.to_lowercase().contains("no space left"),
             "{status}: {output}"
         );
         let _ = cluster.wait_leader(&cluster.others(&[number]));
+        load.wait_for_writes();
         // The node released its reserved space, so the disk is filled again. Then the node starts without free space
         // and is killed during the start.
         assert_eq!(disk.fill(), filler);
@@ -66,7 +67,7 @@ fn slow_disk_of_a_leader_causes_an_election_and_loses_nothing() {
     let seed = seed();
     let cluster = Cluster::form_for_elections(3, seed);
     let slow_disk = |number: usize| SlowDisk::of(cluster.nodes[number].pid().expect("it runs"), SYNC_DELAY);
-    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
+    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, |_| {
         let leader = cluster.wait_leader(&[0, 1, 2]);
         let follower = cluster.others(&[leader])[0];
         let slow = slow_disk(follower);
@@ -201,8 +202,8 @@ fn member_with_damaged_files_is_repaired() {
     let mut cluster =
         Cluster::form_with(3, Options { seed, arguments, default_timers: true, ..Options::default() });
     let mut rng = Rng::new(seed);
-    let plan = Plan { retries: true, pause: Duration::from_millis(2), ..Plan::of(seed, 3) };
-    let recorded = record(&cluster.apis(), &plan, || {
+    let plan = Plan { retries: true, ..Plan::of(seed, 3) };
+    let recorded = record(&cluster.apis(), &plan, |load| {
         for damage in [
             Damage::Database,
             Damage::DatabaseAndNewestSnapshot,
@@ -210,7 +211,7 @@ fn member_with_damaged_files_is_repaired() {
             Damage::Log,
             Damage::LogHeader,
         ] {
-            damage_follower(&mut cluster, damage, &mut rng);
+            load.at_full_speed(|| damage_follower(&mut cluster, damage, &mut rng));
         }
         reseed_follower(&cluster);
     });

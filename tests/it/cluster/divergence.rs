@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use appliance_tests::api::{Api, Response};
 use appliance_tests::closed_port::{CLOSED, assert_closed_during};
@@ -19,6 +20,9 @@ use serde_json::{Value, json};
 
 /// The member with the injected fault.
 const DIVERGED: usize = 2;
+
+/// The time between two reads from that member.
+const READ_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A cluster of three members with enforcement. One member applies a certain write differently. The logs are so short
 /// that a new copy needs a snapshot.
@@ -49,11 +53,14 @@ fn stored_value(answer: &Response) -> String {
 /// Reads from the diverged member until `stop` is set. Returns all responses after it logged that it stops.
 fn responses_after_stop(cluster: &Cluster, stop: &AtomicBool) -> Vec<Response> {
     let api = Api::new(cluster.nodes[DIVERGED].socket());
+    let mut has_stopped = false;
     let mut answers = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        // The log is read first, because the member can stop between the two steps.
-        let stopped = cluster.nodes[DIVERGED].log().contains(STOPPED);
-        answers.extend(read_object(&api).filter(|_| stopped));
+        has_stopped = has_stopped || cluster.nodes[DIVERGED].log().contains(STOPPED);
+        if has_stopped {
+            answers.extend(read_object(&api));
+        }
+        thread::sleep(READ_INTERVAL);
     }
     answers
 }
@@ -152,8 +159,8 @@ fn check_divergence(leader_diverges: bool) {
     cluster.wait_healthy();
     for number in 0..3 {
         let answer = || read_value(&Api::new(cluster.nodes[number].socket()));
-        let _ = cluster.eventually("the object", answer, Option::is_some);
-        assert_eq!(answer().as_deref(), Some("\"agreed\""), "at {}", name(number));
+        let value = cluster.eventually("the object", answer, Option::is_some);
+        assert_eq!(value.as_deref(), Some("\"agreed\""), "at {}", name(number));
     }
     cluster.wait_same_history();
     let is_healthy = |status: &Value| {

@@ -171,6 +171,7 @@ fn credentials_of_a_removed_host_are_rejected() {
         let path = format!("/apis/projectcalico.org/v3/nodes/{}", name(2));
         run(command.arg(format!("https://appliance:6443{path}")), "").success()
     };
+    let _ = cluster.nodes[2].logged("created the default object Node(h3)");
     let _ = as_admin(&cluster).success();
     assert_eq!(as_node(&cluster), "200");
 

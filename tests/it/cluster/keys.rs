@@ -13,6 +13,7 @@ use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites::tool;
 use appliance_tests::rng::seed;
+use appliance_tests::sets;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -142,7 +143,7 @@ fn node_certificate_can_write_only_its_own_objects() {
     assert_eq!(get(&format!("{NODES}/h1")), "200");
     assert_eq!(patch(&format!("{NODES}/h1")), "200");
     assert_eq!(test.node.object("node", "h1")["metadata"]["labels"]["rack"], "7");
-    assert_eq!(get(&format!("{REPORTS}/h1")), "200");
+    eventually("the first report", || get(&format!("{REPORTS}/h1")), |status| status == "200");
     assert_eq!(patch(&format!("{REPORTS}/h1")), "403", "a node sends its report to the leader");
 
     let other =
@@ -331,10 +332,7 @@ fn members_stay_connected_during_a_ca_rotation() {
         answer.body
     };
     let write = |cluster: &Cluster, at: usize, name: &str| {
-        let manifest = format!(
-            "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkSet\nmetadata: {{name: {name}}}\nspec: {{}}\n"
-        );
-        let _ = cluster.nodes[at].ctl_with(&["apply", "-f", "-"], &manifest).success();
+        ask(cluster, at, "POST", sets::SETS, sets::object(name, None, 0, &[]));
     };
     ask(&cluster, 1, "POST", "/cluster/ca/rotate", json!({}));
     let mut round = 0;

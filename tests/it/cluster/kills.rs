@@ -10,21 +10,16 @@ use appliance_tests::rng::{Rng, seed};
 /// The log line of raft on the member that a stopping leader has chosen as its successor.
 const TRANSFER_RECEIVED: &str = "received MsgTimeoutNow from";
 
-/// Waits for a random time, while clients write.
-fn pause(rng: &mut Rng) {
-    thread::sleep(Duration::from_millis(300 + rng.below(900)));
-}
-
 #[test]
 fn repeated_kills_lose_no_acknowledged_write() {
     let seed = seed();
     let mut cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     let plan = Plan { retries: true, ..Plan::of(seed, 3) };
-    let recorded = record(&cluster.apis(), &plan, || {
+    let recorded = record(&cluster.apis(), &plan, |load| {
         for round in 0..6 {
             let leader = cluster.wait_leader(&[0, 1, 2]);
-            pause(&mut rng);
+            load.wait_for_writes();
             match round % 3 {
                 0 => cluster.restart(leader),
                 1 => {
@@ -40,7 +35,6 @@ fn repeated_kills_lose_no_acknowledged_write() {
             }
         }
         cluster.wait_healthy();
-        pause(&mut rng);
     });
     recorded.assert_valid();
 }
@@ -51,7 +45,7 @@ fn five_nodes_tolerate_two_failures() {
     let seed = seed();
     let mut cluster = Cluster::form_for_elections(5, seed);
     let mut rng = Rng::new(seed);
-    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 5) }, || {
+    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 5) }, |load| {
         for _ in 0..3 {
             let leader = cluster.wait_leader(&cluster.running());
             let other = *rng.choose(&cluster.others(&[leader]));
@@ -60,11 +54,11 @@ fn five_nodes_tolerate_two_failures() {
             }
             // The remaining three elect a leader and serve requests.
             let _ = cluster.wait_leader(&cluster.running());
-            pause(&mut rng);
+            load.wait_for_writes();
             for killed in [leader, other] {
                 cluster.nodes[killed].spawn();
             }
-            pause(&mut rng);
+            load.wait_for_writes();
         }
         cluster.wait_healthy();
     });
@@ -76,9 +70,9 @@ fn nodes_killed_during_their_start_recover() {
     let seed = seed();
     let mut cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
-    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), || {
+    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), |load| {
         for _ in 0..2 {
-            pause(&mut rng);
+            load.wait_for_writes();
             let killed = cluster.wait_leader(&[0, 1, 2]);
             for _ in 0..4 {
                 cluster.restart(killed);
@@ -87,7 +81,6 @@ fn nodes_killed_during_their_start_recover() {
             cluster.restart(killed);
             cluster.wait_healthy();
         }
-        pause(&mut rng);
     });
     recorded.assert_valid();
 }
@@ -96,15 +89,15 @@ fn nodes_killed_during_their_start_recover() {
 fn rolling_restart_transfers_leadership_and_loses_nothing() {
     let seed = seed();
     let arguments = ["--log-level", "info,raft=debug"].map(str::to_owned).to_vec();
-    let mut cluster =
-        Cluster::form_with(3, Options { seed, arguments, default_timers: true, ..Options::default() });
+    let mut cluster = Cluster::form_with(3, Options { seed, arguments, ..Options::default() });
     let transfers_received = |cluster: &Cluster| -> usize {
         cluster.nodes.iter().map(|node| node.log().matches(TRANSFER_RECEIVED).count()).sum()
     };
-    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
+    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, |load| {
         for number in 0..3 {
             // Each node becomes the leader before it stops.
             cluster.make_leader(number);
+            load.wait_for_writes();
             let before = transfers_received(&cluster);
             // `stop` checks the exit code.
             cluster.nodes[number].stop();

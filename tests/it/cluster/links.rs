@@ -12,7 +12,7 @@ use appliance_tests::rng::seed;
 fn unreliable_links_lose_no_acknowledged_write() {
     let seed = seed();
     let cluster = Cluster::form(3, seed);
-    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), || {
+    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), |load| {
         for link in [
             Link { delay: Duration::from_millis(40), jitter: Duration::from_millis(40), ..Link::default() },
             Link { loss: 5, duplicate: 5, jitter: Duration::from_millis(5), ..Link::default() },
@@ -21,7 +21,7 @@ fn unreliable_links_lose_no_acknowledged_write() {
             Link { loss: 50, ..Link::default() },
         ] {
             cluster.links(link);
-            thread::sleep(Duration::from_secs(4));
+            load.at_full_speed(|| thread::sleep(Duration::from_secs(4)));
         }
         cluster.network.heal();
         cluster.wait_healthy();
@@ -36,16 +36,15 @@ fn slow_reader_does_not_increase_the_memory_of_the_leader() {
     let leader = cluster.wait_leader(&[0, 1, 2]);
     let slow = cluster.others(&[leader])[0];
     let before = memory(&cluster, leader);
-    let recorded =
-        record(&cluster.apis(), &Plan { pause: Duration::from_millis(2), ..Plan::of(seed, 3) }, || {
-            for other in cluster.others(&[slow]) {
-                let narrow = Link { rate: Some(2_000), ..Link::default() };
-                cluster.network.set(port(other), port(slow), narrow);
-            }
-            thread::sleep(Duration::from_secs(8));
-            cluster.network.heal();
-            cluster.wait_healthy();
-        });
+    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), |load| {
+        for other in cluster.others(&[slow]) {
+            let narrow = Link { rate: Some(2_000), ..Link::default() };
+            cluster.network.set(port(other), port(slow), narrow);
+        }
+        load.wait_for_requests(500);
+        cluster.network.heal();
+        cluster.wait_healthy();
+    });
     recorded.assert_valid();
     let grown = memory(&cluster, leader).saturating_sub(before);
     assert!(grown < 96 * 1024, "the memory of the leader increased by {grown} KiB");

@@ -33,3 +33,11 @@ mod reverts;
 mod stays_closed;
 mod stolen;
 mod transactions;
+
+use appliance_tests::cluster::Cluster;
+
+/// Waits until a node has noticed the loss of the quorum. Before that, it still proposes writes, and their outcome is unknown.
+pub(crate) fn wait_quorum_lost(cluster: &Cluster, number: usize) {
+    let quorum = || cluster.status(number).unwrap_or_default()["quorum"].clone();
+    cluster.eventually("the loss of the quorum", quorum, |quorum| *quorum == false);
+}

@@ -2,46 +2,82 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
-use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_tests::eventually::eventually_true;
+use appliance_tests::delivery::until_delivered;
+use appliance_tests::eventually::{TIMEOUT, eventually_true};
 use appliance_tests::netem::{Link, Network};
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 
 const PORT: u16 = 8055;
 
-/// Sends numbered datagrams to a host. Returns the received numbers in their order.
-fn transmit(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<u32> {
-    arrivals(from, to, count, pause).into_iter().map(|(number, _)| number).collect()
+/// The host that sends the markers.
+const MARKER_HOST: u8 = 9;
+const MARKER: u32 = u32::MAX;
+
+/// This number of datagrams fits into the buffer of a socket, also with duplicates. So a late thread loses none.
+const BATCH: u32 = 100;
+
+/// A datagram crosses the switch after an ARP request and its response.
+const CROSSINGS: usize = 3;
+
+/// Finds out which datagrams a link delivers. The switch forwards packets in the order in which they are due. So a datagram is lost
+/// if later markers have arrived over a link that is at least as slow.
+struct Meter<'a> {
+    network: &'a Network,
+    marker_host: Host,
+    /// The longest time that a datagram can wait in the switch.
+    delay_max: Duration,
 }
 
-/// The same with the time of each arrival.
-fn arrivals(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<(u32, Instant)> {
-    let receiver = to.namespace.inside(|| UdpSocket::bind(("0.0.0.0", 0)).expect("a socket"));
-    let port = receiver.local_addr().expect("an address").port();
-    receiver.set_read_timeout(Some(Duration::from_millis(500))).expect("a time limit");
-    let sender = from.namespace.inside(|| UdpSocket::bind(("0.0.0.0", 0)).expect("a socket"));
-    thread::scope(|scope| {
-        let sending = scope.spawn(|| {
-            for number in 0..count {
-                sender.send_to(&number.to_be_bytes(), (to.ipv4, port)).expect("send");
-                thread::sleep(pause);
-            }
-        });
+impl Meter<'_> {
+    fn new(network: &Network, delay_max: Duration) -> Meter<'_> {
+        Meter { network, marker_host: network.host(MARKER_HOST), delay_max }
+    }
+
+    /// Sends numbered datagrams to a host. Returns the received numbers in their order.
+    fn transmit(&self, from: &Host, to: &Host, count: u32) -> Vec<u32> {
+        self.arrivals(from, to, count).into_iter().map(|(number, _)| number).collect()
+    }
+
+    /// The same with the time of each arrival.
+    fn arrivals(&self, from: &Host, to: &Host, count: u32) -> Vec<(u32, Instant)> {
+        let [.., port] = to.ipv4.octets();
+        self.network.set(MARKER_HOST, port, Link { delay: self.delay_max, ..Link::default() });
+
+        let bind = |host: &Host| host.namespace.inside(|| UdpSocket::bind((host.ipv4, 0))).expect("a socket");
+        let [sender, marker, receiver] = [from, &self.marker_host, to].map(bind);
+        receiver.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+        let address = receiver.local_addr().expect("an address");
+        let send = |socket: &UdpSocket, number: u32| {
+            socket.send_to(&number.to_be_bytes(), address).expect("send");
+        };
+
         let mut received = Vec::new();
-        let mut buffer = [0; 4];
-        loop {
-            // A busy machine can stop the sender for longer than the time limit.
-            let is_sent = sending.is_finished();
-            match receiver.recv(&mut buffer) {
-                Ok(_) => received.push((u32::from_be_bytes(buffer), Instant::now())),
-                Err(error) if is_sent && error.kind() != ErrorKind::Interrupted => return received,
-                Err(_) => {}
+        for first in (0..count).step_by(BATCH as usize) {
+            let batch = first..count.min(first + BATCH);
+            until_delivered(&from.namespace, || batch.for_each(|number| send(&sender, number)));
+
+            for _ in 0..CROSSINGS {
+                send(&marker, MARKER);
+                received.extend(receive_until_marker(&receiver));
             }
         }
-    })
+        received
+    }
+}
+
+fn receive_until_marker(receiver: &UdpSocket) -> Vec<(u32, Instant)> {
+    let mut received = Vec::new();
+    let mut buffer = [0; 4];
+    loop {
+        match receiver.recv(&mut buffer).map(|_| u32::from_be_bytes(buffer)) {
+            Ok(MARKER) => return received,
+            Ok(number) => received.push((number, Instant::now())),
+            Err(error) => assert_eq!(error.kind(), ErrorKind::Interrupted, "no marker has arrived"),
+        }
+    }
 }
 
 #[test]
@@ -55,34 +91,34 @@ fn links_can_be_cut_in_one_or_both_directions() {
     assert!(!tcp(&a, &b) && !tcp(&c, &a) && tcp(&b, &c));
     network.heal();
     eventually_true("the links to work again", || tcp(&a, &b) && tcp(&c, &a));
+    let meter = Meter::new(&network, Duration::ZERO);
     network.cut_one_way(&[2], &[3]);
-    assert!(transmit(&a, &b, 3, Duration::ZERO).is_empty());
-    assert_eq!(transmit(&b, &a, 3, Duration::ZERO).len(), 3, "the other direction works");
-    assert_eq!(transmit(&a, &c, 3, Duration::ZERO).len(), 3, "other links work");
+    assert!(meter.transmit(&a, &b, 3).is_empty());
+    assert_eq!(meter.transmit(&b, &a, 3).len(), 3, "the other direction works");
+    assert_eq!(meter.transmit(&a, &c, 3).len(), 3, "other links work");
 }
 
 #[test]
 fn links_lose_duplicate_delay_and_reorder_packets_as_configured() {
     let network = Network::new(2);
     let (a, b) = (network.host(2), network.host(3));
-    let pause = Duration::from_micros(300);
-    assert_eq!(transmit(&a, &b, 300, pause), (0..300).collect::<Vec<_>>(), "an unchanged link loses nothing");
+    let delay = Duration::from_millis(60);
+    let meter = Meter::new(&network, delay);
+    assert_eq!(meter.transmit(&a, &b, 300), (0..300).collect::<Vec<_>>(), "an unchanged link loses nothing");
     network.set(2, 3, Link { loss: 30, ..Link::default() });
-    let received = transmit(&a, &b, 300, pause).len();
+    let received = meter.transmit(&a, &b, 300).len();
     assert!((150..270).contains(&received), "{received} of 300 arrived with a loss of 30 %");
     network.set(2, 3, Link { duplicate: 30, ..Link::default() });
-    let received = transmit(&a, &b, 300, pause).len();
+    let received = meter.transmit(&a, &b, 300).len();
     assert!((330..450).contains(&received), "{received} of 300 arrived with 30 % duplicates");
-    let delay = Duration::from_millis(60);
     network.set(2, 3, Link { delay, ..Link::default() });
-    let (sent, delayed) = (Instant::now(), arrivals(&a, &b, 20, pause));
+    let (sent, delayed) = (Instant::now(), meter.arrivals(&a, &b, 20));
     assert_eq!(delayed.len(), 20);
     assert!(delayed[0].1 >= sent + delay, "the first arrived after {:?}", delayed[0].1 - sent);
     network.set(2, 3, Link { jitter: Duration::from_millis(20), ..Link::default() });
-    let received = transmit(&a, &b, 300, pause);
-    // On a busy machine the socket buffer may overflow.
+    let received = meter.transmit(&a, &b, 300);
     assert!(
-        received.len() > 200 && !received.is_sorted(),
+        received.len() == 300 && !received.is_sorted(),
         "{} of 300 arrived, in this order: {received:?}",
         received.len()
     );
@@ -92,15 +128,16 @@ fn links_lose_duplicate_delay_and_reorder_packets_as_configured() {
 fn link_rate_is_limited() {
     let network = Network::new(3);
     let (a, b) = (network.host(2), network.host(3));
-    network.set(2, 3, Link { rate: Some(4_000), ..Link::default() });
-    let (passed, _) = network.counted();
-    let received = transmit(&a, &b, 300, Duration::from_millis(2));
-    let (through, lost) = network.counted();
-    // Each datagram has about 54 bytes. At most two seconds of traffic pass, including the queue.
-    assert!(
-        !received.is_empty() && received.len() < 200 && lost > 0,
-        "{} arrived, {lost} were lost",
-        received.len()
-    );
-    assert!(through > passed);
+    let meter = Meter::new(&network, Duration::from_millis(600));
+    network.set(2, 3, Link { rate: Some(1_000), ..Link::default() });
+
+    let start = Instant::now();
+    let received = meter.arrivals(&a, &b, BATCH);
+    let (passed, lost) = network.counted();
+
+    // Each datagram has 54 bytes, so it occupies the link for 54 ms.
+    for (count, (_, arrival)) in (1..).zip(&received) {
+        assert!(*arrival >= start + count * Duration::from_millis(54), "datagram {count} was too early");
+    }
+    assert!(!received.is_empty() && passed > 0 && lost > 0, "{} arrived, {lost} were lost", received.len());
 }

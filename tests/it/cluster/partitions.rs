@@ -18,12 +18,13 @@ fn partitions_lose_no_write_and_return_no_stale_read() {
     let cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
     // Every node has two clients, also a disconnected one.
-    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), || {
+    let recorded = record(&cluster.apis(), &Plan::of(seed, 3), |load| {
         for shape in 0..5 {
             let leader = cluster.wait_leader(&[0, 1, 2]);
             let followers = cluster.others(&[leader]);
             let one = *rng.choose(&followers);
             let other = cluster.others(&[leader, one])[0];
+            load.wait_for_writes();
             match shape {
                 0 => cluster.partition(&[leader], &followers),
                 1 => cluster.cut_one_way(&[leader], &followers),
@@ -33,6 +34,7 @@ fn partitions_lose_no_write_and_return_no_stale_read() {
                 _ => cluster.partition(&[one], &[other]),
             }
             thread::sleep(PARTITION_TIME);
+            load.wait_for_writes();
             cluster.network.heal();
         }
         cluster.wait_healthy();
@@ -45,7 +47,7 @@ fn partitions_lose_no_write_and_return_no_stale_read() {
 #[test]
 fn old_leader_without_a_majority_serves_no_requests() {
     let seed = seed();
-    let cluster = Cluster::form_for_elections(3, seed);
+    let cluster = Cluster::form(3, seed);
     let old = cluster.wait_leader(&[0, 1, 2]);
     let rest = cluster.others(&[old]);
     cluster.partition(&[old], &rest);
@@ -79,16 +81,16 @@ fn paused_leader_returns_no_stale_read() {
     let seed = seed();
     let cluster = Cluster::form_for_elections(3, seed);
     let mut rng = Rng::new(seed);
-    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, || {
+    let recorded = record(&cluster.apis(), &Plan { retries: true, ..Plan::of(seed, 3) }, |load| {
         for round in 0..4 {
             let leader = cluster.wait_leader(&[0, 1, 2]);
             let paused = if round == 2 { *rng.choose(&cluster.others(&[leader])) } else { leader };
+            load.wait_for_writes();
             cluster.pause_process(paused);
             let _ = cluster.wait_leader(&cluster.others(&[paused]));
-            thread::sleep(Duration::from_millis(200 + rng.below(800)));
+            load.wait_for_writes();
             // The node now reads the requests of its clients, and still has the role of the leader.
             cluster.resume(paused);
-            thread::sleep(Duration::from_millis(rng.below(500)));
         }
         cluster.wait_healthy();
     });
@@ -99,12 +101,13 @@ fn paused_leader_returns_no_stale_read() {
 fn five_nodes_in_a_ring_elect_a_leader() {
     let seed = seed();
     let cluster = Cluster::form_for_elections(5, seed);
-    let recorded = record(&cluster.apis(), &Plan::of(seed, 5), || {
+    let recorded = record(&cluster.apis(), &Plan::of(seed, 5), |load| {
         // Each node is connected only to its two neighbours.
         for number in 0..5 {
             cluster.partition(&[number], &[(number + 2) % 5]);
         }
         thread::sleep(PARTITION_TIME);
+        load.wait_for_writes();
         cluster.network.heal();
         cluster.wait_healthy();
     });

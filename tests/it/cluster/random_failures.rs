@@ -2,7 +2,7 @@
 //! snapshots sent. `APPLIANCE_CHAOS_SECONDS` sets the duration.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use appliance_tests::chaos::{Plan, record};
 use appliance_tests::cluster::{Cluster, Options, port};
@@ -64,11 +64,12 @@ fn run(nodes: usize) {
     let mut cluster =
         Cluster::form_with(nodes, Options { seed, arguments, default_timers: true, ..Options::default() });
     let mut rng = Rng::new(seed);
-    let plan =
-        Plan { retries: seed.is_multiple_of(2), pause: Duration::from_millis(4), ..Plan::of(seed, nodes) };
-    let recorded = record(&cluster.apis(), &plan, || {
-        let until = Instant::now() + duration();
-        while Instant::now() < until {
+    let plan = Plan { retries: seed.is_multiple_of(2), ..Plan::of(seed, nodes) };
+    let recorded = record(&cluster.apis(), &plan, |load| {
+        // A failure lasts for about a second. Their number is fixed, so that a slow machine gets the same ones.
+        for _ in 0..duration().as_secs() {
+            // The cluster may have no quorum, so this cannot wait for writes.
+            load.at_full_speed(|| thread::sleep(Duration::from_millis(100)));
             eprintln!("{}", inject_failure(&mut cluster, &mut rng));
             thread::sleep(Duration::from_millis(rng.below(1_500)));
         }

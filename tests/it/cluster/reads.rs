@@ -42,6 +42,8 @@ fn only_local_reads_work_without_a_quorum() {
     let linearizable = || remaining.ask("GET", &format!("{SETS}/before"), None).expect("an answer");
     let read = eventually("reads to be refused", linearizable, |answer| answer.status != 200);
     assert_eq!((read.status, read.retry_after.is_some()), (503, true), "{read:?}");
+
+    super::wait_quorum_lost(&cluster, 0);
     let refused = cluster.ctl(0, &["get", "globalnetworksets"]).failure();
     assert!(refused.contains("appliance get --stale"), "{refused}");
     let policy = format!("{}\n---\n{}", set("after", 1), set("later", 1));
@@ -79,12 +81,9 @@ fn request_repeated_during_an_election_has_one_effect() {
             let asked = scope.spawn(|| ask(leader));
             cluster.nodes[leader].signal(rustix::process::Signal::STOP);
             let _ = cluster.wait_leader(&followers);
-            let first = eventually(
-                "an answer",
-                || ask(followers[0]).expect("an answer"),
-                |answer| answer.status < 500,
-            );
-            let second = ask(followers[1]).expect("an answer");
+            let [first, second] = [followers[0], followers[1]].map(|follower| {
+                eventually("an outcome", || ask(follower).expect("an answer"), |answer| answer.status < 500)
+            });
             assert_eq!((first.status, second.status), (201, 201), "{first:?}\n{second:?}");
             assert_eq!(version(&first), version(&second));
             cluster.nodes[leader].signal(rustix::process::Signal::CONT);

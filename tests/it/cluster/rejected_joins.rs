@@ -111,13 +111,13 @@ impl JoinTest {
         let token = self.cluster.token(0, &[]);
         let (rest, pin) = token.rsplit_once('.').expect("a pin");
         let other = format!("{rest}.{}", "0".repeat(pin.len()));
-        let RejectedJoin { joiner_log, member_log } =
+        let RejectedJoin { joiner_log, .. } =
             start_rejected(&self.cluster.nodes[0], self.joiner("h3", &other));
         let reason = "its certificate authority is not the one that the token pins";
         assert!(joiner_log.contains(reason), "{joiner_log}");
         let expected = format!("{} does not", self.outsider.ipv4);
-        let line = member_log.lines().find(|line| line.contains("does not trust this node's certificate"));
-        let line = line.unwrap_or_else(|| panic!("the member logged nothing: {member_log}"));
+        // The node can end before the member has read its alert.
+        let line = self.cluster.nodes[0].logged("does not trust this node's certificate");
         assert!(line.contains(&expected) && line.contains("join token of another cluster"), "{line}");
     }
 

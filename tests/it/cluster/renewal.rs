@@ -21,7 +21,10 @@ const DAY: i64 = 24 * 3_600;
 const TWO_THIRDS_AND_A_DAY: i64 = 61 * DAY;
 
 /// Pause between two requests of a client. Each request uses a new connection.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Each client sends at least this number of requests, however early the renewal is.
+const REQUESTS_MIN: usize = 4;
 
 /// The administrator of the first node, with copies of the certificate files.
 struct Client(tempfile::TempDir);
@@ -54,22 +57,21 @@ impl Client {
         if printed.code == 0 { printed.out } else { format!("curl {}: {}", printed.code, printed.err) }
     }
 
-    /// Sends requests until `stop` is set. Returns the number of successes, and the errors.
+    /// Sends requests until `stop` is set. Returns the errors.
     fn request_until(
         &self,
         (cluster, number): (&Cluster, usize),
         offset_file: &Path,
         stop: &AtomicBool,
-    ) -> (usize, Vec<String>) {
-        let (mut good, mut bad) = (0, Vec::new());
-        while !stop.load(Ordering::Relaxed) {
-            match self.request(cluster, number, offset_file) {
-                code if code == "200" => good += 1,
-                other => bad.push(other),
-            }
+    ) -> Vec<String> {
+        let mut results = Vec::new();
+        while !stop.load(Ordering::Relaxed) || results.len() < REQUESTS_MIN {
+            results.push(self.request(cluster, number, offset_file));
             thread::sleep(PAUSE);
         }
-        (good, bad)
+
+        results.retain(|result| result != "200");
+        results
     }
 }
 
@@ -152,8 +154,7 @@ fn certificate_renewal_does_not_interrupt_the_cluster() {
         renew(&cluster, &offset_files);
         drop(stop_on_drop);
         for (number, client) in clients.into_iter().enumerate() {
-            let (good, bad) = client.join().expect("a client");
-            assert!(good > 3, "{} received only {good} requests, too few for this test", name(number));
+            let bad = client.join().expect("a client");
             assert!(bad.is_empty(), "requests to {} failed: {bad:?}", name(number));
         }
     });

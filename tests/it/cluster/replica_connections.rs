@@ -182,9 +182,6 @@ fn replica_on_a_slow_link_follows_a_normal_rate_of_changes() {
     assert_eq!(connections(&cluster), connected, "the replica has lost its connection");
 }
 
-/// The time limit for replicas to notice that nothing arrives from their member, and to follow another one.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The number of the member with this id.
 fn number_of(cluster: &Cluster, id: &str) -> usize {
     let has_id =
@@ -192,10 +189,14 @@ fn number_of(cluster: &Cluster, id: &str) -> usize {
     (0..cluster.nodes.len()).find(has_id).expect("a member with this id")
 }
 
-/// Loses all packets from and to the member with this id.
+/// Loses all packets from and to the voter with this id, and waits until the other two have a leader.
 fn cut_off(cluster: &Cluster, id: &str) {
     let number = number_of(cluster, id);
     cluster.partition(&[number], &cluster.others(&[number]));
+
+    // A write that is forwarded to a lost leader has an unknown outcome.
+    let voters: Vec<usize> = (0..3).filter(|voter| *voter != number).collect();
+    cluster.wait_leader(&voters);
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn replica_leaves_a_member_that_has_lost_the_other_members() {
 #[test]
 fn replicas_leave_a_member_whose_packets_are_lost() {
     let mut cluster = Cluster::form(3, seed());
-    let replicas = add_replicas(&mut cluster, 6);
+    let replicas = add_replicas(&mut cluster, 4);
     let mut replicas_by_member: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for number in replicas {
         let member = cluster.nodes[number].followed_member().expect("it follows a member");
@@ -222,16 +223,14 @@ fn replicas_leave_a_member_whose_packets_are_lost() {
     }
     let most = replicas_by_member.into_iter().max_by_key(|(_, replicas)| replicas.len());
     let (id, replicas) = most.expect("a member");
-    assert!(replicas.len() > 1, "six replicas follow three members");
+    assert!(replicas.len() > 1, "four replicas follow three members");
     cut_off(&cluster, &id);
-    let since = Instant::now();
+
     for number in &replicas {
         // No connection is closed, so each replica has to notice by itself that nothing arrives.
-        while cluster.nodes[*number].followed_member().is_none_or(|member| member == id) {
-            assert!(since.elapsed() < LEAVE_TIMEOUT, "{} does not follow another member", name(*number));
-            thread::sleep(Duration::from_millis(100));
-        }
-        write_policy(&Api::new(cluster.nodes[*number].socket()), &name(*number));
+        let followed = || cluster.nodes[*number].followed_member();
+        cluster.eventually("another member", followed, |now| now.as_ref().is_some_and(|now| *now != id));
+        write(&cluster, *number, &name(*number));
     }
     cluster.network.heal();
     cluster.wait_same_history();

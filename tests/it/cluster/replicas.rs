@@ -95,7 +95,7 @@ fn replicas_follow_a_member_in_their_own_site() {
     let mut cluster = Cluster::form(1, seed());
     let near = cluster.add_host();
     cluster.nodes[near].set_argument("--site", "harbour");
-    cluster.begin_join(near, 0);
+    cluster.join(near, 0);
     let has_site = |member: &Option<Value>| member.as_ref().is_some_and(|member| member["site"] == "harbour");
     let member = cluster.eventually("the site", || cluster.member_seen_by(0, near), has_site);
     let member = member.expect("a member");

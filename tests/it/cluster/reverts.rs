@@ -60,10 +60,13 @@ fn device_that_joined_after_the_image_of_its_server_stays_closed() {
             wait_for_hold(&cluster, 0);
 
             for at in [0, device] {
-                assert_has(&ctl(&cluster, at, "status").out, &["has lost changes", RESUME]);
+                let status = || ctl(&cluster, at, "status").out;
+                let status = cluster.eventually("the advice", status, |status| status.contains(RESUME));
+                assert_has(&status, &["has lost changes"]);
             }
             assert_has(&ctl(&cluster, 0, "block 192.0.2.1 --wait --timeout 1s").failure(), &["h2", RESUME]);
-            cluster.restart(device);
+            cluster.nodes[device].kill();
+            cluster.nodes[device].run();
             wait_for_hold(&cluster, 0);
             assert_eq!(reaches(81), !is_repetition, "the last rules stay");
 
@@ -148,6 +151,7 @@ fn host_keeps_its_rules_if_the_cluster_is_recovered_from_a_member_that_was_behin
     assert_closed_during(&outsider, &[address], || {
         cluster.nodes[2].set_environment("APPLIANCE_FORCE_NEW_CLUSTER", "true");
         cluster.nodes[2].run();
+        cluster.nodes[1].skip_wait_for_leader();
         cluster.nodes[1].spawn();
         wait_for_hold(&cluster, 2);
 

@@ -29,6 +29,7 @@ fn hosts_stay_closed_during_cluster_failures() {
         cluster.partition(&[0], &[1, 2]);
         cluster.partition(&[1], &[2]);
         cluster.restart(0);
+        super::wait_quorum_lost(&cluster, 0);
         thread::sleep(Duration::from_secs(3));
         assert!(packets::tcp(&outsider.namespace, hosts[0], OPEN), "failsafes stay open");
         cluster.network.heal();
@@ -40,6 +41,7 @@ fn hosts_stay_closed_during_cluster_failures() {
         let _ = cluster.ctl(0, &["member", "remove", &name(2), "--yes"]).success();
         let _ = cluster.nodes[2].logged("removed");
         cluster.restart(2);
+        super::wait_quorum_lost(&cluster, 2);
         thread::sleep(Duration::from_secs(1));
     });
     // The members still enforce changes.

@@ -14,6 +14,7 @@ fn other_program_does_not_inherit_an_open_port() {
     testbed.node.stop();
     let _other = Listeners::new(&testbed.h1.namespace, &[6443, 2380]);
     testbed.node.run();
+    testbed.node.wait_enforced();
     eventually_true("closed ports", || !testbed.reaches(6443) && !testbed.reaches(2380));
     let status = ctl(&testbed.node, "cluster status").out;
     assert!(status.contains("api-listen") && status.contains("peer-listen"), "{status}");

@@ -95,7 +95,7 @@ fn edited_ban_is_an_ordinary_block_and_rollback_needs_its_name() {
 
 #[test]
 fn pages_of_many_bans_show_one_revision() {
-    let testbed = Testbed::new();
+    let testbed = Testbed::with(&["--no-enforce"]);
     let node = &testbed.node;
     let addresses: Vec<String> =
         (0..5_100).map(|number| format!("198.18.{}.{}", number / 256, number % 256)).collect();
@@ -110,8 +110,8 @@ fn pages_of_many_bans_show_one_revision() {
         assert!(items.len() <= 2_000);
         listed.extend(items.iter().map(|item| item["spec"]["nets"][0].as_str().unwrap().replace("/32", "")));
         if token.is_empty() {
-            change(node, "unblock 198.18.2.1 198.18.9.1 --by jail");
-            change(node, "block 203.0.113.1 --by jail");
+            let _ = ctl(node, "unblock 198.18.2.1 198.18.9.1 --by jail").success();
+            let _ = ctl(node, "block 203.0.113.1 --by jail").success();
         }
         let Some(next) = page["metadata"]["continue"].as_str() else { break };
         token = next.to_owned();

@@ -1,5 +1,7 @@
 //! The action in `images/fail2ban.conf` with Debian's fail2ban, and the queue that it uses.
 
+use crate::cluster::wait_quorum_lost;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
@@ -145,6 +147,8 @@ fn queued_commands_wait_for_the_quorum_and_keep_their_order() {
     cluster.wait_healthy();
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
+    wait_quorum_lost(&cluster, 0);
+
     for command in
         ["block 192.0.2.1", "block 192.0.2.2", "unblock 192.0.2.1", "unblock 192.0.2.3", "block 192.0.2.3"]
     {

@@ -26,7 +26,7 @@ fn rules_follow_the_labels_of_hosts() {
     let [web, db, other] = [0, 1, 2].map(|number| &cluster.hosts[number]);
     let hosts = TestHosts::new(&[("web", web), ("db", db), ("other", other), ("x", &outsider)]);
     change(first, "protect --label role=web --yes");
-    change(first, "protect h2 --label role=db --yes");
+    change(first, "protect h2 --label role=db --yes --wait");
     let all = ctl(first, "status --all").success();
     assert!(
         all.lines().nth(1).is_some_and(|line| line.starts_with("h3") && line.contains("NOT protected")),
@@ -36,6 +36,12 @@ fn rules_follow_the_labels_of_hosts() {
 
     change(first, "protect --all --yes");
     change(first, "allow postgresql --from role=web --to role=db --wait");
+    // Each host reports its addresses some time after it has got its endpoint.
+    for (number, host) in cluster.hosts.iter().enumerate() {
+        let described = || ctl(first, &format!("describe hep protected-h{}", number + 1)).success();
+        eventually("the addresses", described, |text| text.contains(&host.ipv6.to_string()));
+    }
+    cluster.nodes[1].wait_enforced();
     hosts.check(
         "by labels",
         "web → db:5432 ✔, web → db/6:5432 ✔, other → db:5432 ✘, x → db:5432 ✘, db → web:5432 ✘, x → db:22 ✔",

@@ -1,5 +1,7 @@
 //! `status`, its list of ports, `cluster check`, the metrics and the data of the web page agree with each other and with packets.
 
+use crate::cluster::wait_quorum_lost;
+
 use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{program, run};
@@ -8,6 +10,7 @@ use appliance_tests::node::Node;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::rng::seed;
 use appliance_tests::testbed::{BARE, Testbed, object};
+use appliance_tests::trials::trial_name;
 use serde_json::Value;
 
 use super::{assert_has, change, ctl, protected};
@@ -93,9 +96,7 @@ fn assert_shown(node: &Node, shown: &Shown) {
 #[test]
 fn endpoint_for_a_missing_interface_leaves_the_host_open() {
     let testbed = Testbed::new();
-    let _ = testbed
-        .node
-        .ctl_with(&["apply", "-f", "-"], &object("HostEndpoint", "name: e", "node: h1, interfaceName: eno1"));
+    testbed.node.apply(&object("HostEndpoint", "name: e", "node: h1, interfaceName: eno1"));
     assert_has(&ctl(&testbed.node, "status").success(), &["there is no interface eno1"]);
     assert_shown(&testbed.node, &OPEN);
     assert!(testbed.reaches(PORT));
@@ -175,9 +176,11 @@ fn trial_counts_only_while_the_host_enforces_it() {
 #[test]
 fn expired_trial_of_protect_is_shown_until_the_next_protect() {
     const EXPIRED: &str = "has expired without a confirmation";
-    let testbed = Testbed::new();
+    let mut testbed = Testbed::new();
+    testbed.node.restart_with_test_clock();
     let node = &testbed.node;
-    change(node, &format!("{PROTECT} --confirm 5s --detach"));
+    let started = change(node, &format!("{PROTECT} --confirm 1h --detach"));
+    node.skip_trial(&trial_name(&started));
     wait_for_check(node, EXPIRED);
     eventually_true("the end of the trial", || ctl(node, "get trials").out.contains("Expired"));
     for command in ["status", "status --all", "cluster check"] {
@@ -223,6 +226,7 @@ fn host_without_its_cluster_may_have_an_old_policy() {
 
     cluster.nodes[0].kill();
     let node = &cluster.nodes[1];
+    wait_quorum_lost(&cluster, 1);
     assert_has(&ctl(node, "status").success(), &["h2 is protected", "its policy may be old"]);
     assert_has(&ctl(node, "status h1").success(), &["h1 is not answering"]);
     eventually_true("the metric", || metrics(node).contains("\nappliance_policy_may_be_old 1"));

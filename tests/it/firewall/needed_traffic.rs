@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use appliance_tests::containers::container;
+use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::netns::Host;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
@@ -74,7 +75,7 @@ fn igmp_passes_in_both_directions() {
     change(&testbed.node, "protect --yes --ssh-port 22 --outgoing closed");
     let open = |host: &Host| {
         let socket = host.namespace.inside(|| Socket::new(Domain::IPV4, Type::RAW, Some(2.into())).unwrap());
-        socket.set_read_timeout(Some(packets::ATTEMPT)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.bind(&SocketAddr::from((host.ipv4, 0)).into()).unwrap();
         UdpSocket::from(socket)
     };

@@ -1,6 +1,7 @@
 //! `protect`, `unprotect` and `status` on one host.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use appliance_tests::containers::{IPTABLES, container};
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -8,6 +9,7 @@ use appliance_tests::netns::Lan;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::testbed::{BARE, Testbed, object};
+use appliance_tests::trials::trial_name;
 
 use super::ssh_search::configure_sshd;
 use super::{assert_has, change, ctl, objects, protected};
@@ -106,9 +108,13 @@ fn protect_in_an_ssh_session_is_a_trial_and_keeps_the_port_of_the_session() {
 
 #[test]
 fn unprotect_of_an_open_host_ends_the_notice_of_its_expired_trial() {
-    let testbed = Testbed::new();
+    let mut testbed = Testbed::new();
+    testbed.node.restart_with_test_clock();
     let has_notice = || ctl(&testbed.node, "status").success().contains("expired");
-    change(&testbed.node, "protect --yes --ssh-port 22 --confirm 5s --detach");
+
+    let started = change(&testbed.node, "protect --yes --ssh-port 22 --confirm 1h --detach");
+    // The hosts return five seconds after the hour. The leader records that later, and the notice does not wait for it.
+    testbed.node.skip_time(&trial_name(&started), Duration::from_secs(3_605));
     eventually_true("the notice", has_notice);
     assert_has(&change(&testbed.node, "unprotect"), &["Not protected: h1"]);
     assert!(!has_notice());

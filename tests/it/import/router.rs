@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually;
@@ -13,6 +14,9 @@ use appliance_tests::router::Routed;
 use appliance_tests::tree::root;
 
 use super::probes::{Probe, Prober, Service};
+
+/// Between two rounds of probes. Each opens hundreds of sockets, and would otherwise take the CPU from the steps that it watches.
+const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Router {
     pub(super) firewalls: OtherFirewalls,
@@ -48,13 +52,10 @@ impl Router {
         run(&mut self.command(script), "")
     }
 
-    /// The probes that pass. A second round finds those that were late on a busy machine.
+    /// The probes that pass.
     pub(super) fn passing(&self) -> BTreeSet<Probe> {
-        let round = || {
-            let _ = self.shell("conntrack -F").success();
-            self.prober.send(&self.hosts).0
-        };
-        &round() | &round()
+        let _ = self.shell("conntrack -F").success();
+        self.prober.send(&self.hosts).0
     }
 
     /// The import announces that a port forward applies at all addresses of the host. These are the probes that may pass because of that.
@@ -96,6 +97,7 @@ impl Router {
                 let opened = &self.prober.send(&self.hosts).0 - &may_pass;
                 assert!(opened.is_empty(), "opened: {opened:?}\n{output}{steps}");
                 assert!(session.as_mut().is_none_or(carries_data), "SSH has ended\n{steps}");
+                thread::sleep(PROBE_PAUSE);
             }
         });
         let after = self.passing();

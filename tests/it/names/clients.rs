@@ -72,6 +72,8 @@ fn failure_keeps_the_last_addresses_also_over_a_boot() {
     let mut internet = Internet::closed();
     internet.resolver.set(HOME, addresses(&internet.x));
     internet.change(&format!("allow 8443/tcp --from {HOME}"));
+    eventually("the first lookup", || reaches(&internet, &internet.x, 8443), |open| *open == [true; 2]);
+
     internet.resolver.set(HOME, Record::Error(2));
     let finding = format!("cannot look up {HOME}, so its rules still admit its last addresses");
     wait_finding(&internet, Some(&finding));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use appliance_tests::dns::{Internet, ask};
+use appliance_tests::dns::{Internet, ask_briefly};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::node::Node;
 use appliance_tests::process::KillOnDrop;
@@ -15,7 +15,7 @@ use appliance_tests::{ctl, prerequisites, units};
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::{ALLOW, wait_finding, with_names};
+use super::{ALLOW, assert_no_repair, wait_finding, with_names};
 
 /// The node never looks up a name with this pattern by itself.
 const NAME: &str = "api.pay.example.com";
@@ -38,7 +38,7 @@ fn dns_works_and_nothing_opens_while_the_node_is_dead_or_hangs() {
 
     internet.node.signal(Signal::STOP);
     eventually_true("all threads to stop", || internet.node.is_stopped());
-    let lookup = || internet.h1.namespace.inside(|| ask(internet.dns.ipv4.into(), NAME, false));
+    let lookup = || internet.h1.namespace.inside(|| ask_briefly(internet.dns.ipv4.into(), NAME));
     let during_hang = eventually("the lease to end", lookup, Option::is_some).expect("an address");
     assert!(!internet.may_send(during_hang) && internet.may_send(kept));
     internet.node.signal(Signal::CONT);
@@ -48,12 +48,7 @@ fn dns_works_and_nothing_opens_while_the_node_is_dead_or_hangs() {
     assert!(!internet.learns(NAME) && internet.may_send(kept));
     internet.node.run();
     internet.node.wait_enforced();
-    assert_eq!(
-        internet.node.report()["drift"]["repairs"].as_u64().unwrap_or(0),
-        0,
-        "{}",
-        internet.node.log()
-    );
+    assert_no_repair(&internet);
 }
 
 #[test]
@@ -123,7 +118,7 @@ fn name_stays_open_while_the_other_names_of_its_rule_change() {
         (codes, sender.join().unwrap())
     });
     assert_eq!((codes, refused), ([0; 3], 0));
-    assert_eq!(internet.node.report()["drift"]["repairs"].as_u64().unwrap_or(0), 0);
+    assert_no_repair(&internet);
 }
 
 #[test]

@@ -27,3 +27,10 @@ fn wait_finding(internet: &Internet, finding: Option<&str>) {
         |out: &String| finding.map_or(!out.contains("partly protected"), |text| out.contains(text));
     eventually(&format!("the finding {finding:?}"), || internet.ctl("cluster check").out, is_expected);
 }
+
+/// Checks that the node has never taken its own changes of the sets for those of another process.
+#[track_caller]
+fn assert_no_repair(internet: &Internet) {
+    let log = internet.node.log();
+    assert!(!log.contains("undid a change"), "{log}");
+}

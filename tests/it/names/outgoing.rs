@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use appliance_tests::dns::{Internet, Record, Resolver, ask};
+use appliance_tests::dns::{Internet, Record, Resolver, ask, ask_briefly};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packets;
 
-use super::{ALLOW, with_names};
+use super::{ALLOW, assert_no_repair, with_names};
 use crate::firewall::assert_has;
 
 #[test]
@@ -31,7 +31,7 @@ fn first_packet_to_each_new_address_passes_and_nothing_else_does() {
     ] {
         assert_eq!(internet.learns(name), is_open, "{name}");
     }
-    assert_eq!(internet.node.report()["drift"]["repairs"].as_u64().unwrap_or(0), 0);
+    assert_no_repair(&internet);
 
     let mut connection = packets::open(&internet.h1.namespace, both[0], 443).expect("a connection");
     assert_has(&internet.ctl("sever").success(), &["0"]);
@@ -120,7 +120,7 @@ fn only_the_present_resolvers_of_the_host_teach() {
     let firewall = "add table inet other; add chain inet other in { type filter hook input priority 0; }; \
                     add rule inet other in udp sport 53 drop";
     assert_eq!(internet.h1.namespace.shell(&format!("nft '{firewall}'")), "");
-    assert_eq!(internet.h1.namespace.inside(|| ask(other, "dropped.pay.example.com", false)), None);
+    assert_eq!(internet.h1.namespace.inside(|| ask_briefly(other, "dropped.pay.example.com")), None);
     assert!(!internet.may_send("198.19.0.9".parse().unwrap()), "another firewall has dropped the response");
 }
 
@@ -177,4 +177,24 @@ fn trace_opens_no_address_and_says_that_a_program_must_look_the_name_up() {
 
     assert!(internet.learns(name));
     assert!(!trace().contains("at the moment"));
+}
+
+#[test]
+fn command_and_rules_file_take_more_names_than_one_rule_of_a_policy() {
+    let internet = Internet::closed();
+    let names: Vec<String> = (0..600).map(|number| format!("h{number:03}.example.org")).collect();
+    let allow = format!("allow 443 --out --to {}", names.join(","));
+    let admitted =
+        || ["h000", "h256", "h599", "h600"].map(|host| internet.learns(&format!("{host}.example.org")));
+
+    internet.change(&format!("{allow} --no-lookup"));
+    assert_eq!(admitted(), [true, true, true, false]);
+    let file = internet.ctl("export").success();
+
+    internet.change(&format!("{allow} --remove"));
+    assert_eq!(admitted(), [false; 4]);
+
+    let _ = internet.node.ctl_with(&["sync", "-", "--yes", "--wait"], &file).success();
+    assert_eq!(admitted(), [true, true, true, false]);
+    assert_eq!(internet.ctl("export").success(), file);
 }

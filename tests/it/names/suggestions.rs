@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use appliance_tests::ctl;
 use appliance_tests::dns::Internet;
-use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::eventually::{TIMEOUT, eventually, eventually_true};
 use appliance_tests::packets;
 use appliance_tests::process::KillOnDrop;
 use serde_json::json;
@@ -19,7 +19,19 @@ fn succeeds(internet: &Internet, line: &str) -> bool {
 }
 
 fn curl(internet: &Internet, name: &str) -> bool {
-    succeeds(internet, &format!("curl -q --fail --silent --connect-timeout 2 http://{name}:8080/Packages"))
+    curl_within(internet, name, TIMEOUT.as_secs())
+}
+
+/// A denied connection needs the whole time limit, so this one is short.
+fn is_curl_denied(internet: &Internet, name: &str) -> bool {
+    !curl_within(internet, name, 3)
+}
+
+fn curl_within(internet: &Internet, name: &str, seconds: u64) -> bool {
+    succeeds(
+        internet,
+        &format!("curl -q --fail --silent --connect-timeout {seconds} http://{name}:8080/Packages"),
+    )
 }
 
 fn apt(internet: &Internet) -> bool {
@@ -85,7 +97,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     for _ in 0..3 {
         assert!(apt(&internet) && curl(&internet, "api.example.com"));
     }
-    assert!(!curl(&internet, "other.example.com") && !curl(&internet, "198.19.0.1"));
+    assert!(is_curl_denied(&internet, "other.example.com") && is_curl_denied(&internet, "198.19.0.1"));
     let denied = || internet.ctl("drops --verdict deny").success();
     let denied = eventually("the denied name", denied, |out| out.contains("other.example.com ("));
     assert!(!denied.contains("deb.example.org") && !denied.contains("api.example.com"), "{denied}");

@@ -14,7 +14,6 @@ use appliance_consensus::{Config, Origin};
 use appliance_storage::{Author, Command as StoreCommand, Op, StoreOptions};
 use appliance_tests::api::Api;
 use appliance_tests::closed_port::assert_closed_during;
-use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::rng::{Rng, seed};
@@ -109,11 +108,8 @@ fn killed_node_loses_no_acknowledged_write() {
 
 fn kill_repeatedly(node: &mut Node, writes: &AcknowledgedWrites, seed: u64) {
     let mut rng = Rng::new(seed);
-    let acknowledged = || writes.by_revision.lock().expect("the lock").len();
     for _ in 0..KILLS {
-        let wanted = acknowledged() + WRITES_PER_KILL_MIN;
-        eventually("more writes", acknowledged, |count| *count >= wanted);
-        thread::sleep(Duration::from_millis(20 + rng.below(300)));
+        writes.wait_for_more(WRITES_PER_KILL_MIN + rng.below(10) as usize);
         node.kill();
         if rng.below(EARLY_KILL_EVERY) == 0 {
             node.spawn();
@@ -130,9 +126,9 @@ fn shutdown_under_load_loses_nothing() {
     let lan = Lan::new();
     let mut node = store_only(&lan);
     let api = Api::new(node.socket());
-    let writes = write_during(&api, seed, |_| {
+    let writes = write_during(&api, seed, |writes| {
         for _ in 0..3 {
-            thread::sleep(Duration::from_millis(300));
+            writes.wait_for_more(WRITES_PER_KILL_MIN);
             // `stop` checks the exit code.
             node.stop();
             node.run();

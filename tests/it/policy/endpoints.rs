@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
 use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object};
 
@@ -15,13 +16,11 @@ fn endpoint_without_policy_allows_only_failsafe_ports() {
     );
 
     testbed.node.apply(BARE);
-    for port in [8055, 443] {
-        assert!(!testbed.reaches(port), "in over IPv4 to {port}");
-        assert!(!testbed.reaches6(port), "in over IPv6 to {port}");
-        assert!(!testbed.gets_out(port), "out over IPv4 to {port}");
-        assert!(!testbed.gets_out6(port), "out over IPv6 to {port}");
-    }
-    assert!(!testbed.pings() && !testbed.reaches_udp(8055));
+    TestHosts::of(&testbed).check(
+        "without policy",
+        "x → h1:8055 ✘, x → h1/6:8055 ✘, h1 → x:8055 ✘, h1 → x/6:8055 ✘, x → h1 ping ✘, x → h1:8055/udp ✘, \
+         x → h1:443 ✘, x → h1/6:443 ✘, h1 → x:443 ✘, h1 → x/6:443 ✘",
+    );
     assert!(testbed.reaches(22) && testbed.reaches6(22), "inbound ssh is a failsafe port");
     assert!(!testbed.gets_out(22), "outbound ssh is not");
     assert!(

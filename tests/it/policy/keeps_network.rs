@@ -1,8 +1,8 @@
 //! Packets that a host or a router needs under any policy.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::time::Duration;
 
+use appliance_tests::delivery::datagram_arrives;
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Namespace;
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
@@ -17,9 +17,8 @@ fn arrives(from: &Namespace, source: u16, to: &Namespace, destination: SocketAdd
         eventually("a free port", || namespace.inside(|| UdpSocket::bind(any(port))), Result::is_ok).unwrap()
     };
     let receiver = bind(to, destination.port());
-    receiver.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
     let sender = bind(from, source);
-    sender.send_to(b"x", destination).is_ok() && receiver.recv(&mut [0]).is_ok()
+    datagram_arrives(to, &sender, destination, &receiver)
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::net::UdpSocket;
 
+use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
@@ -180,16 +181,16 @@ fn fragmented_datagrams_are_filtered() {
     let rule = "{action: Allow, protocol: UDP, destination: {ports: [8055]}}";
     let testbed = Testbed::enforcing(&format!("{BARE}{}", policy("p", &format!("ingress: [{rule}]"))));
     // Only the first fragment contains the port.
-    let large = |port: u16| {
+    let large = |port: u16, time_limit| {
         testbed.x.namespace.inside(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-            socket.set_read_timeout(Some(packets::ATTEMPT)).expect("a time limit");
+            socket.set_read_timeout(Some(time_limit)).expect("a time limit");
             socket.send_to(&[b'?'; 8_000], (testbed.h1.ipv4, port)).expect("send");
             socket.recv(&mut [0; 512]).is_ok()
         })
     };
-    assert!(large(8055), "fragments to the open port");
-    assert!(!large(8056), "fragments to a closed port");
+    assert!(large(8055, TIMEOUT), "fragments to the open port");
+    assert!(!large(8056, packets::ATTEMPT), "fragments to a closed port");
     testbed.node.apply(&object("FelixConfiguration", "name: default", "ipv6Support: false"));
     TestHosts::of(&testbed)
         .check("ipv6Support: false", "x → h1/6:8056 ✔, h1 → x/6:8056 ✔, x → h1:8056 ✘, x → h1:8055/udp ✔");

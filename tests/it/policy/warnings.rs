@@ -99,6 +99,7 @@ fn write_that_closes_the_ssh_port_of_the_session_warns() {
 fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
     let testbed = Testbed::enforcing(BARE);
     testbed.node.signal(Signal::STOP);
+    eventually_true("all threads to stop", || testbed.node.is_stopped());
     let _ = testbed.h1.namespace.shell("nft insert rule inet appliance input accept");
     let connection =
         packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055).expect("it is open");

@@ -3,9 +3,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
+use appliance_tests::delivery::until_delivered;
 use appliance_tests::netns::Host;
 use appliance_tests::packet_checks::TestHosts;
-use appliance_tests::packets::{self, Listeners};
+use appliance_tests::packets::Listeners;
 use appliance_tests::testbed::{ALLOWING, BARE, object, policy};
 use appliance_tests::workloads::{Workloads, endpoint, endpoints};
 
@@ -294,10 +295,10 @@ fn workloads_send_only_from_their_addresses_and_without_tunnels() {
 /// Whether a datagram with this source address arrives. An answer would not find its way back.
 fn arrives(from: &Host, source: Ipv4Addr, to: &Host) -> bool {
     let receiver = to.namespace.inside(|| UdpSocket::bind((to.ipv4, 0))).expect("a receiver");
-    receiver.set_read_timeout(Some(packets::ATTEMPT)).expect("a time limit");
+    receiver.set_nonblocking(true).expect("a flag");
     let address = receiver.local_addr().expect("the address of the receiver");
     let sender = from.namespace.inside(|| UdpSocket::bind((source, 0))).expect("a sender");
-    sender.send_to(b"?", address).expect("send a datagram");
+    until_delivered(&to.namespace, || sender.send_to(b"?", address)).expect("send a datagram");
     receiver.recv_from(&mut [0; 8]).is_ok_and(|(_, from)| from.ip() == IpAddr::V4(source))
 }
 

@@ -6,8 +6,9 @@ use std::process::Command;
 
 use appliance_tests::cluster::name;
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::delivery::datagram_arrives;
 use appliance_tests::enforcement::{NO_FAILSAFES, endpoints, enforcing_cluster};
-use appliance_tests::eventually::eventually;
+use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
@@ -81,8 +82,7 @@ fn denied_connections_are_listed_and_continue_until_they_are_severed() {
     let [client, server] =
         [x, h1].map(|host| host.namespace.inside(|| UdpSocket::bind((host.ipv4, 7001))).expect("bind"));
     let arrives = |from: &UdpSocket, to: &UdpSocket| {
-        to.set_read_timeout(Some(ATTEMPT)).expect("a time limit");
-        from.send_to(b"?", to.local_addr().expect("an address")).is_ok() && to.recv(&mut [0]).is_ok()
+        datagram_arrives(&x.namespace, from, to.local_addr().expect("an address"), to)
     };
     assert!(arrives(&client, &server) && arrives(&server, &client));
     let rule =
@@ -220,6 +220,7 @@ fn every_node_answers_or_is_named() {
     cluster.wait_role(replica, "replica");
     let open = object("GlobalNetworkPolicy", "name: all", "selector: all(), ingress: [{action: Allow}]");
     cluster.nodes[0].apply(&[NO_FAILSAFES, &open, &endpoints(4)].concat());
+    cluster.nodes.iter().for_each(Node::wait_enforced);
     let (outsider, closed) = (cluster.network.host(99), open.replace("Allow", "Deny"));
     let connections: Vec<_> =
         cluster.hosts.iter().map(|host| Connection::open(&outsider, host, host.ipv4, 7001)).collect();
@@ -245,12 +246,14 @@ fn every_node_answers_or_is_named() {
     assert!(viewer(&["sever"]).failure().contains("this needs the role operator"));
 
     cluster.pause_process(replica);
+    eventually_true("all threads to stop", || cluster.nodes[replica].is_stopped());
     let silent = format!("  {} did not answer within 3s", name(replica));
     assert_prints(&cluster.nodes[0].ctl_with(&IMPACT, &closed), 1, &[&silent]);
     assert_prints(&cluster.nodes[0].ctl_with(&strict, &closed), 2, &[&silent]);
     cluster.resume(replica);
 
     cluster.nodes[0].apply(&closed);
+    cluster.nodes.iter().for_each(Node::wait_enforced);
     let sever = ["create", "-f", "-", "-o", "jsonpath={.status.connections.nodes[*].count}"];
     let ended = kubectl_at(&cluster, 1, &sever, "apiVersion: appliance/v1\nkind: Sever").success();
     assert_eq!(ended, "1 1 1 1", "the connections of the cluster stay");

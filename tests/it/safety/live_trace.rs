@@ -1,8 +1,10 @@
 //! `ctl trace --live` shows what real packets meet, on all hosts of a connection, and leaves nothing behind.
 
 use std::net::Ipv4Addr;
+use std::panic::{self, AssertUnwindSafe};
 use std::process::{Child, Stdio};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::run;
@@ -48,6 +50,17 @@ fn is_tracing(host: &Host) -> bool {
     host.namespace.shell("nft list set inet appliance live/on 2>&1 || true").contains("expires")
 }
 
+/// Checks that the kernel would end the trace after its ten minutes, and leaves one second of them.
+fn shorten_trace(host: &Host) {
+    // The time that the node has needed to begin the trace is missing.
+    let set = host.namespace.shell("nft list set inet appliance live/on");
+    assert_eq!(set.matches("timeout 9m").count() + set.matches("timeout 10m ").count(), 2, "{set}");
+
+    let flush = "flush set inet appliance live/on";
+    let fill = "add element inet appliance live/on { ipv4 timeout 1s, ipv6 timeout 1s }";
+    assert_eq!(host.namespace.shell(&format!("nft '{flush}; {fill}'")), "");
+}
+
 fn has_chains(host: &Host) -> bool {
     host.namespace.shell("nft list table inet appliance").contains("live/")
 }
@@ -57,9 +70,31 @@ fn from_x(testbed: &Testbed, to: &str, send: impl FnOnce()) -> (i32, String) {
     trace(&testbed.node, &[&testbed.h1], &format!("{FROM_X} {to}"), send)
 }
 
+/// Traces at h1 from x with `--for`, and lets that time pass after `send`.
+fn from_x_during(testbed: &Testbed, to: &str, send: impl FnOnce()) -> (i32, String) {
+    const TIMER: &str = "live-trace";
+
+    let mut sent = Ok(());
+    let traced = from_x(testbed, &format!("{to} --for 10m"), || {
+        // A failed test must not wait for the ten minutes either.
+        sent = panic::catch_unwind(AssertUnwindSafe(send));
+        testbed.node.skip_time(TIMER, Duration::from_secs(600));
+    });
+    sent.unwrap_or_else(|failure| panic::resume_unwind(failure));
+
+    testbed.node.skip_time(TIMER, Duration::ZERO);
+    traced
+}
+
+fn with_test_clock(manifest: &str) -> Testbed {
+    let mut testbed = Testbed::enforcing(manifest);
+    testbed.node.restart_with_test_clock();
+    testbed
+}
+
 #[test]
 fn packets_show_their_rules_and_other_tables() {
-    let bed = Testbed::enforcing(BARE);
+    let bed = with_test_clock(BARE);
     let _ = bed
         .node
         .ctl_with(&["apply", "-f", "-", "--wait", "--reason", "ticket 88"], &policy("web", WEB))
@@ -87,23 +122,33 @@ fn packets_show_their_rules_and_other_tables() {
 
     let mut open = packets::open(&bed.x.namespace, bed.h1.ipv4.into(), 8055).expect("a connection");
     let others = || assert!(packets::carries_data(&mut open) && bed.h2_reaches(8055));
-    check(from_x(&bed, "h1:8055 --for 2s", others), NO_ANSWER, &["h1: no packet of a new connection"]);
+    check(from_x_during(&bed, "h1:8055", others), NO_ANSWER, &["h1: no packet of a new connection"]);
+    check(from_x(&bed, "h1:8055 --for 1s", || {}), NO_ANSWER, &["h1: no packet of a new connection"]);
     assert!(!bed.node.log().contains("another process"), "a trace is no drift");
 }
 
 #[test]
 fn rate_is_limited_and_established_connections_are_only_counted() {
-    let bed = Testbed::enforcing(&format!("{BARE}{}", policy("web", WEB)));
-    let (code, text) = from_x(&bed, "h1:8055/udp --for 3s -o yaml", || {
+    let bed = with_test_clock(&format!("{BARE}{}", policy("web", WEB)));
+    let mut sending_time = Duration::ZERO;
+    let (code, text) = from_x_during(&bed, "h1:8055/udp -o yaml", || {
         let socket = bed.x.namespace.inside(|| std::net::UdpSocket::bind("0.0.0.0:0")).expect("a socket");
         socket.set_read_timeout(Some(appliance_tests::eventually::TIMEOUT)).expect("a time limit");
+
+        let start = Instant::now();
         for _ in 0..200 {
             socket.send_to(b"x", (bed.h1.ipv4, 8055)).and_then(|_| socket.recv(&mut [0])).expect("an echo");
         }
+        sending_time = start.elapsed();
     });
+
+    // The kernel traces five packets at once, and then 20 in each second.
+    let traced_max = 5 + 20 * (sending_time.as_secs() + 1);
     let established = text.split(' ').skip_while(|word| *word != "established:").nth(1);
     assert!(
-        established.and_then(|count| count.parse().ok()).is_some_and(|count: u32| (1..=65).contains(&count)),
+        established
+            .and_then(|count| count.parse().ok())
+            .is_some_and(|count: u64| (1..=traced_max).contains(&count)),
         "{text}"
     );
     check((code, text), ALLOWED, &["count: 1 "]);
@@ -111,8 +156,8 @@ fn rate_is_limited_and_established_connections_are_only_counted() {
 
 #[test]
 fn trial_during_a_trace_gives_both_verdicts() {
-    let bed = Testbed::enforcing(&format!("{BARE}{}", policy("web", WEB)));
-    let traced = from_x(&bed, "h1:8055 --for 10s", || {
+    let bed = with_test_clock(&format!("{BARE}{}", policy("web", WEB)));
+    let traced = from_x_during(&bed, "h1:8055", || {
         assert!(bed.reaches(8055));
         let tried = policy("web", "ingress: [{action: Deny}]");
         let _ = bed.node.ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach"], &tried).success();
@@ -144,14 +189,14 @@ fn translated_packets_are_followed_through_the_host() {
 #[test]
 fn trace_ends_without_its_client_and_without_the_node() {
     let mut bed = Testbed::enforcing(BARE);
-    let start = |bed: &Testbed, duration: &str| -> Child {
+    let start = |bed: &Testbed| -> Child {
         let mut ctl = std::process::Command::new(prerequisites::appliance());
-        ctl.args(format!("ctl trace --live {FROM_X} h1:8055 --for {duration} --socket").split(' '));
+        ctl.args(format!("ctl trace --live {FROM_X} h1:8055 --for 10m --socket").split(' '));
         let ctl = ctl.arg(bed.node.socket()).stderr(Stdio::null()).spawn().expect("start ctl");
         eventually_true("the trace to begin", || is_tracing(&bed.h1));
         ctl
     };
-    let mut ctl = start(&bed, "10m");
+    let mut ctl = start(&bed);
     let second = trace(&bed.node, &[], &format!("{FROM_X} h1:22"), || {});
     check(second, NO_ANSWER, &["h1: another live trace is running"]);
     bed.node.apply(&policy("saved-meanwhile", WEB));
@@ -166,9 +211,10 @@ fn trace_ends_without_its_client_and_without_the_node() {
     ctl.kill().and_then(|()| ctl.wait()).expect("end ctl");
     eventually_true("the chains to be removed", || !has_chains(&bed.h1));
 
-    let mut ctl = start(&bed, "5s");
+    let mut ctl = start(&bed);
     bed.node.kill();
     assert_eq!(ctl.wait().expect("ctl ends").code(), Some(NO_ANSWER));
+    shorten_trace(&bed.h1);
     eventually_true("the kernel to end the trace", || !is_tracing(&bed.h1));
     assert!(has_chains(&bed.h1) && bed.reaches(8055) && !bed.reaches(8056));
     bed.node.run();

@@ -40,6 +40,11 @@ fn apply(testbed: &Testbed, options: &[&str], manifest: &str) -> CommandOutput {
     testbed.node.ctl_with(&[&["apply", "-f", "-"], options].concat(), manifest)
 }
 
+/// The final status of a write. While its tests still run, the node asks the client to repeat the request.
+fn decision(api: &Api, method: &str, path: &str, body: Option<&Value>) -> u16 {
+    eventually("a decision", || api.ask(method, path, body).expect("an answer").status, |code| *code != 503)
+}
+
 #[test]
 fn every_way_to_write_is_refused() {
     let testbed = Testbed::enforcing(&tested_policy());
@@ -66,8 +71,8 @@ fn every_way_to_write_is_refused() {
     }
     let api = Api::new(testbed.node.socket());
     let trial = json!({"metadata": {"name": "t"}, "spec": {"duration": "60s", "delete": [{"kind": "GlobalNetworkPolicy", "name": "https"}]}});
-    assert_eq!(api.ask("POST", "/apis/appliance/v1/trials", Some(&trial)).expect("an answer").status, 422);
-    assert_eq!(api.ask("DELETE", POLICIES, None).expect("an answer").status, 422);
+    assert_eq!(decision(&api, "POST", "/apis/appliance/v1/trials", Some(&trial)), 422);
+    assert_eq!(decision(&api, "DELETE", POLICIES, None), 422);
     assert!(testbed.reaches(443));
     assert_eq!(ctl("diff -f -").code, 1, "the difference is shown");
 
@@ -134,9 +139,7 @@ fn parallel_writers_never_break_a_test() {
         // Each policy alone allows the connection.
         let mut codes: Vec<u16> = thread::scope(|scope| {
             let delete = |(api, name): (Api, &'static str)| {
-                let ask =
-                    move || api.ask("DELETE", &format!("{POLICIES}/{name}"), None).expect("an answer").status;
-                scope.spawn(move || eventually("a decision", &ask, |code| *code != 503))
+                scope.spawn(move || decision(&api, "DELETE", &format!("{POLICIES}/{name}"), None))
             };
             let writers: Vec<_> = cluster.apis().into_iter().zip(names).map(delete).collect();
             writers.into_iter().map(|writer| writer.join().expect("no panic")).collect()
@@ -157,15 +160,14 @@ fn slow_tests_continue_for_the_repeated_request() {
     let with_cases = |name: &str, count: usize| json!({"apiVersion": "appliance/v1", "kind": "PolicyTest", "metadata": {"name": format!("{name}{count}")}, "spec": {"cases": vec![&case; count]}});
     let create =
         |test: &Value| api.ask("POST", "/apis/appliance/v1/policytests", Some(test)).expect("an answer");
-    // The size that is too slow depends on the machine. Twice that size cannot be fast enough in a later attempt.
-    let count = 2 * [8, 16, 32, 64, 128, 250]
-        .into_iter()
-        .find(|count| create(&with_cases("a", *count)).status == 503)
-        .expect("a slow run");
-    let slow = with_cases("b", count);
-    let first = create(&slow);
-    assert_eq!((first.status, first.retry_after), (503, Some(1)), "{first:?}");
-    let _ = apply(&testbed, &[], &slow.to_string()).success();
+    // The size that is too slow depends on the machine.
+    let mut responses =
+        [8, 16, 32, 64, 128, 250].into_iter().map(|count| (count, create(&with_cases("a", count))));
+    let (count, slow) = responses.find(|(_, response)| response.status != 201).expect("a slow run");
+    assert_eq!((slow.status, slow.retry_after), (503, Some(1)), "{slow:?}");
+
+    // Twice that size would never be stored if each request began the tests again.
+    let _ = apply(&testbed, &[], &with_cases("b", 2 * count).to_string()).success();
 }
 
 #[test]

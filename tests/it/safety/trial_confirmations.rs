@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 fn only_a_host_that_is_lost_during_the_trial_blocks_the_confirmation() {
     let hosts = Hosts::new();
     hosts.cluster.make_leader(0);
-    let _ = hosts.start(0, "1h");
+    let _ = hosts.start(0);
     hosts.cluster.partition(&[2], &[0, 1]);
     let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]);
     let refused = confirm().failure();
@@ -85,7 +85,7 @@ fn old_connection_confirms() {
         || packets::open(&hosts.outsider.namespace, hosts.addresses[0], OPEN).expect("an SSH session");
     let mut old = log_in();
     assert!(packets::carries_data(&mut old));
-    let _ = hosts.start(0, "1h");
+    let _ = hosts.start(0);
     assert!(packets::carries_data(&mut old), "open connections continue");
     for command in [&["trial", "confirm"][..], &["trial", "confirm", "--at-console"]] {
         let refused = hosts.cluster.nodes[0].ctl_in_session(&old, command).failure();
@@ -137,7 +137,7 @@ fn old_tls_connection_confirms() {
 #[test]
 fn kubectl_confirms_only_from_another_host() {
     let hosts = Hosts::new();
-    let trial = hosts.start(1, "1h");
+    let trial = hosts.start(1);
     let patch = ["patch", "trial", &trial, "--type", "merge", "-p", r#"{"spec":{"decision":"Confirm"}}"#];
     let refused = kubectl_at(&hosts.cluster, 1, &patch, "").failure();
     assert!(refused.contains("does not prove that you can log in"), "{refused}");

@@ -10,7 +10,7 @@ use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::rng::seed;
 use appliance_tests::snapshots::{restore, snapshot_of};
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
-use appliance_tests::trials::{Hosts, TRIED, trial_name};
+use appliance_tests::trials::{Hosts, TRIED};
 use appliance_tests::{packets, units};
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn clocks_jump_and_a_daemon_hangs() {
     };
     // Clocks that jump back do not prolong a trial. The host with the hanging daemon returns, too.
     set_days([1, 2, 3]);
-    let trial = hosts.start(0, "8s");
+    let trial = hosts.start_short(0);
     set_days([0; 3]);
     hosts.cluster.pause_process(2);
     hosts.wait_open([true; 3]);
@@ -40,7 +40,7 @@ fn clocks_jump_and_a_daemon_hangs() {
     hosts.wait_open([true; 3]);
 
     // Clocks that jump forward do not end a trial.
-    let trial = hosts.start(0, "1h");
+    let trial = hosts.start(0);
     set_days([3, 2, 1]);
     // A write would end a trial whose time is over.
     for member in &hosts.cluster.nodes {
@@ -71,7 +71,7 @@ fn drop_large_packets(hosts: &Hosts, from: usize, to: usize) {
 fn quorum_lost_between_check_and_commit() {
     let hosts = Hosts::new();
     let leader = hosts.cluster.wait_leader(&[0, 1, 2]);
-    let trial = hosts.start_with(leader, "1h", &large_change());
+    let trial = hosts.start_with(leader, &large_change());
     // The checks need only small packets. The entry with the confirmation is lost, and blocks its connection.
     let followers = hosts.cluster.others(&[leader]);
     followers.iter().for_each(|follower| drop_large_packets(&hosts, leader, *follower));
@@ -99,23 +99,15 @@ impl Race {
     const EXPIRES: usize = 1;
     const CONFIRMS: usize = 2;
 
-    /// Each member measures the time from the moment when it learns of the trial. So the leader restarts, and one follower is cut off.
+    /// Each member measures the time from the moment when it learns of the trial, so their timers can differ.
     fn new() -> Race {
-        let mut hosts = Hosts::new();
+        let hosts = Hosts::new();
         hosts.cluster.make_leader(Race::LEADER);
-        hosts.cluster.partition(&[Race::CONFIRMS], &[Race::LEADER, Race::EXPIRES]);
-        let arguments = ["apply", "-f", "-", "--confirm", "15s", "--detach"];
-        let trial =
-            trial_name(&hosts.cluster.nodes[Race::LEADER].ctl_with(&arguments, &large_change()).success());
-        hosts.cluster.nodes[Race::LEADER].kill();
-        hosts.wait_open([true; 3]);
-        // As the leader, this member would end the trial by itself.
-        hosts.cluster.pause_process(Race::EXPIRES);
-        hosts.cluster.network.heal();
-        hosts.cluster.restart(Race::LEADER);
-        hosts.wait_open([true, true, false]);
-        hosts.cluster.resume(Race::EXPIRES);
-        hosts.cluster.make_leader(Race::LEADER);
+        let trial = hosts.start_with(Race::LEADER, &large_change());
+
+        hosts.cluster.nodes[Race::EXPIRES].skip_trial(&trial);
+        hosts.wait_open([false, true, false]);
+
         Race { hosts, trial }
     }
 

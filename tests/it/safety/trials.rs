@@ -12,7 +12,7 @@ use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::Listeners;
 use appliance_tests::prerequisites;
-use appliance_tests::trials::{Hosts, TRIED};
+use appliance_tests::trials::{Hosts, TRIED, trial_name};
 use serde_json::json;
 
 /// An `nft` that sends the rules of a trial with jumps to missing chains, so that the kernel refuses them.
@@ -32,13 +32,12 @@ const OUTSIDER: u8 = 99;
 
 /// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question. The operator
 /// types `y` too early, which must have no effect.
-fn ask_operator(hosts: &Hosts, duration: &str) -> Operator {
+fn ask_operator(hosts: &Hosts) -> Operator {
     let file = hosts.cluster.nodes[0].data_dir().with_file_name("tried.yaml");
     std::fs::write(&file, TRIED).expect("write the manifest");
     let (program, kubeconfig) = (prerequisites::appliance(), hosts.cluster.nodes[0].kubeconfig());
     let (program, kubeconfig, file) = (program.display(), kubeconfig.display(), file.display());
-    let command =
-        format!("exec {program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm {duration}");
+    let command = format!("exec {program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm 1h");
     let mut script = hosts.outsider.namespace.command("script");
     script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
     let mut terminal = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
@@ -50,7 +49,7 @@ fn ask_operator(hosts: &Hosts, duration: &str) -> Operator {
         assert_eq!(count, 1, "the command has ended: {}", String::from_utf8_lossy(&printed));
         printed.push(byte[0]);
     }
-    Operator { terminal, output }
+    Operator { trial: trial_name(&String::from_utf8_lossy(&printed)), terminal, output }
 }
 
 /// Runs `appliance ctl apply --confirm` on a host, with a probe of this port of h3.
@@ -63,6 +62,7 @@ fn apply_with_probe(hosts: &Hosts, client: &Host, port: u16) -> CommandOutput {
 
 /// An operator who has to answer the question of `--confirm`.
 struct Operator {
+    trial: String,
     terminal: Child,
     output: ChildStdout,
 }
@@ -81,9 +81,10 @@ impl Operator {
 #[test]
 fn operator_cut() {
     let hosts = Hosts::new();
-    let operator = ask_operator(&hosts, "15s");
+    let operator = ask_operator(&hosts);
     hosts.wait_open([false; 3]);
     hosts.cluster.network.partition(&[OUTSIDER], &[port(0), port(1), port(2)]);
+    let trial = operator.trial.clone();
     let (code, printed) = operator.answer("y");
     assert_eq!(code, Some(4), "{printed}");
     assert!(
@@ -91,13 +92,14 @@ fn operator_cut() {
         "{printed}"
     );
     hosts.cluster.network.heal();
+    hosts.skip_trial(&trial);
     hosts.wait_open([true; 3]);
 }
 
 #[test]
 fn operator_keeps_or_ends_the_change() {
     let hosts = Hosts::new();
-    let operator = ask_operator(&hosts, "1h");
+    let operator = ask_operator(&hosts);
     hosts.wait_open([false; 3]);
     let (code, printed) = operator.answer("n");
     assert!(
@@ -105,13 +107,13 @@ fn operator_keeps_or_ends_the_change() {
         "{code:?} {printed}"
     );
     hosts.wait_open([true; 3]);
-    let (code, printed) = ask_operator(&hosts, "1h").answer(CONTROL_C);
+    let (code, printed) = ask_operator(&hosts).answer(CONTROL_C);
     assert!(
         code == Some(3) && printed.contains("Not confirmed. The change is reverted"),
         "{code:?} {printed}"
     );
     hosts.wait_open([true; 3]);
-    let (code, printed) = ask_operator(&hosts, "1h").answer("y");
+    let (code, printed) = ask_operator(&hosts).answer("y");
     assert!(code == Some(0) && printed.contains("Kept as revision "), "{code:?} {printed}");
     hosts.wait_open([false; 3]);
 }
@@ -150,11 +152,12 @@ fn node_reconnects() {
 fn node_never_heard_the_confirm() {
     let hosts = Hosts::new();
     hosts.cluster.make_leader(0);
-    let _ = hosts.start(0, "10s");
+    let trial = hosts.start(0);
     hosts.cluster.partition(&[2], &[0, 1]);
     let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console", "--force"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     assert!(kept.err.contains("Warning: no answer from h3"), "{kept:?}");
+    hosts.skip_trial(&trial);
     hosts.wait_open([false, false, true]);
     let status = || hosts.cluster.ctl(0, &["cluster", "status"]).out;
     let names_it =
@@ -167,7 +170,7 @@ fn node_never_heard_the_confirm() {
 #[test]
 fn majority_cut() {
     let hosts = Hosts::new();
-    let trial = hosts.start(0, "15s");
+    let trial = hosts.start(0);
     // The members stay connected, as under a policy that closes their ports. Only new connections fail.
     let rule = format!("tcp dport {PEER_PORT} tcp flags syn drop");
     let cut =
@@ -176,6 +179,7 @@ fn majority_cut() {
     let refused = hosts.cluster.ctl(0, &["trial", "confirm", "--at-console", "--force"]).failure();
     assert!(refused.contains("h1 reaches only 1 of 2 voters that a majority needs"), "{refused}");
     hosts.cluster.partition(&[0], &[1, 2]);
+    hosts.skip_trial(&trial);
     hosts.wait_open([true; 3]);
     hosts.cluster.network.heal();
     hosts.cluster.restore_port(0);
@@ -186,10 +190,13 @@ fn majority_cut() {
 fn minority_cut() {
     let hosts = Hosts::new();
     hosts.cluster.make_leader(0);
-    let trial = hosts.start(0, "10s");
+    let trial = hosts.start(0);
     hosts.cluster.partition(&[2], &[0, 1]);
     let aborted = hosts.cluster.ctl(0, &["trial", "abort", &trial]);
     assert!(aborted.code == 0 && aborted.err.contains("no answer from h3"), "{aborted:?}");
+    hosts.wait_open([true, true, false]);
+
+    hosts.skip_trial(&trial);
     hosts.wait_open([true; 3]);
     let trace = hosts.cluster.ctl(2, &["trace", "--from", "192.0.2.1", "--to", "h1:80"]).success();
     assert!(trace.contains("Note: h3 cannot reach a leader, so its policy may be old"), "{trace}");
@@ -198,12 +205,13 @@ fn minority_cut() {
 #[test]
 fn all_links_cut() {
     let hosts = Hosts::new();
-    let trial = hosts.start(0, "15s");
+    let trial = hosts.start(0);
     hosts.cluster.partition(&[0], &[1, 2]);
     hosts.cluster.partition(&[1], &[2]);
     let refused = hosts.cluster.ctl(0, &["trial", "confirm", &trial, "--at-console"]);
     assert!(refused.code != 0 && refused.out.is_empty(), "{refused:?}");
     // No member has a quorum, so nothing can be written.
+    hosts.skip_trial(&trial);
     hosts.wait_open([true; 3]);
     // A majority is enough to record the end.
     hosts.cluster.network.heal();
@@ -215,7 +223,7 @@ fn all_links_cut() {
 #[test]
 fn daemon_killed() {
     let mut hosts = Hosts::new();
-    let trial = hosts.start(1, "8s");
+    let trial = hosts.start_short(1);
     (0..3).for_each(|number| hosts.cluster.nodes[number].kill());
     // Only the kernels are left.
     hosts.wait_open([true; 3]);
@@ -228,7 +236,7 @@ fn daemon_killed() {
 #[test]
 fn daemon_restarts() {
     let mut hosts = Hosts::new();
-    let trial = hosts.start(0, "1h");
+    let trial = hosts.start(0);
     hosts.cluster.restart(2);
     hosts.wait_open([false, false, true]);
     hosts.cluster.wait_healthy();
@@ -253,7 +261,7 @@ fn leader_dies() {
     let mut hosts = Hosts::new();
     let leader = hosts.cluster.wait_leader(&[0, 1, 2]);
     let others = hosts.cluster.others(&[leader]);
-    let trial = hosts.start(others[0], "1h");
+    let trial = hosts.start(others[0]);
     hosts.cluster.nodes[leader].kill();
     hosts.cluster.wait_leader(&others);
     let status = || hosts.cluster.ctl(others[0], &["trial", "status"]).out;
@@ -275,7 +283,7 @@ fn leader_dies() {
 #[test]
 fn other_object_written_and_second_trial() {
     let hosts = Hosts::new();
-    let trial = hosts.start(0, "1h");
+    let trial = hosts.start(0);
     let write = |at: usize, manifest: &str, more: &[&str]| {
         hosts.cluster.nodes[at].ctl_with(&[&["apply", "-f", "-"], more].concat(), manifest)
     };
@@ -302,7 +310,7 @@ fn other_object_written_and_second_trial() {
 #[test]
 fn same_object_written() {
     let hosts = Hosts::new();
-    let trial = hosts.start(0, "5s");
+    let trial = hosts.start_short(0);
     let patch = [
         "patch",
         "globalnetworkpolicy",
@@ -352,7 +360,7 @@ spec: {chainInsertMode: Append}
 #[test]
 fn recover() {
     let mut hosts = Hosts::new();
-    let _ = hosts.start(0, "1h");
+    let _ = hosts.start(0);
     let cluster = hosts.cluster.status(0).expect("a status")["cluster"].as_str().expect("an id").to_owned();
     [1, 2].into_iter().for_each(|number| hosts.cluster.nodes[number].kill());
     // It fails until the loss of the quorum is noticed.
@@ -370,7 +378,7 @@ fn recover() {
 fn node_joins() {
     let mut hosts = Hosts::new();
     let _ = hosts.cluster.nodes[0].ctl_with(&["apply", "-f", "-"], &endpoints(4)).success();
-    let trial = hosts.start(0, "1h");
+    let trial = hosts.start(0);
     let number = hosts.cluster.add_host();
     let _listeners = Listeners::new(&hosts.cluster.hosts[number].namespace, &[CLOSED]);
     hosts.cluster.join(number, 0);

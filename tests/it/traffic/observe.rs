@@ -83,8 +83,10 @@ fn unused_lists_the_rules_without_a_match() {
         assert!(bed.reaches(8055));
         ctl(&bed.node, "unused --since 4s").success()
     };
-    let text = eventually("the unused rule", unused, |text| text.contains("allow-8056"));
-    assert!(!text.contains("allow-8055"), "{text}");
+    // Both rules have the same age. After a pause of the machine, the last match of the first one is too old as well.
+    eventually("only the unused rule", unused, |text| {
+        text.contains("allow-8056") && !text.contains("allow-8055")
+    });
 }
 
 #[test]

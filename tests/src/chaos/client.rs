@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -48,12 +47,11 @@ impl<'a> Client<'a> {
     pub(super) fn run(mut self) {
         while !self.run.stop.load(Ordering::SeqCst) {
             let call = self.next_call();
-            match self.perform(call) {
-                Outcome::Refused | Outcome::Unknown => thread::sleep(RETRY_PAUSE),
-                _ => {}
+            let outcome = self.perform(call);
+            if matches!(outcome, Outcome::Refused | Outcome::Unknown) {
+                thread::sleep(RETRY_PAUSE);
             }
-            let pause = u64::try_from(self.run.plan.pause.as_micros()).unwrap_or(0);
-            thread::sleep(Duration::from_micros(self.rng.below(pause + 1)));
+            self.run.load.pause_after(&outcome, &mut self.rng);
         }
     }
 

@@ -5,6 +5,7 @@
 //! last revision that it has received.
 
 mod client;
+mod load;
 mod objects;
 mod recorded;
 
@@ -15,7 +16,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::api::Api;
-use crate::eventually::within;
 use crate::history::operation::{Call, Operation, Outcome, Version};
 use crate::history::watches::{Received, Watched};
 use crate::sets::{SETS, revision};
@@ -24,6 +24,7 @@ use client::Client;
 use objects::{objects, parse_event};
 use recorded::FINDINGS_MAX;
 
+pub use load::Load;
 pub use recorded::{Findings, Recorded};
 
 /// The last object that is written. The watchers end when they receive it.
@@ -37,9 +38,6 @@ const WATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The time limit for the last write, and for all watchers to receive it.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The time limit for a given number of requests.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The time between attempts while a node does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
@@ -57,8 +55,6 @@ pub struct Plan {
     pub watchers: Vec<Vec<usize>>,
     /// Whether clients repeat writes without response, with the same request id.
     pub retries: bool,
-    /// The maximum time between two requests of a client. It limits the load.
-    pub pause: Duration,
 }
 
 impl Plan {
@@ -69,38 +65,16 @@ impl Plan {
         let mut clients: Vec<Vec<usize>> = all.iter().flat_map(|node| [vec![*node], vec![*node]]).collect();
         clients.extend([all.clone(), all.clone()]);
         let from = |node: &usize| all.iter().map(|step| (node + step) % nodes).collect();
-        Plan {
-            seed,
-            objects: 24,
-            clients,
-            watchers: all.iter().map(from).collect(),
-            retries: false,
-            pause: Duration::from_millis(8),
-        }
+        Plan { seed, objects: 24, clients, watchers: all.iter().map(from).collect(), retries: false }
     }
 }
 
-/// Runs clients and watchers while `f` injects failures. After `f`, the nodes must be able to serve again. Then there
+/// Runs clients and watchers while `f` injects failures. The nodes must acknowledge writes before and after `f`. Then there
 /// is a last write that every watcher must receive, and a list from every node.
 ///
 /// # Panics
 /// If `f` panics, or the nodes do not serve again.
-pub fn record(nodes: &[Api], plan: &Plan, f: impl FnOnce()) -> Recorded {
-    record_during(nodes, plan, |_| f())
-}
-
-/// Runs clients and watchers without failures, until the clients have made this number of requests.
-///
-/// # Panics
-/// If the nodes do not serve.
-pub fn record_requests(nodes: &[Api], plan: &Plan, requests: usize) -> Recorded {
-    record_during(nodes, plan, |run| {
-        let recorded = || run.operations.lock().expect("the lock").len();
-        within(LOAD_TIMEOUT, "the requests of the clients", recorded, |recorded| *recorded >= requests);
-    })
-}
-
-fn record_during(nodes: &[Api], plan: &Plan, f: impl FnOnce(&Run<'_>)) -> Recorded {
+pub fn record(nodes: &[Api], plan: &Plan, f: impl FnOnce(&Load)) -> Recorded {
     let run = Run::new(nodes, plan);
     let (from, initial) = run.initial_state();
     thread::scope(|scope| {
@@ -117,7 +91,10 @@ fn record_during(nodes: &[Api], plan: &Plan, f: impl FnOnce(&Run<'_>)) -> Record
             })
             .collect();
         let stop_on_panic = StopOnPanic(&run);
-        f(&run);
+        run.load.wait_for_writes();
+        f(&run.load);
+        run.load.wait_for_writes();
+
         run.stop.store(true, Ordering::SeqCst);
         for client in clients {
             client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -152,6 +129,7 @@ impl Drop for StopOnPanic<'_> {
 struct Run<'a> {
     nodes: Vec<Api>,
     plan: &'a Plan,
+    load: Load,
     /// A logical clock: each call of `now` returns the next number.
     clock: AtomicU64,
     /// The last content that was written.
@@ -170,6 +148,7 @@ impl<'a> Run<'a> {
         Run {
             nodes: nodes.iter().map(|node| node.clone().with_timeout(CLIENT_TIMEOUT)).collect(),
             plan,
+            load: Load::default(),
             clock: AtomicU64::new(1),
             content: AtomicU64::new(0),
             stop: AtomicBool::new(false),

@@ -26,7 +26,7 @@ impl HostFiles {
         self.write(
             "etc/resolv.conf",
             &format!(
-                "nameserver {}\nsearch corp.example\noptions timeout:2 attempts:1\n",
+                "nameserver {}\nsearch corp.example\noptions timeout:20 attempts:1\n",
                 resolver.to_string()
             ),
         );

@@ -6,4 +6,4 @@ mod resolver;
 
 pub use self::files::HostFiles;
 pub use self::internet::Internet;
-pub use self::resolver::{Record, Resolver, ask};
+pub use self::resolver::{Record, Resolver, ask, ask_briefly};

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
+use crate::eventually::TIMEOUT;
 use crate::netns::Namespace;
 
 const PORT: u16 = 53;
@@ -23,8 +24,8 @@ const SEGMENT_BYTES: usize = 500;
 /// The interval at which a server checks whether to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a client waits.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client waits for a response that may be dropped.
+const SILENCE: Duration = Duration::from_secs(2);
 
 // The types of records.
 const A: u16 = 1;
@@ -118,7 +119,7 @@ fn serve_tcp(listener: &Socket, zone: &Weak<Mutex<Zone>>) {
 
 fn serve_connection(mut stream: TcpStream, zone: &Mutex<Zone>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
-    stream.set_read_timeout(Some(CLIENT_TIMEOUT)).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     loop {
         let mut length = [0; 2];
         stream.read_exact(&mut length).ok()?;
@@ -206,10 +207,19 @@ fn wire(name: &str) -> Vec<u8> {
 
 /// Asks a server from the network namespace of the calling thread, and returns the address in its last record.
 pub fn ask(server: IpAddr, name: &str, is_ipv6: bool) -> Option<IpAddr> {
+    ask_within(TIMEOUT, server, name, is_ipv6)
+}
+
+/// The same for an IPv4 address, if the test expects that the response may not arrive.
+pub fn ask_briefly(server: IpAddr, name: &str) -> Option<IpAddr> {
+    ask_within(SILENCE, server, name, false)
+}
+
+fn ask_within(time_limit: Duration, server: IpAddr, name: &str, is_ipv6: bool) -> Option<IpAddr> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).expect("a socket");
-    socket.set_read_timeout(Some(CLIENT_TIMEOUT)).expect("a timeout");
+    socket.set_read_timeout(Some(time_limit)).expect("a timeout");
     socket.connect((server, PORT)).ok()?;
     let end = [if is_ipv6 { AAAA } else { A }, 1].map(u16::to_be_bytes).concat();
     socket.send(&[[7, 0x0100, 1, 0, 0, 0].map(u16::to_be_bytes).concat(), wire(name), end].concat()).ok()?;
