@@ -11,6 +11,10 @@ fn main() {
         println!("cargo::rerun-if-changed=../.git/logs/HEAD");
     } else {
         println!("cargo::rerun-if-changed=build.rs");
+
+        // The tests start this binary thousands of times. As a position-independent executable, it would spend half of each start
+        // on 300,000 relocations. A release keeps them, because it needs address space layout randomisation.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
     let commit = env::var("APPLIANCE_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(commit_of_git);
     println!("cargo::rustc-env=APPLIANCE_BUILD_COMMIT={}", commit.unwrap_or_else(|| "unknown".to_owned()));

@@ -1,6 +1,5 @@
 //! Rules for the source tree that the compiler does not check: headers, dependencies and import cycles.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -96,18 +95,24 @@ fn crates_use_only_lower_layers() {
     }
 }
 
-/// A profile inherits the overrides for packages, so a new one in `dev` would make `make run` slower unnoticed.
+/// The profile of the tests has debug assertions only for the crates that it names. In another crate, they would never run.
 #[test]
-fn profile_of_make_run_decides_about_each_package_that_dev_optimises() {
+fn each_crate_with_debug_assertions_has_them_switched_on() {
     let manifest = read(&root().join("Cargo.toml"));
-    let packages = |section: &str| -> BTreeSet<&str> {
-        let (_, rest) = manifest.split_once(section).expect("the section of the profile");
-        let lines = rest.lines().take_while(|line| !line.starts_with('['));
-
-        lines.filter_map(|line| line.split_once(" = { opt-level")).map(|(package, _)| package).collect()
+    let files = files_with_extension(&["rs"]);
+    let needs_them = |text: String| {
+        ["debug_assert!", "debug_assert_", "debug_assertions"].iter().any(|word| text.contains(word))
     };
 
-    assert_eq!(packages("[profile.local.package]"), packages("[profile.dev.package]"));
+    for folder in LAYERS {
+        let sources = root().join(folder).join("src");
+        let user = files.iter().find(|path| path.starts_with(&sources) && needs_them(read(path)));
+        let Some(user) = user else { continue };
+
+        let name = folder.rsplit('/').next().unwrap_or(folder);
+        let is_on = manifest.contains(&format!("{name} = {{ debug-assertions = true"));
+        assert!(is_on, "{} has debug assertions; add its crate to [profile.dev.package]", user.display());
+    }
 }
 
 #[test]
