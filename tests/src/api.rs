@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// The time limit for a response. A healthy node is much faster, even on a slow machine.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client of one node. An error means that there was no complete response, so the request may have been executed.
 #[derive(Clone, Debug)]

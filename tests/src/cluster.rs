@@ -6,7 +6,6 @@
 
 use std::fmt::Debug;
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -14,20 +13,17 @@ use serde_json::Value;
 
 use crate::api::Api;
 use crate::ctl::CommandOutput;
+use crate::eventually::{pause, within};
 use crate::netem::{Link, Network};
 use crate::netns::Host;
 use crate::node::Node;
-use crate::node_limit::Reservation;
 use crate::node_timing::HEARTBEAT_VARIABLE;
 
-/// The time limit for forming a cluster, for elections and for catching up, on two busy cores.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit for forming a cluster, for elections and for catching up, on an overloaded machine.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The time limit for a status request. A paused node never responds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The time between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// The port for connections between members.
 pub const PEER_PORT: u16 = 2380;
@@ -101,9 +97,6 @@ impl Cluster {
     /// Creates the hosts and the nodes, but does not start them.
     #[must_use]
     pub fn prepare(size: usize, options: Options) -> Cluster {
-        // The test must wait for the room of all nodes together, because it never waits once it has a node.
-        let _room = Reservation::wait_for(size);
-
         let network = Network::new(options.seed);
         let mut arguments = options.arguments;
         if !options.enforce {
@@ -340,17 +333,13 @@ impl Cluster {
     /// If this does not happen.
     pub fn wait_role(&mut self, number: usize, role: &str) {
         let observer = self.running().into_iter().find(|other| *other != number).unwrap_or(number);
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        let seen = || {
             self.nodes[number].assert_running();
-            let seen = self.member_seen_by(observer, number);
-            if seen.as_ref().is_some_and(|member| member["role"] == role) {
-                return;
-            }
-            let name = name(number);
-            assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {name} to be a {role}, but {seen:#?}");
-            thread::sleep(PAUSE);
-        }
+            self.member_seen_by(observer, number)
+        };
+
+        let what = format!("{} to be a {role}", name(number));
+        within(TIMEOUT, &what, seen, |seen| seen.as_ref().is_some_and(|member| member["role"] == role));
     }
 
     /// The numbers of the running nodes.
@@ -435,19 +424,20 @@ impl Cluster {
         mut ask: impl FnMut() -> T,
         accept: impl Fn(&T) -> bool,
     ) -> T {
-        let deadline = Instant::now() + TIMEOUT;
+        let start = Instant::now();
         loop {
+            let is_last = start.elapsed() >= TIMEOUT;
             let answer = ask();
             if accept(&answer) {
                 return answer;
             }
-            if Instant::now() >= deadline {
+            if is_last {
                 let statuses: Vec<_> = self.running().into_iter().map(|number| self.status(number)).collect();
                 panic!(
                     "waited {TIMEOUT:?} for {what}; the last answer was {answer:#?}; the status of all nodes is {statuses:#?}"
                 );
             }
-            thread::sleep(PAUSE);
+            pause(start);
         }
     }
 }

@@ -4,13 +4,13 @@ use std::fmt::Debug;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The time limit for two busy cores. A healthy system needs milliseconds.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The time limit only ends a test that would hang, so it is long enough for an overloaded machine. A healthy system needs milliseconds.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time between two attempts is a quarter of the wait so far, within these limits. Many attempts start a process, and would
 /// otherwise take the CPU from the other tests.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// Repeats `ask` until `accept` returns true, and returns the answer.
 ///
@@ -32,13 +32,21 @@ pub fn within<T: Debug>(
 ) -> T {
     let start = Instant::now();
     loop {
+        // The last attempt begins after the time limit, so that one slow attempt cannot use up the time.
+        let is_last = start.elapsed() >= timeout;
         let answer = ask();
         if accept(&answer) {
             return answer;
         }
-        assert!(start.elapsed() < timeout, "waited {timeout:?} for {what}; the last answer was {answer:#?}");
-        thread::sleep((start.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
+
+        assert!(!is_last, "waited {timeout:?} for {what}; the last answer was {answer:#?}");
+        pause(start);
     }
+}
+
+/// Sleeps between two attempts of a wait that began at `start`.
+pub(crate) fn pause(start: Instant) {
+    thread::sleep((start.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
 /// Repeats `ask` until it returns true.

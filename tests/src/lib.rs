@@ -28,7 +28,6 @@ pub mod log_lines;
 pub mod netem;
 pub mod netns;
 pub mod node;
-pub mod node_limit;
 pub mod node_timing;
 pub mod other_firewalls;
 pub mod packet_checks;

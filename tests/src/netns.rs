@@ -4,17 +4,30 @@
 //! The names of the namespaces contain the process id and a counter, so that tests can run in parallel. Namespaces are
 //! deleted on drop.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::process::{Command, Output};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::node_timing;
+
 static NEXT: AtomicU32 = AtomicU32::new(0);
+
+/// The namespace from which the tests create all others, so that each gets a small table of TCP connections. By default, all
+/// namespaces share one large table, and the kernel searches it whenever a node reads `/proc/net/tcp`.
+static PARENT: LazyLock<File> = LazyLock::new(|| {
+    let parent = Namespace::add("parent");
+
+    // Linux has this setting since 6.1.
+    parent.set_if_present("ipv4/tcp_child_ehash_entries", "1024");
+    parent.open()
+});
 
 /// A network segment with the ranges 172.17.0.0/16 and fd17::/64.
 pub struct Lan {
@@ -44,15 +57,12 @@ impl Lan {
     #[must_use]
     pub fn new() -> Lan {
         let bridge = Namespace::new("lan");
-        bridge.ip(&["link", "add", "br0", "type", "bridge", "mcast_snooping", "0"]);
-        bridge.ip(&["link", "set", "br0", "up"]);
+        bridge.ip(&["link", "add", "br0", "up", "type", "bridge", "mcast_snooping", "0"]);
+
         // A switch filters nothing. The files exist only if the kernel module `br_netfilter` is loaded.
-        let filters = ["arptables", "iptables", "ip6tables"];
-        let disable = filters.map(|filter| {
-            let setting = format!("/proc/sys/net/bridge/bridge-nf-call-{filter}");
-            format!("if [ -e {setting} ]; then echo 0 > {setting}; fi")
-        });
-        assert_eq!(bridge.shell(&disable.join("; ")), "");
+        for filter in ["arptables", "iptables", "ip6tables"] {
+            bridge.set_if_present(&format!("bridge/bridge-nf-call-{filter}"), "0");
+        }
         Lan { bridge }
     }
 
@@ -121,19 +131,29 @@ impl Namespace {
     /// If `ip netns add` fails.
     #[must_use]
     pub fn new(role: &str) -> Namespace {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("appl-{}-{number}-{role}", std::process::id());
-        run(Command::new("ip").args(["netns", "add", &name]));
-        let namespace = Namespace { name };
+        let namespace = if node_timing::is_as_in_production() {
+            Namespace::add(role)
+        } else {
+            inside(&PARENT, || Namespace::add(role))
+        };
         namespace.ip(&["link", "set", "lo", "up"]);
+
         // Otherwise each interface answers ARP requests for all addresses of the host, and packets may arrive at the
         // wrong one.
-        let _ = namespace.shell("echo 1 > /proc/sys/net/ipv4/conf/all/arp_ignore");
+        namespace.set_if_present("ipv4/conf/all/arp_ignore", "1");
         // There are no routers. Every other host would receive the search for one.
-        let _ = namespace.shell("echo 0 > /proc/sys/net/ipv6/conf/default/router_solicitations");
+        namespace.set_if_present("ipv6/conf/default/router_solicitations", "0");
         // Until the search for duplicates of its link-local address has ended, a router finds no neighbours.
-        let _ = namespace.shell("echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad");
+        namespace.set_if_present("ipv6/conf/default/accept_dad", "0");
         namespace
+    }
+
+    fn add(role: &str) -> Namespace {
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("appl-{}-{number}-{role}", std::process::id());
+
+        run(Command::new("ip").args(["netns", "add", &name]));
+        Namespace { name }
     }
 
     /// The name of the namespace.
@@ -147,7 +167,8 @@ impl Namespace {
     /// # Panics
     /// If `ip` fails. The message has its output.
     pub fn ip(&self, arguments: &[&str]) {
-        run(Command::new("ip").args(["-n", &self.name]).args(arguments));
+        // `ip -n` would create a mount namespace for each command.
+        self.inside(|| run(Command::new("ip").args(arguments)));
     }
 
     /// A command that runs in the namespace.
@@ -173,16 +194,18 @@ impl Namespace {
     /// # Panics
     /// If the namespace does not exist, or `f` panics.
     pub fn inside<T: Send>(&self, f: impl FnOnce() -> T + Send) -> T {
-        let path = format!("/run/netns/{}", self.name);
-        thread::scope(|scope| {
-            let thread = scope.spawn(|| {
-                let file = File::open(&path).expect("open the namespace");
-                move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
-                    .expect("enter the namespace");
-                f()
-            });
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        inside(&self.open(), f)
+    }
+
+    /// Writes a setting below `/proc/sys/net`, unless this kernel lacks it.
+    fn set_if_present(&self, setting: &str, value: &str) {
+        if let Err(error) = self.inside(|| fs::write(format!("/proc/sys/net/{setting}"), value)) {
+            assert_eq!(error.kind(), ErrorKind::NotFound, "cannot write {setting}: {error}");
+        }
+    }
+
+    fn open(&self) -> File {
+        File::open(format!("/run/netns/{}", self.name)).expect("open the namespace")
     }
 }
 
@@ -190,6 +213,17 @@ impl Drop for Namespace {
     fn drop(&mut self) {
         let _ = Command::new("ip").args(["netns", "del", &self.name]).output();
     }
+}
+
+fn inside<T: Send>(namespace: &File, f: impl FnOnce() -> T + Send) -> T {
+    let enter_and_call = || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+            .expect("enter the namespace");
+        f()
+    };
+
+    thread::scope(|scope| scope.spawn(enter_and_call).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 pub(crate) fn ipv4(number: u16) -> Ipv4Addr {

@@ -15,12 +15,13 @@ use crate::api::Api;
 use crate::ctl::{self, CommandOutput};
 use crate::eventually::{eventually, eventually_true};
 use crate::netns::{Host, Namespace};
-use crate::node_limit::Reservation;
 use crate::node_timing::{self, HEARTBEAT_VARIABLE, SLOW_HEARTBEAT};
 use crate::{prerequisites, units};
 
 /// The log line of a replica when it begins to follow a member. The id of the member is after it.
 pub const FOLLOWING: &str = "following member ";
+
+const CALICO_API: &str = "/apis/projectcalico.org/v3";
 
 /// A node. Its directories remain while its process is stopped.
 pub struct Node {
@@ -32,7 +33,6 @@ pub struct Node {
     binary: PathBuf,
     directory: TempDir,
     process: Option<Child>,
-    _room: Reservation,
 }
 
 impl Node {
@@ -63,7 +63,6 @@ impl Node {
     #[must_use]
     pub fn prepare(host: &Host, name: &str, arguments: &[&str]) -> Node {
         let is_test = !node_timing::is_as_in_production();
-        let room = Reservation::wait_for(1);
         prerequisites::check();
 
         let mut node = Node {
@@ -75,7 +74,6 @@ impl Node {
             binary: prerequisites::appliance(),
             directory: TempDir::with_prefix("appliance-").expect("a temporary directory"),
             process: None,
-            _room: room,
         };
         if is_test {
             node.set_environment(HEARTBEAT_VARIABLE, SLOW_HEARTBEAT);
@@ -123,13 +121,13 @@ impl Node {
     /// If it does not start. The log is printed.
     pub fn run(&mut self) {
         self.spawn();
-        eventually(
+        let _ = eventually(
             "the node to serve",
             || {
                 self.assert_running();
-                self.ctl(&["get", "nodes"])
+                self.api().ask("GET", &format!("{CALICO_API}/nodes"), None)
             },
-            |printed| printed.code == 0,
+            |response| response.as_ref().is_ok_and(|response| response.status == 200),
         );
     }
 
@@ -346,8 +344,10 @@ impl Node {
     /// The `NodeReport` of this node; null if there is none.
     #[must_use]
     pub fn report(&self) -> Value {
-        let printed = self.ctl(&["get", "nodereport", &self.name, "-o", "json"]);
-        serde_json::from_str(&printed.out).unwrap_or(Value::Null)
+        match self.api().ask("GET", &format!("{CALICO_API}/nodereports/{}", self.name), None) {
+            Ok(response) if response.status == 200 => response.body,
+            _ => Value::Null,
+        }
     }
 
     /// The `NodeReport` of this node, at the current revision or later.

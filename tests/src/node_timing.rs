@@ -1,5 +1,4 @@
-//! The nodes of tests have long election timers and wait for room (`node_limit.rs`), so that a busy machine does not fail a test.
-//! The nodes of benchmarks have neither.
+//! The nodes of tests have long election timers, so that a busy machine does not fail a test. The nodes of benchmarks have the defaults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +10,7 @@ pub const SLOW_HEARTBEAT: &str = "300ms";
 
 static IS_BENCHMARK: AtomicBool = AtomicBool::new(false);
 
-/// Gives all later nodes of this program the timers that they have in production, and lifts the limit on their number.
+/// Gives all later nodes of this program the timers that they have in production, and all later namespaces the kernel's default tables.
 pub fn as_in_production() {
     IS_BENCHMARK.store(true, Ordering::Relaxed);
 }

@@ -1,26 +1,26 @@
 //! Sends real packets, and checks whether there is an answer.
 
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::net::UnixStream;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, poll};
+
 use crate::netns::Namespace;
+use crate::process;
 
 /// The time limit of an attempt. A local network answers in less than a millisecond. But a lost packet or a lost ARP
 /// request is repeated only after one second.
 pub const ATTEMPT: Duration = Duration::from_millis(1_200);
 
-/// The interval at which a listener checks whether to stop.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 const PAYLOAD: &[u8] = b"request";
 
-/// TCP and UDP echo servers in a namespace, for IPv4 and IPv6. They stop on drop.
+/// TCP and UDP echo servers in a namespace, for IPv4 and IPv6. Their ports are free again after the drop.
 pub struct Listeners {
-    stop: Arc<AtomicBool>,
+    stop: UnixStream,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl Listeners {
@@ -30,22 +30,22 @@ impl Listeners {
     /// If a port is in use.
     #[must_use]
     pub fn new(namespace: &Namespace, ports: &[u16]) -> Listeners {
-        let stop = Arc::new(AtomicBool::new(false));
-        namespace.inside(|| {
-            for &port in ports {
-                // On Linux, a socket that is bound to `::` serves IPv4 too.
-                let any = (Ipv6Addr::UNSPECIFIED, port);
-                echo_tcp(TcpListener::bind(any).expect("listen on a TCP port"), Arc::clone(&stop));
-                echo_udp(UdpSocket::bind(any).expect("bind a UDP port"), Arc::clone(&stop));
-            }
-        });
-        Listeners { stop }
+        let (stop, stopped) = UnixStream::pair().expect("a pair of sockets");
+        let servers: Vec<EchoServer> =
+            namespace.inside(|| ports.iter().copied().map(EchoServer::bind).collect());
+
+        let thread = process::spawn_urgent_thread(move || serve(&servers, &stopped));
+        Listeners { stop, thread: Some(thread) }
     }
 }
 
 impl Drop for Listeners {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        let _ = self.stop.shutdown(Shutdown::Both);
+
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -131,18 +131,56 @@ fn udp_here(to: SocketAddr, limit: Duration) -> io::Result<()> {
     socket.recv(&mut [0; PAYLOAD.len()]).map(drop)
 }
 
-fn echo_tcp(listener: TcpListener, stop: Arc<AtomicBool>) {
-    listener.set_nonblocking(true).expect("set a listener non-blocking");
-    thread::spawn(move || {
-        while !stop.load(Ordering::Relaxed) {
-            match listener.accept() {
-                Ok((stream, _)) => {
-                    thread::spawn(move || echo_stream(stream));
-                }
-                Err(_) => thread::sleep(POLL_INTERVAL),
+/// The two sockets of one port.
+struct EchoServer {
+    tcp: TcpListener,
+    udp: UdpSocket,
+}
+
+impl EchoServer {
+    fn bind(port: u16) -> EchoServer {
+        // On Linux, a socket that is bound to `::` serves IPv4 too.
+        let any = (Ipv6Addr::UNSPECIFIED, port);
+        let tcp = TcpListener::bind(any).expect("listen on a TCP port");
+        let udp = UdpSocket::bind(any).expect("bind a UDP port");
+
+        tcp.set_nonblocking(true).expect("set a listener non-blocking");
+        udp.set_nonblocking(true).expect("set a socket non-blocking");
+        EchoServer { tcp, udp }
+    }
+
+    fn poll_fds(&self) -> [PollFd<'_>; 2] {
+        [PollFd::new(&self.tcp, PollFlags::IN), PollFd::new(&self.udp, PollFlags::IN)]
+    }
+
+    /// Answers the next connection and the next datagram, if they have arrived.
+    fn answer(&self) {
+        if let Ok((stream, _)) = self.tcp.accept() {
+            thread::spawn(move || echo_stream(stream));
+        }
+
+        let mut buffer = [0; 512];
+        if let Ok((read, from)) = self.udp.recv_from(&mut buffer) {
+            let _ = self.udp.send_to(&buffer[..read], from);
+        }
+    }
+}
+
+/// Answers clients until the other end of `stopped` is shut down.
+fn serve(servers: &[EchoServer], stopped: &UnixStream) {
+    let is_ready = |socket: &PollFd<'_>| !socket.revents().is_empty();
+    let mut sockets = vec![PollFd::new(stopped, PollFlags::IN)];
+    sockets.extend(servers.iter().flat_map(EchoServer::poll_fds));
+
+    while !is_ready(&sockets[0]) {
+        rustix::io::retry_on_intr(|| poll(&mut sockets, None)).expect("wait for a client");
+
+        for (server, pair) in servers.iter().zip(sockets[1..].chunks(2)) {
+            if pair.iter().any(is_ready) {
+                server.answer();
             }
         }
-    });
+    }
 }
 
 fn echo_stream(mut stream: TcpStream) {
@@ -153,16 +191,4 @@ fn echo_stream(mut stream: TcpStream) {
             return;
         }
     }
-}
-
-fn echo_udp(socket: UdpSocket, stop: Arc<AtomicBool>) {
-    socket.set_read_timeout(Some(POLL_INTERVAL)).expect("set a socket's time limit");
-    thread::spawn(move || {
-        let mut buffer = [0; 512];
-        while !stop.load(Ordering::Relaxed) {
-            if let Ok((read, from)) = socket.recv_from(&mut buffer) {
-                let _ = socket.send_to(&buffer[..read], from);
-            }
-        }
-    });
 }

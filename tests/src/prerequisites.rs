@@ -1,7 +1,6 @@
 //! Checks what the end-to-end tests need.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 /// The programs that the tests run, and their Debian packages.
 const PROGRAMS: [(&str, &str); 4] =
@@ -18,7 +17,7 @@ pub fn check() {
     );
     for (program, package) in PROGRAMS {
         assert!(
-            runs(program),
+            is_installed(program),
             "`{program}` is missing: run `make setup-test`, or install the package {package}"
         );
     }
@@ -75,7 +74,7 @@ pub fn newest_release() -> PathBuf {
     released(releases().last().expect("a release"))
 }
 
-fn runs(program: &str) -> bool {
-    let version = if program == "ip" || program == "ping" { "-V" } else { "--version" };
-    Command::new(program).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
+fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }

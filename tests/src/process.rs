@@ -1,9 +1,11 @@
-//! Measures and kills processes.
+//! Measures and kills processes, and gives threads a priority.
 
 use std::fs;
 use std::path::Path;
 use std::process::Child;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal};
 
@@ -85,6 +87,19 @@ fn kill_children(pid: u32) {
     }
 }
 
+/// The nice value with the highest priority.
+const URGENT: i32 = -20;
+
+/// Starts a thread that stands in for the network, such as a switch or an echo server. A test takes a late answer for a dropped
+/// packet, so this thread must get the CPU before all busy programs.
+pub fn spawn_urgent_thread(work: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
+    thread::spawn(|| {
+        // On Linux, each thread has its own nice value. A container can forbid the change, and the thread works without it too.
+        let _ = rustix::process::setpriority_process(None, URGENT);
+        work();
+    })
+}
+
 /// A process that ends with its test.
 pub struct KillOnDrop(pub Child);
 
@@ -92,4 +107,11 @@ impl Drop for KillOnDrop {
     fn drop(&mut self) {
         kill_tree(&mut self.0);
     }
+}
+
+/// A number that differs in each run of a test. The process id does not, because each test has its own PID namespace.
+#[must_use]
+pub fn run_id() -> u32 {
+    static ID: LazyLock<u32> = LazyLock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos() / 100);
+    *ID
 }

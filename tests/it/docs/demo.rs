@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use appliance_tests::netns::Namespace;
-use appliance_tests::node_limit::Reservation;
 use appliance_tests::prerequisites;
 use appliance_tests::process::KillOnDrop;
 use appliance_tests::tree::root;
@@ -42,7 +41,6 @@ const PROMPT: &str = "web1# ";
 
 #[test]
 fn demo_shows_four_scenes_and_ends_without_a_terminal() {
-    let _room = Reservation::wait_for(NODES);
     prerequisites::check();
 
     let real_host = Namespace::new("real");
@@ -63,7 +61,6 @@ fn demo_shows_four_scenes_and_ends_without_a_terminal() {
 
 #[test]
 fn demo_leaves_a_shell_and_the_web_page_at_a_terminal() {
-    let _room = Reservation::wait_for(NODES);
     let mut demo = Demo::start();
 
     demo.read_until("http://");
@@ -92,7 +89,6 @@ fn demo_leaves_a_shell_and_the_web_page_at_a_terminal() {
 
 #[test]
 fn ctrl_c_ends_the_demo() {
-    let _room = Reservation::wait_for(NODES);
     let mut demo = Demo::start();
 
     demo.read_until("Connected to db1");

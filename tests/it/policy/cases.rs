@@ -11,6 +11,7 @@ use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::Listeners;
+use appliance_tests::process::run_id;
 use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 #[test]
@@ -165,7 +166,7 @@ fn deny_action_reject_closes_connections_at_once() {
 fn log_action_does_not_allow_and_has_a_rate_limit() {
     fs::write("/proc/sys/net/netfilter/nf_log_all_netns", "1").expect("let namespaces log");
     // The kernel log contains lines of other tests, so the port identifies the lines of this one.
-    let port = 20_000 + u16::try_from(std::process::id() % 20_000).expect("a port");
+    let port = 20_000 + u16::try_from(run_id() % 20_000).expect("a port");
     let lines = |prefix: &str| {
         let output = Command::new("dmesg").output().expect("read the kernel's log");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -179,7 +180,7 @@ fn log_action_does_not_allow_and_has_a_rate_limit() {
     assert!(!testbed.reaches(port), "Log does not allow");
     eventually_true("the line in the kernel's log", || lines("calico-packet: ") > before);
 
-    let limited = format!("limit{}", std::process::id());
+    let limited = format!("limit{}", run_id());
     testbed.node.apply(&format!(
         "{}{}",
         object(

@@ -7,6 +7,7 @@ use std::process::Command;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
+use appliance_tests::process::run_id;
 use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 const DENY_8055: &str = "{action: Deny, protocol: TCP, destination: {ports: [8055]}}";
@@ -143,7 +144,7 @@ fn failsafe_ports_can_be_changed_and_disabled() {
 fn log_action_logs_and_continues() {
     // By default the kernel does not log packets of other namespaces.
     fs::write("/proc/sys/net/netfilter/nf_log_all_netns", "1").expect("let namespaces log");
-    let prefix = format!("fw{}-%t-%k-%n", std::process::id());
+    let prefix = format!("fw{}-%t-%k-%n", run_id());
     let testbed = Testbed::enforcing(&format!(
         "{BARE}{}{}",
         object("FelixConfiguration", "name: default", &format!("logPrefix: \"{prefix}\"")),
@@ -153,7 +154,7 @@ fn log_action_logs_and_continues() {
         ),
     ));
     TestHosts::of(&testbed).check("Log, then Allow", "x → h1:8055 ✔, x → h1:8056 ✘");
-    let line = format!("fw{}-default-gnp-web: ", std::process::id());
+    let line = format!("fw{}-default-gnp-web: ", run_id());
     eventually_true("the line in the kernel's log", || {
         let output = Command::new("dmesg").output().expect("read the kernel's log");
         String::from_utf8_lossy(&output.stdout).contains(&line)

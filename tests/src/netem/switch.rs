@@ -6,14 +6,14 @@ use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Link, TUNNEL_ADDRESS, VXLAN, packet};
+use crate::process;
 use crate::rng::Rng;
 
 /// The interval at which the switch checks whether to stop.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of delayed packets. More are lost, as in the queue of a real link.
 const QUEUE_MAX: usize = 8_192;
@@ -53,7 +53,7 @@ impl Switch {
             busy: BTreeMap::new(),
             number: 0,
         };
-        thread::spawn(move || forwarder.run());
+        process::spawn_urgent_thread(move || forwarder.run());
         switch
     }
 
