@@ -12,6 +12,7 @@ const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
 /** Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers. */
 async function open(browser, url, prepare = () => {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' });
+  page.setDefaultTimeout(60_000);
   page.problems = [];
   page.on('pageerror', error => page.problems.push(error.stack));
   page.on('console', message => /Content.Security.Policy|Trusted/i.test(message.text()) && page.problems.push(message.text()));
@@ -35,6 +36,13 @@ const show = (page, view) =>
       }),
     `#${view}`,
   );
+
+/** Moves the clock of the page forward, by which it counts down a trial while no node answers. */
+const skipTime = (page, seconds) =>
+  page.evaluate(milliseconds => {
+    const now = performance.now.bind(performance);
+    performance.now = () => now() + milliseconds;
+  }, seconds * 1000);
 
 async function setLook(page, { width, colorScheme }) {
   await page.setViewportSize({ width, height: 800 });
@@ -91,4 +99,4 @@ const withFleet = count => async page => {
   });
 };
 
-module.exports = { LOOKS, VIEWS, checkLooks, launch, open, setLook, show, withFleet };
+module.exports = { LOOKS, VIEWS, checkLooks, launch, open, setLook, show, skipTime, withFleet };

@@ -2,7 +2,7 @@
 
 const { execFileSync, spawn, spawnSync } = require('node:child_process');
 const { once } = require('node:events');
-const { mkdtempSync, rmSync } = require('node:fs');
+const { mkdtempSync, rmSync, writeFileSync } = require('node:fs');
 const { tmpdir } = require('node:os');
 const { setTimeout: sleep } = require('node:timers/promises');
 
@@ -55,7 +55,7 @@ class Cluster {
   }
 
   start(name, program, parameters, stdout = 'ignore') {
-    return (this.processes[name] = spawn(program, parameters, { stdio: ['ignore', stdout, 'ignore'] }));
+    return (this.processes[name] = spawn(program, parameters, { stdio: ['ignore', stdout, 'ignore'], env: { ...process.env, TEST_CLOCK_DIR: this.folder } }));
   }
 
   stop() {
@@ -120,10 +120,16 @@ class Cluster {
     await Promise.all(flows.map(flow => this.reaches(...flow.split(' '))));
   }
 
-  /** Starts a trial that cuts the web servers from the database. */
+  /** Starts a trial that cuts the web servers from the database, and returns its name. */
   async startTrial(duration, reason = 'close the database') {
-    this.apply([['GlobalNetworkPolicy', 'db-lockdown', deny(5432)]], `--confirm ${duration} --detach`, reason);
+    const started = this.apply([['GlobalNetworkPolicy', 'db-lockdown', deny(5432)]], `--confirm ${duration} --detach`, reason);
     await eventually('the trial', async () => !(await this.reaches('web1', 'db1', 5432)));
+    return started.match(/Trial (\S+):/)[1];
+  }
+
+  /** Moves the timer of a trial forward on all nodes (`dataplane/src/test_clock.rs`). */
+  skipTime(trial, seconds) {
+    writeFileSync(`${this.folder}/${trial}`, `${seconds}`);
   }
 
   /** Starts `ctl dashboard`, and returns its address. With a role, it connects from another machine. */

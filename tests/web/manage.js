@@ -8,17 +8,17 @@ const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
 let cluster, browser, page;
 
-const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
-const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click({ timeout: 60_000 });
+const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
+const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click();
 const dialog = () => page.getByRole('dialog');
-const tableRow = (table, name) => page.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
+const tableRow = (table, name) => page.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor();
 const expectOpen = (from, to, port, isOpen) => eventually(`${from} to ${to}:${port} to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches(from, to, port)) === isOpen);
 
 /** Waits for the view, because the one before it can have fields with the same names. */
 async function go(view, where = page) {
   const link = where.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: view });
   await link.click();
-  await link.and(where.locator('[aria-current]')).waitFor({ timeout: 60_000 });
+  await link.and(where.locator('[aria-current]')).waitFor();
 }
 
 /** Fills the open form, and asks for its preview. */
@@ -29,7 +29,7 @@ async function preview(fields) {
 
 async function save(label = 'Save') {
   await click(label, dialog());
-  await dialog().waitFor({ state: 'hidden', timeout: 60_000 });
+  await dialog().waitFor({ state: 'hidden' });
 }
 
 describe('changes on the page', () => {

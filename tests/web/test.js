@@ -4,16 +4,16 @@ const assert = require('node:assert/strict');
 const { get } = require('node:http');
 const { after, before, describe, it } = require('node:test');
 
-const { VIEWS, checkLooks, launch, open, show, withFleet } = require('./browser.js');
+const { VIEWS, checkLooks, launch, open, show, skipTime, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 let cluster, browser, url, page;
 
-const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
+const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
 const button = (name, where = page) => where.getByRole('button', { name, exact: true });
 const databaseIs = isOpen => eventually(`the database to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches('web1', 'db1', 5432)) === isOpen);
-const tableRow = (table, name, where = page) => where.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
-const trialEnds = (where = page) => where.getByRole('timer').waitFor({ state: 'detached', timeout: 60_000 });
+const tableRow = (table, name, where = page) => where.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor();
+const trialEnds = (where = page) => where.getByRole('timer').waitFor({ state: 'detached' });
 const assertAccessible = (name, where = page) => checkLooks(name, where);
 
 describe('the page', () => {
@@ -274,13 +274,17 @@ describe('the page', () => {
       await show(page, 'hosts/web1');
       const allow = button(`Allow… ${HOSTS.db1} to ${HOSTS.web1}, 9100/tcp`);
       await allow.waitFor();
-      await cluster.startTrial('25s');
+      const trial = await cluster.startTrial('10m');
       await button('Revert now').waitFor();
       await cluster.without(stopped, async () => {
         await sees(notice);
         assert.ok(await button('Revert now').isDisabled());
         assert.ok(await allow.isDisabled());
         await assertAccessible(state);
+
+        // The leader records the end ten seconds after the time of the trial.
+        cluster.skipTime(trial, 610);
+        await skipTime(page, 610);
         await trialEnds();
       });
       await databaseIs(true);
