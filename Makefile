@@ -2,12 +2,10 @@
 
 SHELL := /bin/sh
 ROOT := $(if $(filter 0,$(shell id -u)),,sudo -E)
-# The tests create network namespaces and loop devices, so they run as root. cargo does not.
-RUNNER := $(if $(ROOT),--config 'target."cfg(all())".runner = "$(ROOT)"',)
 RUN_DIR := target/run
 ARCH := $(shell dpkg --print-architecture 2>/dev/null)
-# One set of packages for all builds of tests. Other sets have other features, and would build the dependencies again.
-PACKAGES := --workspace --exclude appliance-bench
+# It builds the tests as the user, and then calls sudo if they need root. ONLY selects tests by a part of their name.
+SCHEDULE = python3 -B tests/schedule $@ $(ONLY)
 BUILD_BENCH := cargo build --release --workspace --bin appliance --bin bench --example one_element --example evaluator_speed
 
 # With fixed seeds, a commit passes or fails in the same way in each run.
@@ -15,7 +13,7 @@ export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
 .PHONY: help run build package image release quick test test-all test-long test-interop test-older-releases test-fuzz test-fuzz-long test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check check-oldest-rust demo bench bench-fleet deny clean
-.PHONY: demo-picture build-local setup setup-test setup-test-all setup-bench
+.PHONY: demo-picture setup setup-test setup-test-all setup-bench
 
 help:
 	@echo 'make run      build, and start one node on this host, with its data in $(RUN_DIR)'
@@ -26,17 +24,14 @@ help:
 	@echo 'make clean    delete everything that was built'
 	@echo 'CONTRIBUTING.md lists the targets for developers.'
 
-# The binary of `make run` and `make demo`.
-build-local: setup
-	cargo build --profile local
+# With an example, cargo gives the dependencies the features that they have in tests. So `make test` reuses all of this build.
+build: setup
+	cargo build --bin appliance --example one_element
 
 # The node would warn that the seed of the tests is not a setting.
-run: build-local
+run: build
 	@mkdir -p $(RUN_DIR)
-	@env -u APPLIANCE_SEED sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
-
-build: setup
-	cargo build --workspace
+	@env -u APPLIANCE_SEED sh tests/run $(RUN_DIR) target/debug/appliance $(ROOT)
 
 package:
 	@tests/setup package $(ARCH)
@@ -52,30 +47,26 @@ release:
 	$(MAKE) image ARCH=arm64
 
 quick:
-	@tests/schedule quick
+	@tests/setup quick
+	@$(SCHEDULE)
 
 # The tests of the API write their requests there, as the first inputs of the fuzz targets.
 test: export FUZZ_SEEDS = $(CURDIR)/target/fuzz/seeds
 test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
-	@SUDO='$(ROOT)' tests/schedule test
-	$(ROOT) tests/scriptlets
-	@tests/setup ansible
-	$(ROOT) tests/ansible/run edge target/debug/appliance
+	@$(SCHEDULE)
 
 test-all: test test-long test-web test-ansible test-interop test-older-releases test-fuzz
 
 test-long: setup-test
-	@SUDO='$(ROOT)' tests/schedule long
+	@$(SCHEDULE)
 
 test-interop:
 	@tests/setup interop
-	cargo build $(PACKAGES) --bins --tests
-	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
+	@$(SCHEDULE)
 
 test-older-releases: setup-test-all
-	cargo build $(PACKAGES) --bins --tests
-	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 --ignored interop::
+	@$(SCHEDULE)
 
 test-fuzz: setup-test
 	tests/fuzz/run
@@ -83,14 +74,12 @@ test-fuzz: setup-test
 test-fuzz-long: setup-test
 	tests/fuzz/run 600
 
-test-web screenshots:
+test-web screenshots: build
 	@tests/setup web
-	cargo build $(PACKAGES) --bins --tests
 	$(ROOT) tests/web/run $(@:-web=) target/debug/appliance
 
-test-ansible:
+test-ansible: build
 	@tests/setup ansible
-	cargo build $(PACKAGES) --bins --tests
 	$(ROOT) tests/ansible/run test target/debug/appliance
 
 test-random:
@@ -99,7 +88,7 @@ test-random:
 
 test-platforms: setup-test
 	@tests/setup platforms
-	cargo build $(PACKAGES) --bins --tests
+	cargo build --bins --test '*'
 	$(ROOT) tests/platforms
 
 test-boot:
@@ -118,11 +107,11 @@ test-nmap:
 	$(MAKE) package ARCH=amd64
 	$(ROOT) tests/boot/nmap
 
-demo: build-local
-	$(ROOT) tests/demo/run target/local/appliance
+demo: build
+	$(ROOT) tests/demo/run target/debug/appliance
 
-demo-picture: build-local
-	$(ROOT) env LC_ALL=C.UTF-8 NO_COLOR= CLICOLOR_FORCE=1 tests/demo/run target/local/appliance >target/demo.txt
+demo-picture: build
+	$(ROOT) env LC_ALL=C.UTF-8 NO_COLOR= CLICOLOR_FORCE=1 tests/demo/run target/debug/appliance >target/demo.txt
 	python3 tests/demo/picture.py target/demo.txt docs/images/demo.svg
 
 bench: setup-bench
@@ -142,21 +131,24 @@ bench-fleet: setup-bench
 	$(ROOT) target/release/bench fleet --nodes $(NODES) $(FLEET)
 	$(ROOT) target/release/bench replicas --replicas $(REPLICAS)
 
+# `--all-targets` leaves out the test programs that need root.
 check:
 	@tests/setup lint
 	tests/web/run check
 	tests/ansible/run check
 	cargo fmt --all --check
-	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py tests/it/docs/*.py tests/demo/*.py
+	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py tests/it/docs/*.py tests/demo/*.py tests/schedule/*.py cli/testdata/views/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py tests/demo/*.py
-	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy tests/schedule/__main__.py
+	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule/isolate tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
 	perl -c tests/demo/bin/serve
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
 	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
-	shellcheck -x .github/prepare
+	shellcheck -x .github/prepare cli/testdata/views/record cli/testdata/views/situations.sh
 	target/tools/actionlint
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --test '*' -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
 check-oldest-rust: OLDEST := $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
@@ -164,6 +156,7 @@ check-oldest-rust: setup-test
 	@grep -qF '$(OLDEST) or newer' README.md || { echo 'README.md does not name Rust $(OLDEST), the rust-version of Cargo.toml'; exit 1; }
 	rustup toolchain install --profile minimal --no-self-update $(OLDEST)
 	rustup run $(OLDEST) cargo check --locked --workspace --all-targets --target-dir target/oldest-rust
+	rustup run $(OLDEST) cargo check --locked --workspace --test '*' --target-dir target/oldest-rust
 
 deny:
 	@tests/setup deny
@@ -172,13 +165,14 @@ deny:
 setup:
 	@tests/setup run
 
+# The unpacked firewalls fit only to the packages that the host has at that time, so they come last.
 setup-test:
+	@tests/setup ansible
 	@tests/setup test
 
 setup-test-all:
 	@tests/setup test-all
 
-# The unpacked firewalls fit only to the packages that the host has at that time, so they come last.
 setup-bench:
 	@tests/setup web
 	@tests/setup bench
