@@ -1,6 +1,6 @@
 //! End-to-end tests: the real binary in network namespaces, real packets, real `kubectl`.
 //!
-//! Each folder is one subject. Except in `source`, the tests need root, `nft` and `ip`, and fail without them. Each test
+//! Each folder is one subject. The tests need root, `nft` and `ip`, and fail without them. Each test
 //! has its own namespaces and data. Helpers that several files use are in the library, in `tests/src`.
 
 mod agreement;
@@ -16,6 +16,5 @@ mod nat;
 mod node;
 mod policy;
 mod safety;
-mod source;
 mod terminal;
 mod traffic;

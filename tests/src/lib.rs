@@ -25,6 +25,7 @@ pub mod history;
 pub mod idle_watches;
 pub mod kubectl;
 pub mod log_lines;
+pub mod manual;
 pub mod netem;
 pub mod netns;
 pub mod node;

@@ -90,22 +90,6 @@ fn checks_detect_a_skipped_watch_event() {
     assert_eq!(findings.by_search, None, "reads and writes are correct");
 }
 
-/// `images/package` checks the release binary itself.
-#[test]
-fn release_profile_leaves_out_the_injected_faults() {
-    let workspace = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    let manifest = std::fs::read_to_string(workspace.join("Cargo.toml")).expect("read the manifest");
-    let release = manifest.split("[profile.release]").nth(1).expect("a release profile");
-    assert!(!release.contains("debug-assertions"), "faults are compiled in with debug assertions");
-    let source =
-        std::fs::read_to_string(workspace.join("appliance/cluster/src/faults.rs")).expect("read the source");
-    let before = source.split("APPLIANCE_FAULT\")").next().expect("the variable");
-    assert!(
-        before.ends_with("#[cfg(debug_assertions)]")
-            || before.contains("#[cfg(debug_assertions)]\nmod selected")
-    );
-}
-
 #[test]
 fn repeatedly_killed_node_passes_every_check() {
     let seed = seed();

@@ -12,15 +12,14 @@ use std::time::{Duration, Instant};
 
 use appliance_resources::{Kind, manifest};
 use appliance_tests::eventually::TIMEOUT;
+use appliance_tests::manual::console::{Block, Step, blocks};
+use appliance_tests::manual::{Page, READ_ONLY, pages};
 use appliance_tests::netns::Lan;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::tree::root;
 use appliance_tests::workloads;
 
-use super::console::{Block, Step, blocks};
-use super::kind_page::READ_ONLY;
 use super::machine::{Machine, Printed, QUESTION};
-use super::{Page, pages};
 
 /// The hosts in the prompts, and the last byte of their addresses. The prompt `#` is that of the first.
 const HOSTS: [(&str, u8); 5] = [("my-host", 1), ("host1", 1), ("host2", 2), ("host3", 3), ("client", 9)];
@@ -150,7 +149,7 @@ fn each_page_with_commands_has_a_test_and_few_commands_are_skipped() {
     assert!(skipped.len() <= SKIPPED_MAX && run.len() > 30, "{} skipped, {} run", skipped.len(), run.len());
 
     for page in &pages {
-        let has_commands = super::console::blocks(&page.text).iter().any(|block| block.language == "console");
+        let has_commands = page.text.contains("```console");
         let is_tested = TESTED_PAGES.iter().any(|path| page.path.as_os_str() == *path);
         assert!(is_tested || !has_commands, "add {} to page_tests!", page.path.display());
     }
@@ -160,16 +159,6 @@ fn each_page_with_commands_has_a_test_and_few_commands_are_skipped() {
 fn manifests_on_pages_without_commands_are_valid() {
     for page in pages().iter().filter(|page| !page.text.contains("```console")) {
         assert_eq!(Network::default().play(page), Ok(()));
-    }
-}
-
-#[test]
-fn each_mark_quotes_a_part_of_its_example() {
-    for page in pages() {
-        for block in blocks(&page.text) {
-            let example = block.text.join("\n");
-            assert_eq!(block.marks().unused(&example), None, "{}:{}", page.path.display(), block.line);
-        }
     }
 }
 

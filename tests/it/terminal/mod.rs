@@ -1,7 +1,6 @@
 //! What a person sees and types: the commands run in a pseudo-terminal, without `ctl`.
 
 mod advice;
-pub(crate) mod comparison;
 mod first_hour;
 mod guesses;
 pub(crate) mod screen;

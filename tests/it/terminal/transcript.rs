@@ -1,14 +1,14 @@
 //! Compares the commands of a test and their output with a stored copy.
 //!
-//! In the copy, a line `# variable: MARKS` after a command says what may differ, as `comparison` explains. `UPDATE_EXPECT=1` replaces
+//! In the copy, a line `# variable: MARKS` after a command says what may differ, as `manual::comparison` explains. `UPDATE_EXPECT=1` replaces
 //! each output that differs, and keeps the marks.
 
 use std::fs;
 use std::path::PathBuf;
 
 use appliance_tests::eventually::eventually;
+use appliance_tests::manual::comparison::Marks;
 
-use super::comparison::Marks;
 use super::{Shown, Terminal};
 
 /// What begins each command in the copy, and what begins its marks.

@@ -23,7 +23,7 @@ const FIELDS: [(&str, &str); 9] = [
 const OMITTED: &str = "…";
 
 /// The marks of one example.
-pub(crate) struct Marks(Vec<Mark>);
+pub struct Marks(Vec<Mark>);
 
 struct Mark {
     text: String,
@@ -33,18 +33,18 @@ struct Mark {
 
 impl Marks {
     /// Reads marks that are separated by semicolons.
-    pub(crate) fn parse(list: &str) -> Marks {
+    pub fn parse(list: &str) -> Marks {
         Marks(list.split(';').map(str::trim).filter(|text| !text.is_empty()).map(Mark::parse).collect())
     }
 
     /// The first mark that quotes nothing of the example. The value that it was meant for would make the test fail only now and then.
-    pub(crate) fn unused(&self, example: &str) -> Option<&str> {
+    pub fn unused(&self, example: &str) -> Option<&str> {
         let masked = self.mask(example);
         self.0.iter().map(|mark| mark.text.as_str()).find(|text| !masked.contains(text))
     }
 
     /// Whether a command has printed what the example shows.
-    pub(crate) fn accept(&self, example: &str, printed: &str) -> bool {
+    pub fn accept(&self, example: &str, printed: &str) -> bool {
         let masked = self.mask(example);
         if masked == words(example) {
             return same_lines(&lines(example), &lines(printed));

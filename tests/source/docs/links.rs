@@ -2,9 +2,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use appliance_tests::manual::{Page, markdown_files, pages, read};
 use appliance_tests::tree::root;
-
-use super::{Page, markdown_files, pages, read};
 
 const SUMMARY: &str = "docs/SUMMARY.md";
 

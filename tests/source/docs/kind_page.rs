@@ -3,16 +3,11 @@
 use std::path::Path;
 
 use appliance_resources::{AnyResource, Column, Kind, Shown, Unknown, Writers, definition, manifest};
+use appliance_tests::manual::{READ_ONLY, read};
 use serde_json::Value;
-
-use super::read;
 
 /// The fields of the metadata that most manifests have.
 const METADATA: [&str; 4] = ["name", "namespace", "labels", "annotations"];
-
-/// The kinds that `appliance ctl` does not write.
-pub(super) const READ_ONLY: [Kind; 4] =
-    [Kind::NodeReport, Kind::Revision, Kind::ClusterInformation, Kind::Disarm];
 
 /// What the schema says about fields that are only stored.
 const ONLY_STORED: &str = "This field is accepted, but has no effect here.";

@@ -4,26 +4,35 @@ use serde_json::{Value, json};
 
 use self::Unit::{Bytes, Count, Mebibytes, Seconds};
 
-pub(super) struct Limit {
-    pub(super) what: &'static str,
+/// A row of the reference page.
+pub struct Limit {
+    /// What is limited.
+    pub what: &'static str,
     /// The file and the name of the constant.
-    pub(super) constant: &'static str,
-    pub(super) unit: Unit,
+    pub constant: &'static str,
+    /// The unit of the constant.
+    pub unit: Unit,
     /// The advice in the refusal, or what happens instead of one.
-    pub(super) beyond: &'static str,
+    pub beyond: &'static str,
     /// An input of about the given size. Limits without one need a cluster in a certain state, and have tests beside their code.
-    pub(super) past: Option<fn(usize) -> Input>,
+    pub past: Option<fn(usize) -> Input>,
 }
 
+/// What a constant counts.
 #[derive(Clone, Copy)]
-pub(super) enum Unit {
+pub enum Unit {
+    /// A number of things.
     Count,
+    /// A size in bytes.
     Bytes,
+    /// A size in MiB.
     Mebibytes,
+    /// A duration.
     Seconds,
 }
 
-pub(super) enum Input {
+/// A request that exceeds a limit.
+pub enum Input {
     /// The arguments and the standard input.
     Ctl(Vec<String>, String),
     /// The method, the path, the content type and the body.
@@ -40,7 +49,8 @@ impl Limit {
     }
 }
 
-pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
+/// The headings of the page, each with its limits.
+pub const SECTIONS: &[(&str, &[Limit])] = &[
     ("Objects", OBJECTS),
     ("Network sets", SETS),
     ("Protected hosts, limits and lists", PROTECTION),

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use appliance_tests::tree::root;
+use crate::tree::root;
 
 /// The value of `FILE NAME`. A duration is in seconds. The definition must be a product of numbers and of other constants.
-pub(super) fn value(constant: &str) -> usize {
+pub fn value(constant: &str) -> usize {
     let (file, name) = constant.split_once(' ').expect("a file and a name");
     let text = fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     let (_, definition) =

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use appliance_resources::packet::check::Check;
 use appliance_tests::tree::{self, root};
 
-use crate::source::imports::Crate;
+use crate::imports::Crate;
 
 /// The crates of the product by folder, as in `ARCHITECTURE.md`. Each may use only those after it. `cli` comes
 /// after all crates below `appliance/`, because `ctl` must reach a node through the API alone.
@@ -113,6 +113,22 @@ fn each_crate_with_debug_assertions_has_them_switched_on() {
         let is_on = manifest.contains(&format!("{name} = {{ debug-assertions = true"));
         assert!(is_on, "{} has debug assertions; add its crate to [profile.dev.package]", user.display());
     }
+}
+
+/// `images/package` checks the release binary itself.
+#[test]
+fn release_profile_leaves_out_the_injected_faults() {
+    let workspace = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
+    let manifest = std::fs::read_to_string(workspace.join("Cargo.toml")).expect("read the manifest");
+    let release = manifest.split("[profile.release]").nth(1).expect("a release profile");
+    assert!(!release.contains("debug-assertions"), "faults are compiled in with debug assertions");
+    let source =
+        std::fs::read_to_string(workspace.join("appliance/cluster/src/faults.rs")).expect("read the source");
+    let before = source.split("APPLIANCE_FAULT\")").next().expect("the variable");
+    assert!(
+        before.ends_with("#[cfg(debug_assertions)]")
+            || before.contains("#[cfg(debug_assertions)]\nmod selected")
+    );
 }
 
 #[test]

@@ -7,8 +7,7 @@ use appliance_resources::packet::stage::{
     AnyInterface, AtTheEnd, EndpointKind, Failsafes, InterfaceSide, OnAllow, OnDeny, PolicyClass, Stage,
     StageInfo,
 };
-
-use super::read;
+use appliance_tests::manual::read;
 
 const ABOUT: &str = "\
 # Where policy applies

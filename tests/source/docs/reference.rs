@@ -1,6 +1,6 @@
 //! Compares the reference pages with what the schema and the command line say now.
 //!
-//! `UPDATE_EXPECT=1 cargo test --workspace --test it -- docs::reference` writes the pages. Read the difference before you commit.
+//! `UPDATE_EXPECT=1 make quick` writes the pages. Read the difference before you commit.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use appliance_resources::kinds::felix_configuration::{FAILSAFE_INBOUND, FAILSAFE_OUTBOUND};
 use appliance_resources::rule::protocol::ProtocolName;
 use appliance_resources::{Kind, Writers, field_definition};
+use appliance_tests::manual::markdown_files;
 use appliance_tests::tree::root;
 use expect_test::expect_file;
 
-use super::{ctl_page, kind_page, limits, markdown_files, stages_page};
+use super::{ctl_page, kind_page, limits_page, stages_page};
 
 const FOLDER: &str = "docs/reference";
 
@@ -22,7 +23,7 @@ fn reference_pages_are_current() {
         (path("metadata"), kind_page::metadata()),
         (path("ctl"), ctl_page::page()),
         (path("stages"), stages_page::page()),
-        (path("limits"), limits::page()),
+        (path("limits"), limits_page::page()),
     ]);
     pages.extend(Kind::ALL.iter().map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
 

@@ -4,41 +4,45 @@
 //!
 //! * `<!-- test: skip, REASON -->`: the block cannot run in a test.
 //! * `<!-- test: variable: change {number}; {trial} -->`: these parts of the output differ between two runs, and all others must be equal.
-//!   `terminal/comparison.rs` lists the fields. Mark every revision, age, countdown and count of packets, because a slow machine changes them.
+//!   `comparison.rs` lists the fields. Mark every revision, age, countdown and count of packets, because a slow machine changes them.
 //!
 //! A whole block inside a comment runs too. It prepares what the reader need not see, such as traffic or a wait.
 
-use crate::terminal::comparison::Marks;
+use super::comparison::Marks;
 
 const SKIP: &str = "<!-- test: skip, ";
 const VARIABLE: &str = "<!-- test: variable: ";
 
 /// A fenced block of a page.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Block {
+pub struct Block {
     /// The line of its fence, from 1.
-    pub(super) line: usize,
-    pub(super) language: String,
-    pub(super) text: Vec<String>,
+    pub line: usize,
+    /// The word after the fence.
+    pub language: String,
+    /// The lines between the fences.
+    pub text: Vec<String>,
     /// The comment before the block.
     comment: String,
 }
 
 /// A command, and what the page shows as its output.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub struct Step {
     /// The name of the host in the prompt `host1#`. Empty for the prompt `#`.
-    pub(super) host: String,
-    pub(super) command: String,
-    pub(super) output: Vec<String>,
+    pub host: String,
+    /// The command, with the lines that continue it.
+    pub command: String,
+    /// The lines up to the next prompt.
+    pub output: Vec<String>,
     /// The position in the page of the line after the command, from 0.
-    pub(super) output_start: usize,
+    pub output_start: usize,
 }
 
 impl Step {
     /// Whether the command runs in a terminal. With `ctl`, a command prints the text for scripts, which the hidden set-up
     /// can parse and the pages on scripts show.
-    pub(super) fn has_terminal(&self) -> bool {
+    pub fn has_terminal(&self) -> bool {
         let starts = |start: &str| self.command.starts_with(start);
 
         (starts("appliance ") || starts("ssh -t "))
@@ -48,13 +52,14 @@ impl Step {
 }
 
 impl Block {
-    pub(super) fn is_skipped(&self) -> bool {
+    /// Whether the block cannot run in a test.
+    pub fn is_skipped(&self) -> bool {
         self.comment.starts_with(SKIP)
     }
 
     /// The commands of the block. The first line decides whether the prompts have the names of hosts, because output may begin
     /// with `#`, too.
-    pub(super) fn steps(&self) -> Vec<Step> {
+    pub fn steps(&self) -> Vec<Step> {
         let named = self.text.first().and_then(|line| prompt(line)).is_some_and(|(host, _)| !host.is_empty());
         let mut steps: Vec<Step> = Vec::new();
         let mut continues = Continues::No;
@@ -83,11 +88,12 @@ impl Block {
     }
 
     /// Whether a command has printed what the page shows.
-    pub(super) fn accepts(&self, step: &Step, printed: &str) -> bool {
+    pub fn accepts(&self, step: &Step, printed: &str) -> bool {
         self.marks().accept(&step.output.join("\n"), printed)
     }
 
-    pub(super) fn marks(&self) -> Marks {
+    /// The parts of the output that may vary.
+    pub fn marks(&self) -> Marks {
         Marks::parse(self.comment.strip_prefix(VARIABLE).unwrap_or_default().trim_end_matches("-->"))
     }
 }
@@ -122,7 +128,7 @@ impl Continues {
 }
 
 /// All fenced blocks of a page.
-pub(super) fn blocks(page: &str) -> Vec<Block> {
+pub fn blocks(page: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut lines = page.lines().enumerate();
     let mut comment = "";
@@ -147,15 +153,19 @@ fn prompt(line: &str) -> Option<(&str, &str)> {
     rest.get(1..)?.strip_prefix(' ').filter(|_| is_name).map(|command| (host, command))
 }
 
-/// The block of a page that must have exactly one.
-fn only_block(page: &str) -> Block {
-    let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
-    block
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-#[test]
-fn commands_are_separated_from_their_output() {
-    let page = "
+    /// The block of a page that must have exactly one.
+    fn only_block(page: &str) -> Block {
+        let [block] = <[Block; 1]>::try_from(blocks(page)).expect("one block");
+        block
+    }
+
+    #[test]
+    fn commands_are_separated_from_their_output() {
+        let page = "
 <!-- test: variable: took {duration} -->
 ```console
 host1# cat <<EOF
@@ -169,26 +179,27 @@ client$ ls \\
 b'
 ```
 ";
-    let block = only_block(page);
-    let step = |host: &str, command: &str, output: &[&str], output_start: usize| Step {
-        output_start,
-        host: host.to_owned(),
-        command: command.to_owned(),
-        output: output.iter().map(ToString::to_string).collect(),
-    };
-    let steps = block.steps();
-    let first = step("host1", "cat <<EOF\n# no prompt\nEOF", &["# no prompt", "took 5 ms", ""], 6);
-    assert_eq!(steps, [first, step("client", "ls \\\n  -l 'a\nb'", &[], 12)]);
-    assert!(block.accepts(&steps[0], "# no prompt\ntook 71 ms\n"));
-    assert!(!block.accepts(&steps[0], "# no prompt\ntook ms\n"));
-    assert!(!block.accepts(&steps[0], "took 5 ms\n"));
-}
+        let block = only_block(page);
+        let step = |host: &str, command: &str, output: &[&str], output_start: usize| Step {
+            output_start,
+            host: host.to_owned(),
+            command: command.to_owned(),
+            output: output.iter().map(ToString::to_string).collect(),
+        };
+        let steps = block.steps();
+        let first = step("host1", "cat <<EOF\n# no prompt\nEOF", &["# no prompt", "took 5 ms", ""], 6);
+        assert_eq!(steps, [first, step("client", "ls \\\n  -l 'a\nb'", &[], 12)]);
+        assert!(block.accepts(&steps[0], "# no prompt\ntook 71 ms\n"));
+        assert!(!block.accepts(&steps[0], "# no prompt\ntook ms\n"));
+        assert!(!block.accepts(&steps[0], "took 5 ms\n"));
+    }
 
-#[test]
-fn marks_apply_only_to_the_next_block() {
-    let example = "```console\n# appliance trial confirm\nKept as change 19.\n```\n";
-    let page = format!("{VARIABLE}change {{number}} -->\n{example}{example}");
-    let accepts = |block: &Block| block.accepts(&block.steps()[0], "Kept as change 20.");
+    #[test]
+    fn marks_apply_only_to_the_next_block() {
+        let example = "```console\n# appliance trial confirm\nKept as change 19.\n```\n";
+        let page = format!("{VARIABLE}change {{number}} -->\n{example}{example}");
+        let accepts = |block: &Block| block.accepts(&block.steps()[0], "Kept as change 20.");
 
-    assert_eq!(Vec::from_iter(blocks(&page).iter().map(accepts)), [true, false]);
+        assert_eq!(Vec::from_iter(blocks(&page).iter().map(accepts)), [true, false]);
+    }
 }

@@ -1,0 +1,46 @@
+//! The reference page of the limits.
+
+use std::fmt::Write;
+
+use appliance_tests::manual::limits::constants;
+use appliance_tests::manual::limits::table::{Limit, SECTIONS, Unit};
+
+const ABOUT: &str = "\
+# Limits
+
+A request beyond a limit is refused before it changes anything. The message names the limit, the actual size and what to do. Objects that an
+older version has stored beyond a limit can still be read, replaced and deleted.
+
+The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Server-side apply
+stores each network once more for each manager. Until all members have
+feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before. Until they have level 10, it can have
+16 MiB, and 5 MiB after compression.
+";
+
+/// The reference page.
+pub(super) fn page() -> String {
+    let mut page = ABOUT.to_owned();
+    for (title, limits) in SECTIONS {
+        write!(page, "\n## {title}\n\n| what | limit | beyond it |\n|---|---|---|\n")
+            .expect("write to memory");
+        for Limit { what, constant, unit, beyond, .. } in *limits {
+            writeln!(page, "| {what} | {} | {beyond} |", shown(constants::value(constant), *unit))
+                .expect("write to memory");
+        }
+    }
+    page
+}
+
+fn shown(value: usize, unit: Unit) -> String {
+    let units: &[(usize, &str)] = match unit {
+        Unit::Count => &[(1, "")],
+        Unit::Bytes => &[(1 << 20, " MiB"), (1 << 10, " KiB"), (1, " bytes")],
+        Unit::Mebibytes => &[(1, " MiB")],
+        Unit::Seconds => &[(86_400, " days"), (60, " min"), (1, " s")],
+    };
+    let (size, name) =
+        units.iter().find(|(size, _)| value.is_multiple_of(*size)).expect("the last unit fits");
+    let digits = (value / size).to_string();
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    if (value / size, *name) == (1, " days") { "1 day".to_owned() } else { groups.join(",") + name }
+}

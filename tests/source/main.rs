@@ -1,0 +1,7 @@
+//! Tests of the source tree and of the manual. They start no node and need no root.
+
+mod docs;
+mod failures;
+mod imports;
+mod tidy;
+mod units;
