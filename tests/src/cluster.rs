@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::api::Api;
 use crate::ctl::CommandOutput;
-use crate::eventually::{pause, within};
+use crate::eventually::{eventually_true, pause, within};
 use crate::netem::{Link, Network};
 use crate::netns::Host;
 use crate::node::Node;
@@ -22,8 +22,8 @@ use crate::node_timing::HEARTBEAT_VARIABLE;
 /// The time limit for forming a cluster, for elections and for catching up, on an overloaded machine.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The time limit for a status request. A paused node never responds.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time limit for a request to a paused node, which responds only if the test resumes it.
+const PAUSED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The port for connections between members.
 pub const PEER_PORT: u16 = 2380;
@@ -146,6 +146,16 @@ impl Cluster {
     pub fn join(&mut self, number: usize, through: usize) {
         self.begin_join(number, through);
         self.wait_role(number, "voter");
+        self.wait_node_object(number, through);
+    }
+
+    /// Waits for the Node object that a host creates shortly after its join. Until then, commands cannot name the host.
+    pub(crate) fn wait_node_object(&self, number: usize, observer: usize) {
+        let path = format!("/apis/projectcalico.org/v3/nodes/{}", name(number));
+        let status =
+            || self.nodes[observer].api().ask("GET", &path, None).ok().map(|response| response.status);
+
+        self.eventually(&path, status, |status| *status == Some(200));
     }
 
     /// Starts a node that joins through another one with a new token.
@@ -188,9 +198,16 @@ impl Cluster {
     /// The cluster status of a node; `None` if it does not respond.
     #[must_use]
     pub fn status(&self, number: usize) -> Option<Value> {
-        let api = Api::new(self.nodes[number].socket()).with_timeout(STATUS_TIMEOUT);
+        let api = self.status_api(number);
         let answer = api.ask("GET", "/cluster/status", None).ok()?;
         (answer.status == 200).then_some(answer.body)
+    }
+
+    fn status_api(&self, number: usize) -> Api {
+        let node = &self.nodes[number];
+        let is_paused = node.pid().is_some() && node.is_stopped();
+
+        if is_paused { node.api().with_timeout(PAUSED_TIMEOUT) } else { node.api() }
     }
 
     /// The status of a member, as another node reports it.
@@ -285,7 +302,7 @@ impl Cluster {
     /// A metric of a node, without the prefix `appliance_`; `None` if the node does not respond.
     #[must_use]
     pub fn metric(&self, number: usize, name: &str) -> Option<f64> {
-        let api = Api::new(self.nodes[number].socket()).with_timeout(STATUS_TIMEOUT);
+        let api = self.status_api(number);
         api.metric(&format!("appliance_{name}")).ok().flatten()
     }
 
@@ -357,6 +374,7 @@ impl Cluster {
     /// Pauses the process of a node.
     pub fn pause_process(&self, number: usize) {
         self.nodes[number].signal(Signal::STOP);
+        eventually_true("the process to pause", || self.nodes[number].is_stopped());
     }
 
     /// Resumes a paused process.

@@ -21,8 +21,6 @@ use crate::{prerequisites, units};
 /// The log line of a replica when it begins to follow a member. The id of the member is after it.
 pub const FOLLOWING: &str = "following member ";
 
-const CALICO_API: &str = "/apis/projectcalico.org/v3";
-
 /// A node. Its directories remain while its process is stopped.
 pub struct Node {
     name: String,
@@ -125,7 +123,7 @@ impl Node {
             "the node to serve",
             || {
                 self.assert_running();
-                self.api().ask("GET", &format!("{CALICO_API}/nodes"), None)
+                self.api().ask("GET", "/apis/projectcalico.org/v3/nodes", None)
             },
             |response| response.as_ref().is_ok_and(|response| response.status == 200),
         );
@@ -344,7 +342,7 @@ impl Node {
     /// The `NodeReport` of this node; null if there is none.
     #[must_use]
     pub fn report(&self) -> Value {
-        match self.api().ask("GET", &format!("{CALICO_API}/nodereports/{}", self.name), None) {
+        match self.api().ask("GET", &format!("/apis/appliance/v1/nodereports/{}", self.name), None) {
             Ok(response) if response.status == 200 => response.body,
             _ => Value::Null,
         }

@@ -77,11 +77,12 @@ impl<'a> TestHosts<'a> {
             }
             _ => panic!("not in the notation: {packet:?}"),
         };
-        let is_answered =
-            |limit| packets::is_answered(self.host(from).namespace, self.address(to), request, limit);
+
+        let from = self.host(from).namespace;
+        let to = self.address(to);
         match mark {
-            "✔" => is_answered(packets::ATTEMPT),
-            "✘" => !is_answered(SILENCE),
+            "✔" => packets::is_answered_at_last(from, to, request),
+            "✘" => !packets::is_answered(from, to, request, SILENCE),
             _ => panic!("not in the notation: {packet:?}"),
         }
     }

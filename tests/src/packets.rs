@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 
+use crate::eventually::TIMEOUT;
 use crate::netns::Namespace;
 use crate::process;
 
@@ -72,6 +73,16 @@ pub fn is_answered(from: &Namespace, to: IpAddr, request: Request, limit: Durati
             output.is_ok_and(|output| output.status.success())
         }
     }
+}
+
+/// The same for a request that must be answered, however long the echo server waits for the CPU. A TCP handshake still has only
+/// [`ATTEMPT`]: it needs no process, and with more time the kernel's retransmissions would hide a dropped packet.
+#[must_use]
+pub fn is_answered_at_last(from: &Namespace, to: IpAddr, request: Request) -> bool {
+    let Request::Tcp(port) = request else { return is_answered(from, to, request, TIMEOUT) };
+    let Ok(mut stream) = open(from, to, port) else { return false };
+
+    stream.set_read_timeout(Some(TIMEOUT)).is_ok() && carries_data(&mut stream)
 }
 
 /// Whether a new TCP connection can carry data in both directions.

@@ -21,6 +21,7 @@ pub fn add_replicas(cluster: &mut Cluster, count: usize) -> Vec<usize> {
     for number in &replicas {
         let followed = || cluster.nodes[*number].followed_member();
         let _ = cluster.eventually("the replica to follow a member", followed, Option::is_some);
+        cluster.wait_node_object(*number, 0);
     }
     replicas
 }
@@ -75,6 +76,7 @@ pub fn add_restricted(cluster: &mut Cluster) -> usize {
         || cluster.nodes[number].followed_member(),
         Option::is_some,
     );
+    cluster.wait_node_object(number, 0);
     number
 }
 

@@ -52,9 +52,13 @@ impl Default for Testbed {
 }
 
 impl Testbed {
-    /// Starts the node with its default settings.
+    /// Starts the node with its default settings, and waits until its first ruleset is in the kernel.
     pub fn new() -> Testbed {
-        Testbed::with(&[])
+        let testbed = Testbed::with(&[]);
+
+        let enforcing = || testbed.node.api().metric("appliance_enforcing").ok().flatten();
+        eventually("the first ruleset", enforcing, |enforcing| *enforcing > Some(0.0));
+        testbed
     }
 
     /// Starts the node with further arguments for `appliance run`.
