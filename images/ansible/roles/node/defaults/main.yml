@@ -6,7 +6,8 @@ appliance_settings: {}
 appliance_first_host: ""
 appliance_join_address: ""
 appliance_restricted: false
-appliance_protect: false
+# This is false, except in the last task of tasks/main.yml, which must find out whether the user has set the variable.
+appliance_protect: "{{ appliance_protect_if_unset | default(false) }}"
 appliance_rules_file: ""
 appliance_rules_lists: []
 appliance_reason: Ansible

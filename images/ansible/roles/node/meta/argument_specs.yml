@@ -33,6 +33,7 @@ argument_specs:
         description:
           - Without a rules file, whether the role protects this host if it has no endpoint yet.
           - That closes all ports except those of SSH and the cluster, also those of running services.
+          - If you do not set this variable, the role warns of each host that stays open.
         type: bool
         default: false
       appliance_rules_file:

@@ -19,9 +19,10 @@
     - not ansible_check_mode or (appliance_package == "" and appliance_binary == "")
 
 # The variables of a role are missing in hostvars, so the other hosts need a fact.
-- name: Note whether this host may change the cluster
+- name: Note whether this host may change the cluster, and whether it is to be protected
   ansible.builtin.set_fact:
     appliance_may_write: "{{ not (appliance_restricted | bool or appliance_node.restricted | default(false)) }}"
+    appliance_wants_protection: "{{ appliance_protect | bool }}"
 
 - name: Form the cluster and apply the policy
   vars:
@@ -40,3 +41,17 @@
       when:
         - appliance_nodes | map(attribute='program') is all
         - appliance_nodes | map(attribute='cluster') | unique | list == [appliance_first_node.cluster]
+
+# This task is outside of policy.yml, which check mode skips for new hosts.
+- name: Warn of a host that stays open by default
+  appliance.firewall.warn:
+    msg: >-
+      {{ inventory_hostname }} is not protected. To close its ports, set appliance_rules_file, or set appliance_protect to true.
+      To leave it open without this warning, set appliance_protect to false.
+  vars:
+    appliance_protect_if_unset: true
+  when:
+    - appliance_rules_file == ""
+    - not appliance_node.has_endpoint | default(false)
+    # Only the default of appliance_protect is false in the earlier tasks and true in this one.
+    - not appliance_wants_protection and appliance_protect | bool
