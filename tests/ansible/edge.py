@@ -4,6 +4,7 @@ The steps use each file of tasks and each module, because they are the test with
 """
 
 import json
+import shutil
 import sys
 from pathlib import Path
 
@@ -47,6 +48,8 @@ class Steps:
             f'server1 ansible_host={self.server.address} package=appliance.deb appliance_settings="{SETTINGS}"\n'
             # With this template, `meta: reset_connection` of ansible-core 2.14 closes no connection.
             "[firewall:vars]\nansible_ssh_common_args={{ options }}\noptions=-oCompression=no\n"
+            # No step waits for the end of a trial.
+            "appliance_trial_seconds=900\n"
         )
         Path("firewall.rules").write_text(RULES)
         Path("tills.txt").write_text(f"{CONTROLLER}\n")
@@ -59,6 +62,11 @@ class Steps:
         assert play(CHECK_MODE_TASKS, "--tags", "fresh", "--diff").changed == {"shop1": 2}
         assert not any(host.path("/var/cache/appliance").exists() for host in self.hosts)
 
+    def only_a_host_that_is_open_by_default_gets_a_warning(self) -> None:
+        # Ansible looks for the package beside the playbook.
+        shutil.copy(ROOT / "tests/ansible/open-hosts.yml", ".")
+        assert play("open-hosts.yml", "--check", *WITH_SOURCES).open_hosts() == ["shop1"]
+
     def restricted_hosts_alone_form_no_cluster(self) -> None:
         output = self.site(*ALL_RESTRICTED, installs=True, fails=True).output
         assert "cannot begin with a restricted host" in output and "server1 cannot join through shop1" in output
@@ -70,11 +78,13 @@ class Steps:
         self.shop.ctl("block", "192.0.2.1", "--remove")
         checked = self.site("--check", "--diff")
         assert checked.changed == {"shop1": 1, "server1": 0} and "of server1 as a restricted host" in checked.output
-        assert restrictions(self.server) == {"server1": False}
+        assert restrictions(self.server) == {"server1": False} and checked.open_hosts() == []
         assert json.loads(self.server.ctl("token", "list", "-o", "json"))["items"] == []
 
     def run_without_rules_joins_and_closes_nothing(self) -> None:
-        output = self.site(*WITHOUT_FILE, "-vvv").output
+        played = self.site(*WITHOUT_FILE, "-vvv")
+        output = played.output
+        assert played.open_hosts() == ["server1", "shop1"]
         assert "Join with the token" in output and "at1." not in output, "the output has a token"
         assert restrictions(self.server) == {"server1": False, "shop1": True}
         assert trial_phases(self.server) == [] and "shop1 accepts all traffic" in output
@@ -83,7 +93,7 @@ class Steps:
                 check_open(host, port)
 
     def server_protects_the_restricted_host_on_request(self) -> None:
-        self.site(*WITHOUT_FILE, *WITH_PROTECTION)
+        assert self.site(*WITHOUT_FILE, *WITH_PROTECTION).open_hosts() == []
         assert trial_phases(self.server) == ["Confirmed"]
         for host in self.hosts:
             check_closed(host, 443)
@@ -119,6 +129,7 @@ def main() -> None:
     run_steps(
         steps.hosts,
         steps.check_mode_installs_nothing,
+        steps.only_a_host_that_is_open_by_default_gets_a_warning,
         steps.restricted_hosts_alone_form_no_cluster,
         steps.check_mode_predicts_the_join,
         steps.run_without_rules_joins_and_closes_nothing,

@@ -40,6 +40,11 @@ interpreter_python = /usr/bin/python3
 nocolor = true
 # The role needs no facts.
 gathering = explicit
+# The default of 10 seconds for a login and for sudo is too short for a busy machine.
+timeout = {WAIT_SECONDS}
+# By default, Ansible looks for results 1,000 times a second, and compresses each module.
+internal_poll_interval = 0.01
+module_compression = ZIP_STORED
 [ssh_connection]
 ssh_args = -F /dev/null -o UserKnownHostsFile=/dev/null -o ControlMaster=auto -o ControlPersist=600s
 # In the default folder, two runs of the tests would use the connections of each other.
@@ -108,6 +113,10 @@ class Play:
     # The number of tasks that have changed something, by host.
     changed: dict[str, int]
 
+    def open_hosts(self) -> list[str]:
+        """Returns the hosts of which the role has warned that they stay open."""
+        return sorted(re.findall(r"\[WARNING\]: (\S+) is not protected\. To close", self.output))
+
 
 def start_controller() -> None:
     """Makes the bridge, the key and the settings, and installs the collection as the manual does."""
@@ -117,6 +126,8 @@ def start_controller() -> None:
     run("ip", "link", "add", "br0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
     for address in (CONTROLLER, STRANGER):
         run("ip", "addr", "add", f"{address}/24", "dev", "br0")
+    # A connection to a closed port fails after 3 seconds. The kernel accepts one to an open port at once, however busy the machine is.
+    Path("/proc/sys/net/ipv4/tcp_syn_retries").write_text("1")
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key")
     Path("ansible.cfg").write_text(CONFIG)
     for name in [name for name in os.environ if name.startswith(("ANSIBLE_", "SSH_", "APPLIANCE_"))]:
@@ -147,7 +158,7 @@ def build_files(binary: Path) -> None:
 
 def play(*arguments: str | Path, fails: bool = False) -> Play:
     done = subprocess.run(
-        ["ansible-playbook", *arguments],
+        ["python", ROOT / "tests/ansible/playbook.py", *arguments],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
