@@ -45,7 +45,14 @@ impl Installation {
         let mut node = Node::prepare(&host, "h1", &["--advertise-address", &host.ipv4.to_string()]);
         node.set_binary(node_binary);
         node.run();
-        Installation { node, ctl: ctl.to_owned(), host, client, _listeners: listeners, _lan: lan }
+
+        let started =
+            Installation { node, ctl: ctl.to_owned(), host, client, _listeners: listeners, _lan: lan };
+        // A node serves before it has raised the feature level, and before its first report.
+        started.wait_output("port-forward 80 --to :81 --dry-run", "Forwarded");
+        started.wait_output("get nodereport h1 -o json", "\"h1\"");
+        started.wait_output("status", "all ports are open");
+        started
     }
 
     /// Whether the client can connect to this port.
