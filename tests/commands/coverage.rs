@@ -1,4 +1,6 @@
-//! Records which commands and lists have had an effect. A product that refuses or ignores them would pass most other checks.
+//! Records which commands and lists have had an effect, and which warnings were needed.
+//!
+//! A product that refuses or ignores commands would pass most other checks.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +8,9 @@ use clap::{ArgAction, Args as _};
 
 use crate::facts::{Fact, Subject};
 use crate::model::Model;
-use crate::names::{DOMAINS, HOSTS};
+use crate::names::{DOMAINS, GAME, HOSTS, Machine, OFFICE, PHONE, WEB};
 use crate::parse::{Arguments, POSITIONAL};
-use crate::step::{Action, Command, Step};
+use crate::step::{Action, Command, Step, Way};
 use crate::verdicts::{Probe, Verdict};
 
 /// The commands of the model that take lists.
@@ -26,12 +28,28 @@ pub(crate) enum Outcome {
     Skipped,
 }
 
+/// A kind of warning that the judge demands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Warning {
+    /// A connection opens, although the command does not name it.
+    Opens,
+    Closes,
+    /// A new `deny` wins over a narrower `allow`.
+    Overrules,
+    /// A new rule does not decide.
+    Overridden,
+    /// The verdict of a removed rule stays.
+    Remains,
+}
+
 #[derive(Default)]
 pub(crate) struct Coverage {
     /// The first words of the commands that have succeeded.
     pub(crate) verbs: BTreeSet<&'static str>,
     /// The forms of lists that no command has had with an effect of each value yet.
     pub(crate) missing_lists: BTreeSet<String>,
+    /// The warnings that were needed and given, each with the direction, the other end and the port of a connection.
+    warnings: BTreeSet<(Warning, Way, Machine, u16)>,
 }
 
 impl Coverage {
@@ -49,6 +67,26 @@ impl Coverage {
 
         coverage.missing_lists.extend(flags);
         coverage
+    }
+
+    pub(crate) fn add_warning(&mut self, kind: Warning, probe: Probe) {
+        self.warnings.insert((kind, probe.way, probe.other, probe.port));
+    }
+
+    /// The kinds of warnings that the judge has not seen in some direction, IP version or protocol.
+    pub(crate) fn missing_warnings(&self) -> Vec<String> {
+        let mut expected = BTreeSet::new();
+        for kind in
+            [Warning::Opens, Warning::Closes, Warning::Overrules, Warning::Overridden, Warning::Remains]
+        {
+            for way in [Way::In, Way::Out, Way::Forwarded] {
+                for other in [OFFICE, PHONE] {
+                    expected.extend([WEB, GAME].map(|port| (kind, way, other, port)));
+                }
+            }
+        }
+
+        expected.difference(&self.warnings).map(|missing| format!("{missing:?}")).collect()
     }
 
     /// Records a command that has succeeded in the state `before`.
@@ -113,6 +151,7 @@ fn kind(value: &str) -> &'static str {
         _ if DOMAINS.contains(&value) => "name",
         _ if value.starts_with("site-of:") => "site",
         _ if value.contains('=') => "label",
+        PHONE => "IPv6 address",
         _ if value.contains('.') => "address",
         _ => "value",
     }

@@ -25,7 +25,8 @@ pub(crate) enum Subject {
     Protection(Machine),
     Ssh(Machine),
     Rule(Rule),
-    /// A rule with `--for` stands beside the permanent one. The option of its hours is its target.
+    /// A rule with `--for` stands beside the permanent one, and so does one for the other IP version.
+    /// The option of its hours is its target.
     Nat {
         rule: Rule,
         is_timed: bool,

@@ -155,9 +155,10 @@ impl Judge<'_> {
         let before = self.model.clone();
         follow(&mut self.model, command, &output).map_err(with_output)?;
         if output.code == 0 {
-            check_effect(&self.model, command, &before.wanted(&command.action), &output)
+            check_effect(&self.model, command, &before.wanted(&command.action), &output, self.coverage)
                 .map_err(with_output)?;
-            side_effects::check(&before, &self.model, command, &output).map_err(with_output)?;
+            side_effects::check(&before, &self.model, command, &output, self.coverage)
+                .map_err(with_output)?;
             self.coverage.add(command, &before);
             self.note_revision();
         } else if self.cluster.versions() != versions {

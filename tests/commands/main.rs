@@ -31,13 +31,13 @@ use std::collections::BTreeSet;
 use appliance_tests::rng::seed;
 
 use self::coverage::{Coverage, Outcome};
-use self::generate::{lists, pairs, random};
+use self::generate::{conflicts, lists, pairs, random};
 use self::shrink::check;
 use self::step::Step;
 
 const SEQUENCES: u64 = 65;
 
-/// The commands that only the random sequences must have. The lists and the pairs have all others.
+/// The commands that the random sequences must have. The lists and the pairs have all others.
 const RANDOM_VERBS: [&str; 7] = ["apply", "delete", "join", "masquerade", "member", "port-forward", "trial"];
 
 #[test]
@@ -75,10 +75,19 @@ fn each_value_of_a_list_takes_effect() {
 
 #[test]
 fn each_pair_of_commands_does_what_the_manual_says() {
+    check_pairs(&pairs::OF_POLICY);
+}
+
+#[test]
+fn each_pair_of_nat_commands_does_what_the_manual_says() {
+    check_pairs(&pairs::OF_NAT);
+}
+
+fn check_pairs(objects: &'static [pairs::Object]) {
     let seed = seed();
 
-    let mut missing = pairs::expected();
-    for sequence in pairs::sequences(seed) {
+    let mut missing = pairs::expected(objects);
+    for sequence in pairs::sequences(objects, seed) {
         let outcomes = check(&format!("APPLIANCE_SEED={seed}"), &sequence.steps, &mut Coverage::default());
         for pair in sequence.pairs.iter().filter(|pair| pair.has_run(&outcomes)) {
             missing.remove(&pair.name);
@@ -86,6 +95,16 @@ fn each_pair_of_commands_does_what_the_manual_says() {
     }
 
     assert_covered(missing);
+}
+
+#[test]
+fn each_kind_of_connection_gets_each_warning() {
+    let mut coverage = Coverage::default();
+    for steps in conflicts::sequences() {
+        check("A command needs a warning.", &steps, &mut coverage);
+    }
+
+    assert_covered(coverage.missing_warnings());
 }
 
 #[test]

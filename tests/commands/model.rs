@@ -6,7 +6,7 @@ use crate::facts::{
     FORWARD, Fact, Facts, HOURS, Hours, LABEL_KEYS, Labels, OUTGOING, Ssh, Subject, Wanted, changed, exists,
     guests, hours, labels, listed, ssh,
 };
-use crate::names::{ANY, Machine, NONE, OPERATOR, ROLE, SSH};
+use crate::names::{ANY, IpVersion, Machine, NONE, OPERATOR, ROLE, SSH};
 use crate::step::{Action, Command, List, Protect, Rule, list};
 
 #[derive(Clone, Default)]
@@ -69,11 +69,16 @@ impl Model {
             }
             Action::Remove(rule) => remove(rules(rule)),
             Action::AddNat { rule, target, hours } => {
-                let mut wanted = remove([Subject::Nat { rule, is_timed: true }]);
+                let mut wanted = remove(overlapping_nat(rule.towards(target), true));
+                if hours.is_none() {
+                    wanted.extend(remove(overlapping_nat(rule.towards(target), false)));
+                }
                 wanted.extend([self.nat(rule, target, hours)]);
                 wanted
             }
-            Action::RemoveNat(rule) => remove([false, true].map(|is_timed| Subject::Nat { rule, is_timed })),
+            Action::RemoveNat(rule) => {
+                remove(overlapping_nat(rule, false).chain(overlapping_nat(rule, true)))
+            }
             Action::Block { machines, hours } => self.add(each(machines, Subject::Block), None, hours),
             Action::Unblock(machines) => {
                 remove(each(machines, Subject::Block).chain(each(machines, Subject::Ban)))
@@ -183,7 +188,7 @@ impl Model {
         let hours = self.hour..lifetime.map_or(HOURS, |lifetime| self.hour + lifetime);
 
         (
-            Subject::Nat { rule, is_timed: lifetime.is_some() },
+            Subject::Nat { rule: rule.towards(target), is_timed: lifetime.is_some() },
             Some(Fact::Hours(hours.map(|hour| (hour, target)).collect())),
         )
     }
@@ -198,8 +203,12 @@ impl Model {
             }
             Action::Add { rule, option, .. } => self.set_permanent(rules(rule), option.or(Some(0))),
             Action::Remove(rule) => self.set_permanent(rules(rule), None),
-            Action::AddNat { rule, target, .. } => [self.nat(rule, target, None)].into(),
-            Action::RemoveNat(rule) => remove([Subject::Nat { rule, is_timed: false }]),
+            Action::AddNat { rule, target, .. } => {
+                let mut wanted = remove(overlapping_nat(rule.towards(target), false));
+                wanted.extend([self.nat(rule, target, None)]);
+                wanted
+            }
+            Action::RemoveNat(rule) => remove(overlapping_nat(rule, false)),
             Action::Unblock(machines) => self.set_permanent(each(machines, Subject::Block), None),
             _ => self.wanted(edit),
         }
@@ -405,6 +414,15 @@ impl Model {
 
 fn rules(rule: Rule) -> impl Iterator<Item = Subject> {
     rule.for_each_port().into_iter().map(Subject::Rule)
+}
+
+/// The NAT with the same ports, clients and hosts that shares an IP version with this rule.
+fn overlapping_nat(rule: Rule, is_timed: bool) -> impl Iterator<Item = Subject> {
+    let versions = [None, Some(IpVersion::V4), Some(IpVersion::V6)].into_iter();
+    let shared =
+        versions.filter(move |other| other.zip(rule.ip_version).is_none_or(|(one, other)| one == other));
+
+    shared.map(move |ip_version| Subject::Nat { rule: Rule { ip_version, ..rule }, is_timed })
 }
 
 fn each(machines: List<Machine>, subject: fn(Machine) -> Subject) -> impl Iterator<Item = Subject> {

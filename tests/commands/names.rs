@@ -1,6 +1,6 @@
 //! The names that commands use. There are few hosts, ports and labels, so that commands often meet.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// A host, or the address of another machine.
 pub(crate) type Machine = &'static str;
@@ -8,11 +8,22 @@ pub(crate) type Machine = &'static str;
 pub(crate) const HOSTS: [Machine; 3] = ["host1", "host2", "host3"];
 pub(crate) const OFFICE: Machine = "198.51.100.1";
 pub(crate) const STRANGER: Machine = "203.0.113.1";
+/// The only machine that connects over IPv6. Its address is public, so no host masquerades it.
+pub(crate) const PHONE: Machine = "2001:db8::1";
+pub(crate) const OUTSIDERS: [Machine; 3] = [OFFICE, PHONE, STRANGER];
 /// The public addresses of sites.
 pub(crate) const ROUTERS: [Machine; 2] = ["192.0.2.1", "192.0.2.2"];
 /// The machines to which hosts forward connections, each behind its own interface. No command names the last one.
 pub(crate) const SERVERS: [(&str, Machine); 3] =
     [("dmz", "192.168.0.2"), ("lan", "192.168.1.2"), ("lab", "192.168.2.2")];
+
+/// The targets of port forwards, each with its IP version. Another port of the same host has both.
+pub(crate) const TARGETS: [(&str, Option<IpVersion>); 4] = [
+    ("192.168.0.2", Some(IpVersion::V4)),
+    ("192.168.1.2:8080", Some(IpVersion::V4)),
+    ("fd00:1::2", Some(IpVersion::V6)),
+    (":8080", None),
+];
 
 pub(crate) type Label = (&'static str, &'static str);
 
@@ -24,7 +35,9 @@ pub(crate) const SSH: u16 = 22;
 pub(crate) const SECOND_SSH: u16 = 2222;
 pub(crate) const WEB: u16 = 80;
 pub(crate) const DATABASE: u16 = 5432;
-pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
+/// The last port of a range, and the only one with UDP. Commands name the whole range.
+pub(crate) const GAME: u16 = 2457;
+pub(crate) const PORTS: [u16; 4] = [SSH, WEB, GAME, DATABASE];
 
 /// The DNS names of the office and of the stranger, and a pattern for both.
 pub(crate) const DOMAINS: [&str; 3] = ["office.example", "stranger.example", "*.example"];
@@ -49,8 +62,26 @@ pub(crate) const OPERATOR: &str = "operator";
 pub(crate) const AT_HOST: &str = "at-host";
 pub(crate) const USERS: [&str; 4] = ["root", "admin", OPERATOR, AT_HOST];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum IpVersion {
+    V4,
+    V6,
+}
+
+pub(crate) fn ip_version(machine: Machine) -> IpVersion {
+    if machine == PHONE { IpVersion::V6 } else { IpVersion::V4 }
+}
+
 pub(crate) fn address(machine: Machine) -> IpAddr {
-    machine.replace("host", "10.0.0.").parse().expect("an address")
+    match machine.strip_prefix("host") {
+        Some(number) => Ipv4Addr::new(10, 0, 0, number.parse().expect("a number")).into(),
+        None => machine.parse().expect("an address"),
+    }
+}
+
+/// A port as commands and warnings write it.
+pub(crate) fn service(port: u16) -> String {
+    if port == GAME { format!("{}-{GAME}/udp", GAME - 1) } else { format!("{port}/tcp") }
 }
 
 pub(crate) fn domain(machine: Machine) -> Option<&'static str> {

@@ -1,30 +1,45 @@
 //! What the hosts of the real cluster enforce, and its comparison with the model.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_resources::blocks::LIST;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::node_configuration::for_node;
-use appliance_resources::packet::{Packet, Path, TCP};
+use appliance_resources::packet::{Packet, Path, TCP, UDP};
 use appliance_resources::protection::{COMMAND, Ssh, configuration_key, endpoint_key};
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::rule::verdict::Verdict::Allow;
-use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
+use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ObjectMeta, ResourceKey};
+use ipnet::IpNet;
 
 use crate::cluster::{Cluster, Objects};
 use crate::facts::{Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ssh};
 use crate::model::Model;
-use crate::names::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, address, domain};
+use crate::names::{GAME, HOSTS, Machine, OUTSIDERS, PHONE, PUBLIC, address, domain};
 use crate::step::Way;
 use crate::text;
 use crate::verdicts::{Probe, Verdict};
 
 /// No `--for` of a sequence lasts more hours.
 const LIFETIME_MAX: usize = 2;
+
+/// The verdicts that the evaluator has given in one state.
+struct Evaluated {
+    now: Time,
+    objects: Objects,
+    probes: Vec<Probe>,
+    verdicts: Vec<Verdict>,
+}
+
+thread_local! {
+    /// Many steps return to an earlier state of their sequence, and each sequence has its own thread.
+    static EVALUATED: RefCell<Vec<Evaluated>> = RefCell::default();
+}
 
 /// Compares verdicts, options, ends and settings. So it finds each change that no command has named.
 pub(crate) fn compare(cluster: &Cluster, model: &Model) -> Result<(), String> {
@@ -62,8 +77,8 @@ pub(crate) fn compare_policy(cluster: &Cluster, stored: &Objects, model: &Model)
         if probes[0].host == HOSTS[0] {
             objects.extend(cluster.local());
         }
-        for (probe, found) in probes.iter().zip(verdicts(&objects, now, probes)) {
-            if has_site_on_trial && ![OFFICE, STRANGER].contains(&probe.other) {
+        for (probe, found) in probes.iter().zip(verdicts(objects, now, probes)) {
+            if has_site_on_trial && !OUTSIDERS.contains(&probe.other) {
                 continue;
             }
             equal(probe, found, model.decide(&facts, *probe).0)?;
@@ -102,7 +117,7 @@ fn compare_protection(objects: &Objects, facts: &Facts, host: Machine) -> Result
     let ssh = ssh(facts, host);
     let expected = Ssh {
         ports: ssh.ports.iter().copied().collect(),
-        from: ssh.from.iter().map(|machine| format!("{machine}/32")).collect(),
+        from: ssh.from.iter().map(|machine| IpNet::from(address(machine)).to_string()).collect(),
         on: ssh.on.iter().copied().map(str::to_owned).collect(),
     };
     equal(format!("SSH of {host}"), found, expected)
@@ -113,7 +128,8 @@ fn options(objects: &Objects, time: Time) -> BTreeMap<String, u32> {
     let of_rule = |policy: &AnyResource| {
         let command = policy.meta().annotations.get(COMMAND)?;
         if policy.kind() == Kind::NatPolicy {
-            return policy.expiries().all(|end| time < end).then(|| (command.clone(), 0));
+            let name = nat_name(command, policy.expiries().next().is_some());
+            return policy.expiries().all(|end| time < end).then_some((name, 0));
         }
 
         let mut options = policy.rules().map(|rule| rule.options());
@@ -127,7 +143,11 @@ fn options(objects: &Objects, time: Time) -> BTreeMap<String, u32> {
             None if block.metadata.labels.contains_key(LIST) => "list",
             None => "block",
         };
-        Some((format!("{kind} {}", block.spec.nets.join(",").replace("/32", "")), 0))
+        let mut machines = Vec::from_iter(
+            block.spec.nets.iter().map(|net| net.trim_end_matches("/32").trim_end_matches("/128")),
+        );
+        machines.sort_unstable();
+        Some((format!("{kind} {}", machines.join(",")), 0))
     };
     objects.values().filter_map(|object| of_rule(object).or_else(|| of_block(object))).collect()
 }
@@ -136,8 +156,8 @@ fn expected_options(facts: &Facts, hour: usize) -> BTreeMap<String, u32> {
     let mut options = BTreeMap::new();
     for (subject, fact) in facts {
         let Some(option) = fact.option_at(hour) else { continue };
-        if let Subject::Nat { rule, .. } = subject {
-            options.insert(text::nat(rule, Some(option)), 0);
+        if let Subject::Nat { rule, is_timed } = subject {
+            options.insert(nat_name(&text::nat(rule, Some(option)), *is_timed), 0);
             continue;
         }
 
@@ -153,10 +173,39 @@ fn expected_options(facts: &Facts, hour: usize) -> BTreeMap<String, u32> {
     options
 }
 
+/// A timed rule can stand beside a permanent one with the same command.
+fn nat_name(command: &str, is_timed: bool) -> String {
+    if is_timed { format!("{command} --for") } else { command.to_owned() }
+}
+
 /// The verdicts for some probes of one host.
-fn verdicts(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
+fn verdicts(mut objects: Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
+    // An object that is created again has another id and another time.
+    for metadata in objects.values_mut().map(AnyResource::meta_mut) {
+        let ObjectMeta { name, labels, annotations, unknown_fields, .. } = std::mem::take(metadata);
+        *metadata = ObjectMeta { labels, annotations, unknown_fields, ..ObjectMeta::named(name) };
+    }
+
+    EVALUATED.with_borrow_mut(|evaluated| {
+        let is_same = |state: &&Evaluated| {
+            state.now == now
+                && state.objects.keys().eq(objects.keys())
+                && state.probes == probes
+                && state.objects == objects
+        };
+        if let Some(state) = evaluated.iter().rfind(is_same) {
+            return state.verdicts.clone();
+        }
+
+        let verdicts = evaluate(&objects, now, probes);
+        evaluated.push(Evaluated { now, objects, probes: probes.to_vec(), verdicts: verdicts.clone() });
+        verdicts
+    })
+}
+
+fn evaluate(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
     let name = probes[0].host;
-    let interfaces = [(PUBLIC.to_owned(), vec![address(name)])].into();
+    let interfaces = [(PUBLIC.to_owned(), vec![address(name), ipv6_address(name)])].into();
     let evaluator =
         Evaluator::at(now, Host { name: name.to_owned(), interfaces, ..Host::default() }, objects.values());
     let packets: Vec<Packet> = probes.iter().map(packet).collect();
@@ -184,9 +233,19 @@ fn packet(probe: &Probe) -> Packet {
     };
     let [source, destination] =
         [client, server].map(|machine| Vec::from_iter(domain(machine).map(str::to_owned)));
-    let (client, server) =
-        (SocketAddr::new(address(client), 40_000), SocketAddr::new(address(server), probe.port));
-    Packet { names: AddressNames { source, destination }, ..Packet::new(path, TCP, client, server) }
+    let address = if probe.other == PHONE { ipv6_address } else { address };
+    let client = SocketAddr::new(address(client), 40_000);
+    let server = SocketAddr::new(address(server), probe.port);
+    let protocol = if probe.port == GAME { UDP } else { TCP };
+    Packet { names: AddressNames { source, destination }, ..Packet::new(path, protocol, client, server) }
+}
+
+/// Hosts and servers also have an IPv6 address, which no command names.
+fn ipv6_address(machine: Machine) -> IpAddr {
+    match address(machine) {
+        IpAddr::V4(ipv4) => (Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0) | ipv4.to_ipv6_compatible()).into(),
+        ipv6 @ IpAddr::V6(_) => ipv6,
+    }
 }
 
 fn equal_labels(what: &str, object: Option<&AnyResource>, expected: Option<&Labels>) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::names::{DOMAINS, Label, PARTNERS, SERVERS, SSH};
+use crate::names::{DOMAINS, Label, PARTNERS, SSH, TARGETS};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
 /// The flags without a value.
@@ -107,7 +107,7 @@ impl Arguments {
             },
             ("port-forward" | "masquerade", _) if removes => Action::RemoveNat(self.nat()),
             ("port-forward" | "masquerade", _) => {
-                let target = SERVERS.iter().position(|(_, server)| self.value("--to") == Some(server));
+                let target = TARGETS.iter().position(|(target, _)| self.value("--to") == Some(target));
                 Action::AddNat { rule: self.nat(), target: target.unwrap_or(0) as u32, hours: self.hours() }
             }
             ("block", _) if is_local => Action::LocalBlock { machines, removes },
@@ -170,6 +170,7 @@ impl Arguments {
             on: self.list("--on"),
             servers: if way == Way::Forwarded { self.list("--to") } else { &[] },
             out_on: self.list("--out-on"),
+            ip_version: None,
         }
     }
 
@@ -208,7 +209,9 @@ impl Arguments {
     }
 
     fn ports(&self, name: &str) -> List<u16> {
-        list(self.values(name).filter(|port| *port != "any").map(number))
+        let last_port = |range: &str| number(range.split_once('-').map_or(range, |(_, last)| last));
+
+        list(self.values(name).filter(|port| *port != "any").map(last_port))
     }
 
     fn list(&self, name: &str) -> List<&'static str> {

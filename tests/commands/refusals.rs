@@ -4,7 +4,7 @@ use appliance_cli::testing::Output;
 
 use crate::facts::{Subject, changed, labels, partners, without_bans};
 use crate::model::Model;
-use crate::names::{AT_HOST, HOSTS, Machine, OPERATOR, SSH};
+use crate::names::{AT_HOST, HOSTS, Machine, OPERATOR, SSH, ip_version};
 use crate::rules_file;
 use crate::step::{Action, Command, Rule, Way, Who};
 
@@ -105,7 +105,11 @@ pub(crate) fn is_impossible(model: &Model, command: &Command) -> bool {
         {
             true
         }
-        Action::AddNat { rule, .. } if rule.ports == [SSH] => true,
+        Action::AddNat { rule, target, .. }
+            if rule.ports == [SSH] || mixes_ip_versions(&rule.towards(target)) =>
+        {
+            true
+        }
         Action::Add { rule, .. } | Action::AddNat { rule, .. } | Action::LocalRule { rule, .. } => {
             let mut peers = rule.own.iter().chain(rule.other);
             peers.any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host)))
@@ -117,6 +121,13 @@ pub(crate) fn is_impossible(model: &Model, command: &Command) -> bool {
         Action::Confirm | Action::Abort => model.trial.is_none(),
         _ => false,
     }
+}
+
+/// There is no NAT between IP versions.
+fn mixes_ip_versions(rule: &Rule) -> bool {
+    let Some(of_target) = rule.ip_version else { return false };
+
+    rule.other.iter().any(|who| matches!(who, Who::One(client) if ip_version(client) != of_target))
 }
 
 fn is_file_empty(model: &Model, command: &Command) -> bool {

@@ -2,10 +2,11 @@
 
 use appliance_cli::testing::Output;
 
+use crate::coverage::{Coverage, Warning};
 use crate::facts::{Fact, Facts, Subject};
 use crate::model::Model;
-use crate::names::Machine;
-use crate::step::{Action, Command, Rule, Who};
+use crate::names::{IpVersion, Machine, address, ip_version, service};
+use crate::step::{Action, Command, Rule, Way, Who};
 use crate::verdicts::{NO_RULE, Probe, Verdict};
 
 /// The causes of a verdict that `protect` and `unprotect` set for their hosts, whatever the rules say.
@@ -30,14 +31,20 @@ struct Changed {
 }
 
 /// Compares the verdicts before and after a command that has succeeded with its warnings.
-pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &Output) -> Result<(), String> {
+pub(crate) fn check(
+    before: &Model,
+    after: &Model,
+    command: &Command,
+    output: &Output,
+    coverage: &mut Coverage,
+) -> Result<(), String> {
     let [before, after] = [before, after].map(State::new);
     if !is_judged(command, &before, &after) {
         return Ok(());
     }
 
     let changed = changed_verdicts(&before, &after);
-    for (verb, is_open) in [("opens", true), ("closes", false)] {
+    for (verb, is_open, kind) in [("opens", true, Warning::Opens), ("closes", false, Warning::Closes)] {
         let beginning = format!("Warning: this also {verb} ");
         let warnings: Vec<&str> = output.err.lines().filter(|line| line.starts_with(&beginning)).collect();
         let changed: Vec<&Changed> = changed.iter().filter(|one| one.is_open == is_open).collect();
@@ -45,10 +52,12 @@ pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &O
         let unnamed: Vec<&&Changed> =
             changed.iter().filter(|one| !is_named(one, command, &before, &after)).collect();
         let overruled = changed.iter().filter(|one| ends_exception(one, command, &before));
-        for one in unnamed.iter().copied().chain(overruled) {
-            if !output.err.contains("are left out")
-                && !warnings.iter().any(|warning| covers(warning, one.probe))
-            {
+        let needed =
+            unnamed.iter().map(|one| (*one, kind)).chain(overruled.map(|one| (one, Warning::Overrules)));
+        for (one, kind) in needed {
+            if warnings.iter().any(|warning| covers(warning, one.probe)) {
+                coverage.add_warning(kind, one.probe);
+            } else if !output.err.contains("are left out") {
                 return Err(format!("no warning says that the command also {verb} {one:?}"));
             }
         }
@@ -60,7 +69,7 @@ pub(crate) fn check(before: &Model, after: &Model, command: &Command, output: &O
             if is_about_earlier_rule(warning) {
                 changed.is_empty() && after.filters_everywhere()
             } else {
-                // The probes go to a few TCP ports, so they cannot confirm a warning about ping, or about a rule for all other ports.
+                // The probes go to a few ports, so they cannot confirm a warning about ping, or about a rule for all other ports.
                 let is_beyond_probes = warning.contains(" ICMP ")
                     || (warning.contains(" most ports ") && warning.contains(" any "));
                 !is_beyond_probes && !unnamed.iter().any(|one| covers(warning, one.probe))
@@ -127,6 +136,10 @@ fn is_judged(command: &Command, before: &State<'_>, after: &State<'_>) -> bool {
 }
 
 fn changed_verdicts(before: &State<'_>, after: &State<'_>) -> Vec<Changed> {
+    if before.facts == after.facts && before.model.members == after.model.members {
+        return Vec::new();
+    }
+
     let compare = |probe: Probe| {
         let [earlier, later] = [before, after].map(|state| state.model.decide(&state.facts, probe));
         let [was_open, is_open] = [earlier, later].map(|(verdict, _)| verdict != Verdict::Closed);
@@ -183,10 +196,28 @@ fn ends_exception(changed: &Changed, command: &Command, before: &State<'_>) -> b
     })
 }
 
-/// Whether a warning has the port and the host of a connection before it names the cause.
+/// Whether a warning has the direction, the port and both ends of a connection before it names the cause.
 fn covers(warning: &str, probe: Probe) -> bool {
     let connections = warning.split(": ").nth(1).unwrap_or_default();
-    let has_port = connections.contains(&format!("{}/tcp", probe.port)) || connections.contains(" ports");
+    let Some((start, end)) = connections.split_once(" to ") else { return false };
+    let (way, hosts, others) = match end.split_once("forwarded by") {
+        Some((_, hosts)) => (Way::Forwarded, hosts, start),
+        None if start.contains("outgoing") => (Way::Out, start, end),
+        None => (Way::In, end, start),
+    };
+    let has_port = connections.contains(&service(probe.port)) || connections.contains(" ports");
 
-    has_port && connections.contains(probe.host)
+    way == probe.way && has_port && hosts.contains(probe.host) && has_machine(others, probe.other)
+}
+
+fn has_machine(text: &str, machine: Machine) -> bool {
+    let whole_version = match ip_version(machine) {
+        IpVersion::V4 => "IPv4 addresses",
+        IpVersion::V6 => "IPv6 addresses",
+    };
+    let groups = ["anywhere", "most addresses", "some addresses", " more", whole_version];
+
+    groups.iter().any(|group| text.contains(group))
+        || text.contains(machine)
+        || text.contains(&address(machine).to_string())
 }

@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use crate::names::{Label, Machine};
+use crate::names::{IpVersion, Label, Machine, TARGETS};
 
 /// The values of a flag, sorted and without repetitions. It is empty if the command lacks the flag.
 pub(crate) type List<T> = &'static [T];
@@ -63,7 +63,7 @@ pub(crate) enum Action {
     },
     Remove(Rule),
     /// `port-forward` for an incoming rule with one port, and `masquerade` for a forwarded one. `target` is the number of one of the
-    /// [`SERVERS`](crate::names::SERVERS), and 0 for masquerading.
+    /// [`TARGETS`], and 0 for masquerading.
     AddNat {
         rule: Rule,
         target: u32,
@@ -156,6 +156,8 @@ pub(crate) struct Rule {
     pub(crate) servers: List<Machine>,
     /// The interfaces that lead to the servers.
     pub(crate) out_on: List<&'static str>,
+    /// No flag sets this. NAT gets it from its target.
+    pub(crate) ip_version: Option<IpVersion>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,6 +213,11 @@ impl Rule {
             return vec![self];
         }
         self.ports.iter().map(|port| Rule { ports: slice::from_ref(port), ..self }).collect()
+    }
+
+    /// The connections that NAT with this target translates.
+    pub(crate) fn towards(self, target: u32) -> Rule {
+        Rule { ip_version: TARGETS[target as usize].1, ..self }
     }
 
     pub(crate) fn has_list(&self) -> bool {

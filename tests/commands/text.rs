@@ -5,7 +5,9 @@
 
 use std::fmt::{self, Display};
 
-use crate::names::{DATABASE, HOSTS, Label, Machine, OFFICE, PARTNERS, ROLE, SERVERS, STRANGER, WEB};
+use crate::names::{
+    DATABASE, HOSTS, Label, Machine, OFFICE, PARTNERS, PHONE, ROLE, STRANGER, TARGETS, WEB, service,
+};
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who};
 
 impl Command {
@@ -178,7 +180,7 @@ impl Display for Protect {
             flag("--ssh-port", self.ssh_ports),
             flag("--ssh-from", self.ssh_from),
             flag("--ssh-on", self.ssh_on),
-            flag("--allow", self.allow.iter().map(tcp)),
+            flag("--allow", self.allow.iter().copied().map(service)),
             switch("--observe", self.observe),
         ];
         write!(formatter, "protect {}{}", self.hosts.join(","), flags.concat())
@@ -189,7 +191,11 @@ impl Display for Protect {
 impl Display for Rule {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.allows { "allow" } else { "deny" };
-        let ports = if self.ports.is_empty() { "any".to_owned() } else { join(self.ports.iter().map(tcp)) };
+        let ports = if self.ports.is_empty() {
+            "any".to_owned()
+        } else {
+            join(self.ports.iter().copied().map(service))
+        };
         let (way, ends) = match self.way {
             Way::In => ("", peers("--from", self.other) + &peers("--to", self.own)),
             Way::Out => (" --out", peers("--from", self.own) + &peers("--to", self.other)),
@@ -211,8 +217,8 @@ impl Display for Rule {
 pub(crate) fn nat(rule: &Rule, target: Option<u32>) -> String {
     let start = match rule.way {
         Way::In => {
-            let target = target.map(|number| SERVERS[number as usize].1);
-            format!("port-forward {}{}", join(rule.ports.iter().map(tcp)), flag("--to", target))
+            let target = target.map(|number| TARGETS[number as usize].0);
+            format!("port-forward {}{}", join(rule.ports.iter().copied().map(service)), flag("--to", target))
         }
         _ => "masquerade".to_owned(),
     };
@@ -226,17 +232,18 @@ pub(crate) fn nat(rule: &Rule, target: Option<u32>) -> String {
     start + &flags.concat()
 }
 
-/// The canonical order is addresses, names, sites and `all` in one value, and then a value for each set of labels.
+/// The canonical order is IPv4 addresses, IPv6 addresses, names, sites and `all` in one value, and then a value for each set of labels.
 fn peers(name: &str, peers: List<Who>) -> String {
     let mut plain = Vec::new();
     let mut labelled = String::new();
     for who in peers {
         match *who {
+            Who::One(PHONE) => plain.push((1, PHONE.to_owned())),
             Who::One(address) if !HOSTS.contains(&address) => plain.push((0, address.to_owned())),
-            Who::One(name) | Who::Domain(name) => plain.push((1, name.to_owned())),
-            Who::Partners => plain.push((1, PARTNERS.to_owned())),
-            Who::SiteOf(host) => plain.push((2, format!("site-of:{host}"))),
-            Who::All => plain.push((3, "all".to_owned())),
+            Who::One(name) | Who::Domain(name) => plain.push((2, name.to_owned())),
+            Who::Partners => plain.push((2, PARTNERS.to_owned())),
+            Who::SiteOf(host) => plain.push((3, format!("site-of:{host}"))),
+            Who::All => plain.push((4, "all".to_owned())),
             Who::Labels(labels) => labelled += &flag(name, labels.iter().map(label)),
         }
     }
@@ -260,10 +267,6 @@ fn join(values: impl IntoIterator<Item = impl Display>) -> String {
 
 fn label((key, value): &Label) -> String {
     format!("{key}={value}")
-}
-
-fn tcp(port: &u16) -> String {
-    format!("{port}/tcp")
 }
 
 fn local(removes: bool) -> &'static str {

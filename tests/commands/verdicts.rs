@@ -3,12 +3,12 @@
 use crate::facts::{FORWARD, Fact, Facts, OUTGOING, Subject, labels, listed, partners, ssh, without_bans};
 use crate::model::Model;
 use crate::names::{
-    DATABASE, HOSTS, Machine, OFFICE, PORTS, PRIVATE, PUBLIC, ROLE, ROUTERS, SECOND_SSH, SERVERS, STRANGER,
-    VPN, WEB, domain,
+    DATABASE, GAME, HOSTS, Machine, OFFICE, OUTSIDERS, PHONE, PRIVATE, PUBLIC, ROLE, ROUTERS, SECOND_SSH,
+    SERVERS, SSH, STRANGER, VPN, WEB, domain, ip_version,
 };
 use crate::step::{Rule, Way, Who};
 
-/// A TCP connection, as one host sees it.
+/// A connection, as one host sees it. It has the IP version of `other`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Probe {
     pub(crate) host: Machine,
@@ -48,7 +48,7 @@ impl Model {
     /// All connections of the members.
     pub(crate) fn probes(&self) -> Vec<Probe> {
         let Variety { interfaces, ports, servers } = self.variety();
-        let mut others: Vec<Machine> = self.members.keys().copied().chain([OFFICE, STRANGER]).collect();
+        let mut others: Vec<Machine> = self.members.keys().copied().chain(OUTSIDERS).collect();
         if !self.routers.is_empty() {
             others.extend(ROUTERS);
         }
@@ -78,7 +78,7 @@ impl Model {
     /// Probes take most of the time, so some exist only if a fact before or after the step tells them apart.
     fn variety(&self) -> Variety {
         let mut variety =
-            Variety { interfaces: &[PUBLIC, VPN], ports: PORTS.to_vec(), servers: &SERVERS[..1] };
+            Variety { interfaces: &[PUBLIC, VPN], ports: vec![SSH, WEB, DATABASE], servers: &SERVERS[..1] };
         let in_force = self.in_force();
         for fact in self.history.last().into_iter().flat_map(|(_, before)| before).chain(&in_force) {
             let interfaces = match fact {
@@ -86,10 +86,13 @@ impl Model {
                     if !rule.servers.is_empty() || !rule.out_on.is_empty() {
                         variety.servers = &SERVERS;
                     }
+                    if rule.ports == [GAME] && !variety.ports.contains(&GAME) {
+                        variety.ports.push(GAME);
+                    }
                     rule.on
                 }
                 (_, Fact::Ssh(ssh)) => {
-                    if ssh.ports.contains(&SECOND_SSH) && variety.ports == PORTS {
+                    if ssh.ports.contains(&SECOND_SSH) && !variety.ports.contains(&SECOND_SSH) {
                         variety.ports.push(SECOND_SSH);
                     }
                     ssh.on
@@ -184,7 +187,8 @@ impl Model {
             && has_any(rule.ports, |port| port == probe.port)
             && has_interface(rule.on, probe.on)
             && has_interface(rule.out_on, probe.server.0)
-            && has_any(rule.servers, |server| server == probe.server.1)
+            && has_any(rule.servers, |server| server == probe.server.1 && probe.other != PHONE)
+            && rule.ip_version.is_none_or(|version| version == ip_version(probe.other))
             && has_any(rule.own, |own| self.is(own, probe.host, facts))
             && has_any(rule.other, |other| self.is(other, probe.other, facts))
     }

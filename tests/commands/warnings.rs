@@ -2,9 +2,10 @@
 
 use appliance_cli::testing::Output;
 
+use crate::coverage::{Coverage, Warning};
 use crate::facts::{Facts, Subject, Wanted, changed};
 use crate::model::Model;
-use crate::names::{AT_HOST, HOSTS, OFFICE, STRANGER};
+use crate::names::{AT_HOST, HOSTS, OUTSIDERS};
 use crate::refusals::has_impossible_domain;
 use crate::step::{Action, Command, Rule, Who};
 use crate::verdicts::{LOCAL, NO_RULE, Probe, Verdict};
@@ -15,6 +16,7 @@ pub(crate) fn check_effect(
     command: &Command,
     wanted: &Wanted,
     output: &Output,
+    coverage: &mut Coverage,
 ) -> Result<(), String> {
     let facts = model.in_force();
     let warns_of =
@@ -23,7 +25,8 @@ pub(crate) fn check_effect(
         return Err("the open trial overrides the command, without a warning".to_owned());
     }
     let (rule, is_removed) = match command.action {
-        Action::Add { rule, .. } | Action::AddNat { rule, .. } => (rule, false),
+        Action::Add { rule, .. } => (rule, false),
+        Action::AddNat { rule, target, .. } => (rule.towards(target), false),
         Action::Remove(rule) => (rule, true),
         Action::LocalRule { rule, removes } => (rule, removes),
         _ => return Ok(()),
@@ -44,15 +47,19 @@ pub(crate) fn check_effect(
             && (cause == LOCAL
                 || (probe.host == HOSTS[0] && facts.contains_key(&Subject::LocalBlock(probe.other))));
         let is_unknown = is_unknown || meets_address_by_name(model, &facts, &rule, probe, cause);
-        let is_unknown =
-            is_unknown || (has_site_on_trial(model) && ![OFFICE, STRANGER].contains(&probe.other));
+        let is_unknown = is_unknown || (has_site_on_trial(model) && !OUTSIDERS.contains(&probe.other));
         // A rule does not match a host that is not protected, so its removal states nothing about that host.
         let knows_other = model.knows_other(&rule, probe.other, &facts);
         let is_obvious = is_obvious || (is_removed && !knows_other);
         let cause = if knows_other { cause } else { "not protected" };
-        if !is_as_stated && !is_obvious && !is_unknown && !warns_of(cause) {
+        if is_as_stated || is_obvious || is_unknown {
+            continue;
+        }
+
+        if !warns_of(cause) {
             return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
         }
+        coverage.add_warning(if is_removed { Warning::Remains } else { Warning::Overridden }, probe);
     }
     Ok(())
 }

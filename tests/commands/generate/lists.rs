@@ -17,9 +17,10 @@ const JOINS: &str = "
 const FIRST_JOIN: &str = "join host1 --label role=web";
 
 /// The flags of a rule for its direction, for its hosts and for the other end.
-type Way = (&'static str, &'static str, &'static str);
+pub(super) type Way = (&'static str, &'static str, &'static str);
 
-const WAYS: [Way; 3] = [("", "--to", "--from"), ("--out", "--from", "--to"), ("--forward", "--at", "--from")];
+pub(super) const WAYS: [Way; 3] =
+    [("", "--to", "--from"), ("--out", "--from", "--to"), ("--forward", "--at", "--from")];
 
 /// The lists of hosts that can be at both ends of a rule. `FLAG` repeats the flag.
 const HOST_LISTS: [&str; 4] =
@@ -107,6 +108,7 @@ fn lists(rng: &mut Rng, verb: &str, (way, own, other): Way) -> Vec<(&'static str
         ("--on", *rng.choose(&["eth0,wg0", "eth0,wg*"])),
         (own, HOST_LISTS[0]),
         (other, "198.51.100.1,203.0.113.1"),
+        (other, "198.51.100.1,2001:db8::1"),
     ];
     if way == "--forward" {
         lists.extend([("--out-on", "dmz,lan"), ("--to", "192.168.0.2,192.168.1.2")]);

@@ -1,4 +1,4 @@
-//! Runs each ordered pair of commands on the same object: a rule, a list that rules share, the protection of a host, and a blocked address.
+//! Runs each ordered pair of commands on the same object: a rule, a shared list, the protection of a host, a blocked address, and NAT.
 //!
 //! The generator follows its steps with the model, so that the first command of each pair changes something. The second command of
 //! one pair is often the first of the next.
@@ -11,7 +11,7 @@ use appliance_tests::rng::Rng;
 use crate::coverage::Outcome;
 use crate::facts::{HOURS, Subject};
 use crate::model::Model;
-use crate::names::{DATABASE, OFFICE, STRANGER, WEB};
+use crate::names::{DATABASE, GAME, OUTSIDERS, TARGETS, WEB, service};
 use crate::parse;
 use crate::refusals::is_impossible;
 use crate::step::Step;
@@ -23,7 +23,7 @@ const STEPS_MAX: usize = 80;
 const HOURS_MAX: usize = HOURS - 4;
 
 /// The commands for one kind of object. Each entry has steps between semicolons, whose words in capitals get random values.
-struct Object {
+pub(crate) struct Object {
     name: &'static str,
     start: &'static str,
     /// They come first and second in pairs.
@@ -53,7 +53,7 @@ const FOR_RULES: &[&str] = &[
 const STATES_OF_RULES: &[&str] =
     &["RULE OPTION_OFF; RULE OTHER_OPTION --for LIFETIME", "RULE --remove; RULE OTHER_OPTION --for LIFETIME"];
 
-static OBJECTS: [Object; 5] = [
+pub(crate) static OF_POLICY: [Object; 5] = [
     Object {
         name: "allow",
         start: "join host1 --label role=web",
@@ -131,6 +131,38 @@ static OBJECTS: [Object; 5] = [
     },
 ];
 
+pub(crate) static OF_NAT: [Object; 2] = [
+    Object {
+        name: "forward",
+        start: "join host1 --label role=web",
+        commands: &[
+            FOR_ALL,
+            &[
+                "FORWARD --to IPV4_TARGET",
+                "FORWARD --to fd00:1::2",
+                "FORWARD --to :8080",
+                "FORWARD --to IPV4_TARGET --for LIFETIME",
+                "FORWARD --to fd00:1::2 --for LIFETIME",
+                "FORWARD --to :8080 --for LIFETIME",
+                "FORWARD --remove",
+                "sync FORWARD --to IPV4_TARGET",
+                "sync FORWARD --to :8080",
+                "WAIT",
+            ],
+        ],
+        states: &["FORWARD --to :8080; FORWARD --to IPV4_TARGET; FORWARD --to fd00:1::2"],
+    },
+    Object {
+        name: "masquerade",
+        start: "join host1; protect host1 --forward closed",
+        commands: &[
+            FOR_ALL,
+            &["MASQUERADE", "MASQUERADE --for LIFETIME", "MASQUERADE --remove", "sync MASQUERADE", "WAIT"],
+        ],
+        states: &[],
+    },
+];
+
 /// Steps, and the pairs among them.
 pub(crate) struct Sequence {
     pub(crate) steps: Vec<Step>,
@@ -154,15 +186,15 @@ struct Walk<'a> {
 }
 
 /// The names of all pairs.
-pub(crate) fn expected() -> BTreeSet<String> {
+pub(crate) fn expected(objects: &'static [Object]) -> BTreeSet<String> {
     let of_object = |object: &'static Object| object.pairs().into_iter().map(|pair| object.name_of(pair));
-    OBJECTS.iter().flat_map(of_object).collect()
+    objects.iter().flat_map(of_object).collect()
 }
 
-pub(crate) fn sequences(seed: u64) -> Vec<Sequence> {
+pub(crate) fn sequences(objects: &[Object], seed: u64) -> Vec<Sequence> {
     let mut rng = Rng::new(seed);
     let mut sequences = Vec::new();
-    for object in &OBJECTS {
+    for object in objects {
         let mut missing = object.pairs();
         // With this limit, an impossible pair is reported as missing.
         for _ in 0..missing.len() {
@@ -261,6 +293,7 @@ impl<'a> Walk<'a> {
             ("ROLE", *self.rng.choose(&["web", "db"])),
             ("WAIT", *self.rng.choose(&["wait", "wait and clean up"])),
             ("LISTED", *self.rng.choose(&["ADDRESS", "198.51.100.1,203.0.113.1"])),
+            ("IPV4_TARGET", self.rng.choose(&TARGETS[..2]).0),
             ("TOGGLE_POLICY", toggle),
         ];
 
@@ -292,13 +325,15 @@ fn words(rng: &mut Rng, object: &Object) -> Vec<(&'static str, String)> {
 
     vec![
         ("RULE", format!("{} {port} {ends}", object.name)),
+        ("FORWARD", format!("port-forward {} --at host1", service(*rng.choose(&[WEB, GAME])))),
+        ("MASQUERADE", "masquerade --on wg0 --out-on dmz --at host1".to_owned()),
         ("PORT", port),
         ("OTHER_OPTION", other_option.to_owned()),
         ("OPTION_OFF", option_off.to_owned()),
         ("OPTION", option.to_owned()),
         ("OTHER_SETTINGS", settings[0].to_owned()),
         ("SETTINGS", format!("{} --outgoing closed --forward closed", settings[1])),
-        ("ADDRESS", (*rng.choose(&[OFFICE, STRANGER])).to_owned()),
+        ("ADDRESS", (*rng.choose(&OUTSIDERS)).to_owned()),
     ]
 }
 

@@ -3,8 +3,8 @@
 use appliance_tests::rng::Rng;
 
 use crate::names::{
-    ANY, AT_HOST, BRIDGES, DATABASE, DOMAINS, HOSTS, Machine, NONE, OFFICE, OPERATOR, PORTS, PRODUCTION,
-    PUBLIC, ROLE, ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, VPN, WEB,
+    ANY, AT_HOST, BRIDGES, DATABASE, DOMAINS, GAME, HOSTS, Machine, NONE, OFFICE, OPERATOR, PHONE, PORTS,
+    PRODUCTION, PUBLIC, ROLE, ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, TARGETS, VPN, WEB,
 };
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
@@ -96,7 +96,7 @@ impl Generator {
     /// Adds, changes or removes one of the rules somewhere after the first joins.
     fn insert_nat_step(&mut self, rules: &[Rule]) {
         let rule = self.one_of(rules);
-        let target = if rule.way == Way::In { self.one_of(&[0, 1]) } else { 0 };
+        let target = if rule.way == Way::In { self.rng.below(TARGETS.len() as u64) as u32 } else { 0 };
         let is_synced = self.rng.percent(20);
         let hours = self.maybe(if is_synced { 0 } else { 35 }, &[1, 2]);
 
@@ -120,7 +120,7 @@ impl Generator {
         let rule = Rule { allows: true, own, other, on: self.some_of(30, &[PUBLIC, VPN]), ..Rule::default() };
 
         if self.rng.percent(65) {
-            return Rule { ports: list([self.one_of(&[SSH, WEB, WEB, WEB, DATABASE, DATABASE])]), ..rule };
+            return Rule { ports: list([self.one_of(&[SSH, WEB, WEB, GAME, DATABASE, DATABASE])]), ..rule };
         }
         let on = if other.is_empty() { list([VPN]) } else { rule.on };
         Rule { way: Way::Forwarded, on, out_on: self.some_of(100, &[SERVERS[0].0, SERVERS[1].0]), ..rule }
@@ -274,7 +274,7 @@ impl Generator {
         let allows = self.rng.percent(65);
         let way = self.maybe(30, &[Way::Out, Way::Forwarded]).unwrap_or(Way::In);
         let of_servers = if way == Way::Forwarded { 25 } else { 0 };
-        let rule = Rule {
+        let mut rule = Rule {
             allows,
             way,
             ports: self.some_of(90, &PORTS),
@@ -283,7 +283,13 @@ impl Generator {
             on: self.some_of(25, &[PUBLIC, VPN, "wg*"]),
             servers: self.some_of(of_servers, &[SERVERS[0].1, SERVERS[1].1]),
             out_on: self.some_of(of_servers, &[SERVERS[0].0, SERVERS[1].0]),
+            ip_version: None,
         };
+        // Commands name the servers only by their IPv4 addresses.
+        if rule.other.contains(&Who::One(PHONE)) {
+            rule.servers = &[];
+        }
+
         self.rules.push(rule);
         rule
     }
@@ -317,7 +323,7 @@ impl Generator {
     }
 
     fn outsider(&mut self) -> Machine {
-        self.one_of(&[OFFICE, STRANGER, STRANGER])
+        self.one_of(&[OFFICE, PHONE, STRANGER, STRANGER])
     }
 
     fn outsiders(&mut self) -> List<Machine> {
