@@ -5,15 +5,15 @@ mod ordinary_rule;
 mod other_programs;
 mod translation;
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
 use std::ops::Deref;
-use std::time::Duration;
 
 use appliance_tests::ctl::CommandOutput;
+use appliance_tests::delivery::until_delivered;
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Host;
-use appliance_tests::packets::ATTEMPT;
 use appliance_tests::router::Routed;
+use socket2::{Domain, Socket, Type};
 
 /// The port of [`seen_as`] at the server.
 const SERVER_PORT: u16 = 80;
@@ -92,11 +92,12 @@ fn seen_as(client: &Host, address: IpAddr, port: u16, server: &Host) -> Option<S
     let bind = || server.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, SERVER_PORT)));
     let listener = eventually("the port of the server", bind, Result::is_ok).expect("a port");
 
-    let connect = || TcpStream::connect_timeout(&SocketAddr::new(address, port), ATTEMPT);
-    let _stream = client.namespace.inside(connect).ok()?;
+    let destination = SocketAddr::new(address, port);
+    let open = || Socket::new(Domain::for_address(destination), Type::STREAM.nonblocking(), None);
+    let socket = client.namespace.inside(open).expect("a socket");
 
-    // The client can be ready a moment before the server.
-    std::thread::sleep(Duration::from_millis(20));
+    // The call only begins the handshake, and the listener has its result.
+    let _ = until_delivered(&server.namespace, || socket.connect(&destination.into()));
     listener.set_nonblocking(true).expect("a socket");
     Some(listener.accept().ok()?.1.ip().to_canonical().to_string())
 }

@@ -1,8 +1,8 @@
 //! Who reaches the target, and with which address.
 
 use std::net::{TcpStream, UdpSocket};
-use std::time::Duration;
 
+use appliance_tests::delivery::until_delivered;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets::{self, tcp, udp};
 use appliance_tests::workloads;
@@ -30,6 +30,34 @@ fn forward_works_from_all_sides_for_both_ip_versions() {
     gateway.change(&format!("port-forward 8080/tcp --to {INNER}:80 --masquerade"));
     assert_eq!(seen_as(p0, gateway.outside(), 8080, p1).as_deref(), Some("198.51.100.1"));
     assert_eq!(seen_as(p0, gateway.outside6(), 8080, p1), Some(p0.ipv6.to_string()));
+}
+
+#[test]
+fn replaced_forward_is_deleted() {
+    let gateway = Gateway::protected();
+    let servers = || {
+        [gateway.outside(), gateway.outside6()].map(|address| {
+            let is_server = |host| seen_as(&gateway.p0, address, 8080, host).is_some();
+            [("inner", &gateway.p1), ("gateway", &gateway.r1)]
+                .into_iter()
+                .find(|(_, host)| is_server(*host))
+                .map(|(name, _)| name)
+        })
+    };
+
+    for (target, expected) in [
+        (":80".to_owned(), [Some("gateway"), Some("gateway")]),
+        (format!("{INNER}:80"), [Some("inner"), None]),
+        (":80 --for 1h".to_owned(), [Some("gateway"), Some("gateway")]),
+        (format!("[{INNER6}]:80"), [Some("inner"), Some("inner")]),
+        (":80".to_owned(), [Some("gateway"), Some("gateway")]),
+    ] {
+        gateway.change(&format!("port-forward 8080/tcp --to {target}"));
+        assert_eq!(servers(), expected, "--to {target}");
+    }
+
+    gateway.change("port-forward 8080/tcp --to :80 --remove");
+    assert_eq!(servers(), [None, None]);
 }
 
 #[test]
@@ -109,13 +137,14 @@ fn udp_client_that_never_pauses_follows_each_change() {
     let gateway = Gateway::new();
     let listen = |port: u16| {
         let socket = gateway.p1.namespace.inside(|| UdpSocket::bind((INNER, port))).expect("a port");
-        socket.set_read_timeout(Some(Duration::from_millis(200))).expect("a time limit");
+        socket.set_nonblocking(true).expect("a socket");
         socket
     };
     let targets = [listen(6001), listen(6002)];
     let client = gateway.p0.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
     let reached = || {
-        client.send_to(b"request", (gateway.outside(), 6000)).expect("a sent packet");
+        let send = || client.send_to(b"request", (gateway.outside(), 6000));
+        until_delivered(&gateway.p0.namespace, send).expect("a sent packet");
         targets.each_ref().map(|target| {
             let sender = target.recv_from(&mut [0; 16]).map(|(_, sender)| sender);
             sender.and_then(|sender| target.send_to(b"response", sender)).is_ok()
@@ -128,11 +157,14 @@ fn udp_client_that_never_pauses_follows_each_change() {
     for (line, expected) in [
         (format!("port-forward 6000/udp --to {INNER}:6001"), [true, false]),
         (format!("port-forward 6000/udp --to {INNER}:6002"), [false, true]),
-        (format!("port-forward 6000/udp --to {INNER}:6001 --for 5s"), [true, false]),
+        (format!("port-forward 6000/udp --to {INNER}:6001 --for 1h"), [true, false]),
     ] {
         gateway.change(&line);
         assert_eq!(reached(), expected, "{line}");
     }
+
+    // This only moves the end, so no check has to finish before it.
+    gateway.change(&format!("port-forward 6000/udp --to {INNER}:6001 --for 2s"));
     eventually_true("the permanent forward to apply again", || reached() == [false, true]);
 
     gateway.change(&format!("port-forward 7000/udp --to {INNER}"));
