@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::typical_hosts::layout::Service;
 use appliance_tests::typical_hosts::probes::Probe;
 use ipnet::IpNet;
@@ -22,8 +23,11 @@ pub(super) type Remedies = BTreeMap<String, Probe>;
 const KEY: [&str; 10] =
     ["host", "direction", "source", "destination", "protocol", "port", "tier", "policy", "rule", "check"];
 
-/// The kernel collects samples for 100 ms. If they come later than this, the check is repeated.
+/// The kernel collects samples for 100 ms. This is the time in which a row that must not appear can do so.
 const SAMPLE_DELAY: Duration = Duration::from_millis(150);
+
+const DENY: &str = "Deny";
+const WOULD_DENY: &str = "WouldDeny";
 
 /// The rows for one probe by their key, and the number of all packets for which its hosts had no memory.
 #[derive(Default)]
@@ -39,7 +43,7 @@ pub(super) fn check(
     packets: &mut Vec<Packet<'_>>,
     remedies: &mut Remedies,
 ) -> Vec<Disagreement> {
-    check_new_flows(round, queries, packets, "Deny", |packet, flows| match flows {
+    check_new_flows(round, queries, packets, DENY, |packet, flows| match flows {
         [] if packet.passes() => None,
         [] => Some("drops lacks a lost packet"),
         _ if packet.passes() => Some("drops lists a packet that passes"),
@@ -61,7 +65,7 @@ pub(super) fn check(
 
 /// The same for packets that a host has denied until it was observed.
 pub(super) fn check_observed(round: &Round<'_>, packets: &mut Vec<Packet<'_>>) -> Vec<Disagreement> {
-    check_new_flows(round, round.node, packets, "WouldDeny", |_, flows| {
+    check_new_flows(round, round.node, packets, WOULD_DENY, |_, flows| {
         flows.is_empty().then_some("drops lacks what an observed host would deny")
     })
 }
@@ -79,39 +83,57 @@ fn check_new_flows(
     packets.retain(|packet| {
         clients.insert((packet.probe.source(), packet.probe.service.protocol(packet.probe.family)))
     });
-    let listings: Vec<_> = packets.iter().map(|packet| list(queries, packet.probe, verdict)).collect();
+    let start = Instant::now();
+    let listings: Vec<_> = packets.iter().map(|packet| list(queries, packet.probe, verdict, start)).collect();
     round.site.send(packets.iter().map(|packet| packet.probe));
     thread::sleep(SAMPLE_DELAY);
+
     let mut found = Vec::new();
     for (packet, before) in std::mem::take(packets).into_iter().zip(listings) {
-        match (before, list(queries, packet.probe, verdict)) {
-            (
-                Ok(Listing { flows: before, omitted }),
-                Ok(Listing { flows: mut after, omitted: omitted_after }),
-            ) => {
-                after.retain(|key, flow| {
-                    before.get(key).is_none_or(|old| old["count"].as_u64() < flow["count"].as_u64())
-                });
-                let flows: Vec<Value> = after.into_values().collect();
-                // The probes can fill the memory for one minute. The host must then count the packet as missing.
-                if flows.is_empty() && omitted_after > omitted {
-                    continue;
-                }
+        match before.and_then(|before| wait_for_growth(queries, &packet, verdict, start, &before)) {
+            // The probes can fill the memory for one minute. The host must then count the packet as missing.
+            Ok(Listing { flows, omitted: 1.. }) if flows.is_empty() => continue,
+            Ok(growth) => {
+                let flows = Vec::from_iter(growth.flows.into_values());
                 let Some(kind) = find_fault(&packet, &flows) else { continue };
                 found.push(disagreement(kind, format!("{}: {}", packet.probe, json!(flows))));
             }
-            (Err(error), _) | (_, Err(error)) => found.push(disagreement("drops fails", error)),
+            Err(error) => found.push(disagreement("drops fails", error)),
         }
         packets.push(packet);
     }
     found
 }
 
-fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<Listing, String> {
+/// What a listing has gained since `before`. If the packet must have the verdict, this waits until its host has counted it.
+fn wait_for_growth(
+    queries: &Queries,
+    packet: &Packet<'_>,
+    verdict: &str,
+    start: Instant,
+    before: &Listing,
+) -> Result<Listing, String> {
+    let is_expected = verdict == WOULD_DENY || !packet.passes();
+    loop {
+        let mut growth = list(queries, packet.probe, verdict, start)?;
+        growth.flows.retain(|key, flow| {
+            before.flows.get(key).is_none_or(|old| old["count"].as_u64() < flow["count"].as_u64())
+        });
+        growth.omitted = growth.omitted.saturating_sub(before.omitted);
+
+        if !is_expected || !growth.flows.is_empty() || growth.omitted > 0 || start.elapsed() > TIMEOUT {
+            return Ok(growth);
+        }
+        thread::sleep(SAMPLE_DELAY);
+    }
+}
+
+/// A host counts in whole minutes. Each listing goes back to `start`, so that no count falls when a minute ends.
+fn list(queries: &Queries, probe: &Probe, verdict: &str, start: Instant) -> Result<Listing, String> {
     let mut listing = Listing::default();
     for hop in &probe.hops {
         let filter = json!({
-            "seconds": 1,
+            "seconds": start.elapsed().as_secs() + 1,
             "verdicts": [verdict],
             "address": IpNet::from(hop.source).to_string(),
             "protocol": probe.service.protocol(probe.family),

@@ -1,5 +1,7 @@
 //! Runs commands on one site, and all checks after each of them.
 
+use std::cell::RefCell;
+
 use appliance_resources::protection::OBSERVE;
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::dns::{Record, Resolver, ask};
@@ -36,6 +38,8 @@ struct Judge<'a> {
     rng: Rng,
     /// What the probes do now.
     outcomes: Vec<Outcome>,
+    /// The status of all hosts after the last command.
+    status: Value,
     remedies: Remedies,
     findings: Findings,
 }
@@ -57,6 +61,7 @@ pub(super) fn run(layouts: Vec<Layout>, forms: fn(&mut Script<'_>), traces: usiz
         page: &page,
         rng,
         outcomes,
+        status: Value::Null,
         remedies: Remedies::new(),
         findings: Findings::default(),
     };
@@ -87,7 +92,7 @@ impl<'a> Judge<'a> {
 
     /// Leaves the site without policy again.
     fn run_forms(&mut self, forms: fn(&mut Script<'_>)) {
-        let revision = self.status()["revision"].clone();
+        let revision = self.read_status()["revision"].clone();
         let mut script = Script { site: self.site, rng: &mut self.rng, findings: &mut self.findings };
         forms(&mut script);
 
@@ -99,18 +104,18 @@ impl<'a> Judge<'a> {
     fn run_commands(&mut self, mut count: usize) {
         let mut generator = Generator::new(Rng::new(self.rng.below(u64::MAX)));
         let mut history = Vec::new();
+        self.status = self.read_status();
         while count > 0 {
-            let status = self.status();
             let stored = self.outcomes.clone();
             history.push(Snapshot {
-                revision: status["revision"].as_u64().expect("a revision"),
+                revision: self.status["revision"].as_u64().expect("a revision"),
                 outcomes: stored.clone(),
             });
             let command = if self.rng.percent(10) && !self.remedies.is_empty() {
                 let (line, probe) = *self.rng.choose(&Vec::from_iter(&self.remedies));
                 Command { line: format!("{line} --wait"), intent: Intent::Admit(probe.clone()) }
             } else {
-                generator.next(self.site, &history, self.open_host(&status))
+                generator.next(self.site, &history, self.open_host())
             };
             let is_on_trial = self.run_command(&command);
             count -= 1;
@@ -137,7 +142,7 @@ impl<'a> Judge<'a> {
             }
         }
         // The guarantees say little about an open host.
-        if let Some(host) = self.open_host(&self.status()) {
+        if let Some(host) = self.open_host() {
             let line = format!("protect {} --yes --now --wait", host.name);
             self.run_command(&Command { line, intent: Intent::Protect(host.name) });
         }
@@ -146,11 +151,7 @@ impl<'a> Judge<'a> {
     /// Admits a lost probe by a DNS name. An incoming rule stays for the guarantees; an outgoing one admits nothing after a boot.
     fn allow_by_name(&mut self) -> Option<Resolver> {
         let direction = *self.rng.choose(&[Direction::Incoming, Direction::Outgoing]);
-        let mut candidates = self.lost_probes(direction);
-        if candidates.is_empty() {
-            candidates = self.lost_probes(Direction::Incoming);
-        }
-        let probe = *candidates.get(self.rng.below(candidates.len().max(1) as u64) as usize)?;
+        let probe = self.lost_probe(direction).or_else(|| self.lost_probe(Direction::Incoming))?;
         let (hop, server) = (&probe.hops[0], Site::RESOLVER.into());
         let is_outgoing = hop.direction == Direction::Outgoing;
         let (rule, address) = Rule::for_domain(probe, hop, if is_outgoing { "*.example" } else { DOMAIN });
@@ -168,6 +169,10 @@ impl<'a> Judge<'a> {
         };
         let output = self.ctl(&command.line);
         assert_eq!(host.inside(|| ask(server, DOMAIN, address.is_ipv6())), Some(address));
+
+        // The node looks up the name of a client by itself, so the rule can be in force before it has the address.
+        let mut script = Script { site: self.site, rng: &mut self.rng, findings: &mut self.findings };
+        script.expect(format!("a DNS name admits nothing: {}", command.line), &[(probe, Outcome::Passed)]);
         self.check_after(&command, &output);
         if is_outgoing {
             self.run_command(&restore);
@@ -175,18 +180,26 @@ impl<'a> Judge<'a> {
         Some(resolver)
     }
 
-    /// Those between a host and a machine without a node. The planner cannot warn of a rule or a block for the address of a name.
-    fn lost_probes(&self, direction: Direction) -> Vec<&'a Probe> {
-        let round = Round { site: self.site, node: self.node, is_on_trial: false, packets: Vec::new() };
+    /// A random one between a host and a machine without a node.
+    /// The planner cannot warn of a rule or a block for the address of a name.
+    fn lost_probe(&mut self, direction: Direction) -> Option<&'a Probe> {
+        let round = Round {
+            site: self.site,
+            node: self.node,
+            is_on_trial: false,
+            packets: Vec::new(),
+            stopped_elsewhere: RefCell::default(),
+        };
         let lost = self.site.probes.iter().zip(&self.outcomes).filter(|(probe, outcome)| {
             let is_plain = matches!(&probe.hops[..], [hop] if hop.direction == direction)
                 && !probe.destination.is_multicast()
                 && !probe.is_broadcast();
             is_plain && **outcome != Outcome::Passed && probe.service != UNNAMED
         });
-        lost.map(|(probe, _)| probe)
-            .filter(|probe| !trace::is_denied_on_purpose(&round, probe, probe.hops[0].host))
-            .collect()
+
+        let mut lost = Vec::from_iter(lost.map(|(probe, _)| probe));
+        lost.sort_by_cached_key(|_| self.rng.below(u64::MAX));
+        lost.into_iter().find(|probe| !trace::is_denied_on_purpose(&round, probe, probe.hops[0].host))
     }
 
     /// Returns whether the command has started a trial.
@@ -203,13 +216,17 @@ impl<'a> Judge<'a> {
             let kind = "an earlier policy is in force again, but has other verdicts";
             self.findings.add_lasting(|| guarantees::differences(site, expected, kind));
         }
-        let is_on_trial = self.status()["trial"].is_object();
+        self.status = self.read_status();
+        self.wait_for_addresses();
+
+        let is_on_trial = self.status["trial"].is_object();
         let before = std::mem::replace(&mut self.outcomes, site.send(&site.probes));
         let round = Round {
             site,
             node: self.node,
             is_on_trial,
             packets: Packet::list(site, &before, &self.outcomes),
+            stopped_elsewhere: RefCell::default(),
         };
         self.findings.add(guarantees::check_ssh(&round));
         self.check_statements(&round);
@@ -275,7 +292,7 @@ impl<'a> Judge<'a> {
     }
 
     /// The status of all hosts, as soon as all of them answer and agree about the trial.
-    fn status(&self) -> Value {
+    fn read_status(&self) -> Value {
         let ask = || self.node.ask("exposures", &json!({"all": true})).unwrap_or_else(Value::from);
         eventually("all members to answer", ask, |status| {
             let is_current = |host: &Value| {
@@ -285,10 +302,43 @@ impl<'a> Judge<'a> {
         })
     }
 
+    /// A host reports its addresses only once it has an endpoint. So the rules of other members can change after `--wait` has ended.
+    fn wait_for_addresses(&self) {
+        let [first, _, ..] = &self.site.nodes[..] else { return };
+        let get = |path: &str| first.api().ask("GET", path, None).expect("a response").body;
+
+        for host in items(&self.status["hosts"]).filter(|host| items(&host["endpoints"]).next().is_some()) {
+            let name = host["name"].as_str().expect("a name");
+            // A host behind NAT has no address that others could see.
+            if self.site.layout(name).nat_address.is_some() {
+                continue;
+            }
+            eventually(
+                "the addresses of a host",
+                || get("/cluster/addresses"),
+                |all| all.get(name).is_some(),
+            );
+        }
+
+        // The API does not tell the revision of a report, so a later change serves as a marker.
+        let marker = json!({"metadata": {"annotations": {"marker": self.status["revision"].to_string()}}});
+        let path = format!("/apis/projectcalico.org/v3/nodes/{}", self.site.layouts[0].name);
+        let written = first.api().ask("PATCH", &path, Some(&marker)).expect("a response").body;
+        let version = written["metadata"]["resourceVersion"].as_str();
+        let revision: u64 = version.and_then(|text| text.parse().ok()).expect("a revision");
+
+        let has_marker = |member: &Value| member["enforcedRevision"].as_u64() >= Some(revision);
+        eventually(
+            "all members to enforce the addresses",
+            || get("/cluster/status"),
+            |status| status["members"].as_array().is_some_and(|members| members.iter().all(has_marker)),
+        );
+    }
+
     /// A host that is unprotected or observed. The endpoints say so at once, so the commands do not depend on the time of a report.
-    fn open_host(&self, status: &Value) -> Option<&'a Layout> {
+    fn open_host(&self) -> Option<&'a Layout> {
         let is_observed = |endpoint: &Value| endpoint["labels"].get(OBSERVE).is_some();
-        let open = items(&status["hosts"]).find(|host| items(&host["endpoints"]).all(is_observed))?;
+        let open = items(&self.status["hosts"]).find(|host| items(&host["endpoints"]).all(is_observed))?;
         Some(self.site.layout(open["name"].as_str()?))
     }
 

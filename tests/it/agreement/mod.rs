@@ -2,10 +2,12 @@
 //!
 //! Each test runs random [`commands`] on one kind of typical host, and sends all its probes after each of them ([`judge`]). The packets
 //! are compared with the [`preview`], [`status`], [`trace`] and [`drops`], also through the server of the web page, with the
-//! [`effects`] that the command states, and with the [`guarantees`] of the README. Nothing here evaluates policy.
+//! [`effects`] that the command states, and with the [`guarantees`] of the README. None of these evaluates policy.
 //!
 //! Random commands reach a given form only by chance. So each test first runs its share of the [`lists`] and the [`pairs`], for which
 //! the seed chooses only the values and the order.
+//!
+//! [`translation`] is a test of its own, which compares the targets and the sources of packets with a model of NAT.
 //!
 //! `APPLIANCE_PROBES` is the number of probes that all tests together compare with a trace.
 
@@ -26,6 +28,7 @@ mod script;
 mod status;
 mod status_text;
 mod trace;
+mod translation;
 
 use appliance_tests::typical_hosts::catalog;
 use appliance_tests::typical_hosts::layout::Layout;

@@ -1,6 +1,7 @@
 //! What all probes have done before and after one command.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_tests::typical_hosts::layout::Service;
@@ -15,6 +16,8 @@ pub(super) struct Round<'a> {
     pub(super) node: &'a Queries,
     pub(super) is_on_trial: bool,
     pub(super) packets: Vec<Packet<'a>>,
+    /// Each host with the probes that something else has stopped. Several checks ask for that, and a trace is expensive.
+    pub(super) stopped_elsewhere: RefCell<BTreeSet<(String, String)>>,
 }
 
 #[derive(Clone, Copy)]

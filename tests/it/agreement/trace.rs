@@ -119,10 +119,16 @@ pub(super) fn denial(
 
 /// Whether a block or another host has stopped the probe, so that it says nothing about the rules of this host.
 pub(super) fn is_stopped_elsewhere(round: &Round<'_>, probe: &Probe, host: &str) -> bool {
-    match denial(round, round.node, probe) {
-        Ok(Some(denial)) => denial.host != host || denial.is_block(),
-        Ok(None) | Err(_) => false,
+    let key = (host.to_owned(), probe.to_string());
+    if round.stopped_elsewhere.borrow().contains(&key) {
+        return true;
     }
+
+    let is_elsewhere = matches!(denial(round, round.node, probe), Ok(Some(denial)) if denial.host != host || denial.is_block());
+    if is_elsewhere {
+        round.stopped_elsewhere.borrow_mut().insert(key);
+    }
+    is_elsewhere
 }
 
 /// The same, or a `deny` of the user has stopped it.

@@ -159,11 +159,7 @@ pub fn router() -> Vec<Layout> {
 
 /// A small gateway whose NAT is all our own.
 pub fn own_gateway() -> Vec<Layout> {
-    let mut host = public_host("gateway", 1);
-    add_interface(&mut host, "br-lan", [192, 168, 1, 1], Link::Bridge);
-    add_neighbour(&mut host, "desktop", "br-lan", [192, 168, 1, 10]);
-    add_interface(&mut host, "dmz", [192, 168, 2, 1], Link::Card);
-    add_neighbour(&mut host, "web", "dmz", DMZ_SERVER);
+    let mut host = gateway();
 
     // The host itself listens on 53/udp too.
     for (service, target_service) in [(Tcp(8080), Tcp(80)), (Udp(5300), Udp(53)), (Udp(53), Udp(53))] {
@@ -182,6 +178,22 @@ pub fn own_gateway() -> Vec<Layout> {
     host.own_nat.push("port-forward 443/tcp --to :8443".to_owned());
     host.own_nat.push("masquerade --on br-lan --out-on eth0".to_owned());
     vec![host]
+}
+
+/// A gateway that has no NAT yet, with one inner network at a bridge and one at a card.
+pub fn plain_gateway() -> Vec<Layout> {
+    let mut host = gateway();
+    add_neighbour(&mut host, "printer", "br-lan", [192, 168, 1, 11]);
+    vec![host]
+}
+
+fn gateway() -> Layout {
+    let mut host = public_host("gateway", 1);
+    add_interface(&mut host, "br-lan", [192, 168, 1, 1], Link::Bridge);
+    add_neighbour(&mut host, "desktop", "br-lan", [192, 168, 1, 10]);
+    add_interface(&mut host, "dmz", [192, 168, 2, 1], Link::Card);
+    add_neighbour(&mut host, "web", "dmz", DMZ_SERVER);
+    host
 }
 
 /// As in the usual recipes, the marks are compared and restored without a mask.

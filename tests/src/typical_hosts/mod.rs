@@ -13,4 +13,4 @@ mod sockets;
 mod wiring;
 
 pub use self::site::Site;
-pub use self::sockets::Outcome;
+pub use self::sockets::{Arrival, Outcome};

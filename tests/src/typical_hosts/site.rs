@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::layout::{Layout, Listener, Neighbour};
 use super::probes::{self, Probe};
-use super::sockets::{self, BATCH_MAX, Outcome, Servers};
+use super::sockets::{self, Arrival, BATCH_MAX, Outcome, Servers, TcpData};
 use super::wiring::Wiring;
 use crate::dns::HostFiles;
 use crate::eventually::eventually;
@@ -74,22 +74,46 @@ impl Site {
 
     /// Sends each probe once. Returns their outcomes in the same order.
     pub fn send<'a>(&self, probes: impl IntoIterator<Item = &'a Probe>) -> Vec<Outcome> {
-        let mut probes: Vec<(usize, &Probe)> = probes.into_iter().enumerate().collect();
-        probes.sort_by_key(|(_, probe)| &probe.client);
-        let mut outcomes = vec![Outcome::Lost; probes.len()];
-        let by_client = probes.chunk_by(|(_, one), (_, next)| one.client == next.client);
-        for batch in by_client.flat_map(|probes| probes.chunks(BATCH_MAX)) {
-            let client = &batch[0].1.client;
-            let at_client = self.machine(client).inside(|| sockets::send(batch));
-            let at_client = at_client.unwrap_or_else(|error| panic!("{client} cannot send: {error}"));
-            let received: BTreeMap<_, _> =
-                self.servers.iter().map(|(name, servers)| (name, servers.receive())).collect();
-            for ((number, probe), outcome) in batch.iter().zip(at_client) {
-                let has_arrived = received[&probe.server].contains(number);
-                outcomes[*number] = if has_arrived { Outcome::Passed } else { outcome };
-            }
+        self.exchange(probes, TcpData::Nothing).into_iter().map(|(outcome, _)| outcome).collect()
+    }
+
+    /// The same, and also returns where each probe has arrived. A ping has no arrival, because the kernel answers it.
+    pub fn follow(&self, probes: &[Probe]) -> Vec<(Outcome, Option<Arrival>)> {
+        self.exchange(probes, TcpData::Number)
+    }
+
+    fn exchange<'a>(
+        &self,
+        probes: impl IntoIterator<Item = &'a Probe>,
+        data: TcpData,
+    ) -> Vec<(Outcome, Option<Arrival>)> {
+        let probes = Vec::from_iter(probes);
+        let mut numbered = Vec::from_iter(probes.iter().copied().enumerate());
+        numbered.sort_by_key(|(_, probe)| &probe.client);
+
+        let mut results = vec![(Outcome::Lost, None); probes.len()];
+        for of_client in numbered.chunk_by(|(_, one), (_, next)| one.client == next.client) {
+            let client = &of_client[0].1.client;
+            let mut send = |batch: &[(usize, &Probe)]| {
+                let outcomes = sockets::send(batch, data)
+                    .unwrap_or_else(|error| panic!("{client} cannot send: {error}"));
+                for ((number, _), outcome) in batch.iter().zip(outcomes) {
+                    results[*number].0 = outcome;
+                }
+
+                for (number, arrival) in self.servers.iter().flat_map(|(name, servers)| servers.receive(name))
+                {
+                    // The servers also get packets that are no probes, such as DNS queries.
+                    let Some(probe) = probes.get(number) else { continue };
+                    if arrival.machine == probe.server {
+                        results[number].0 = Outcome::Passed;
+                    }
+                    results[number].1 = Some(arrival);
+                }
+            };
+            self.machine(client).inside(|| of_client.chunks(BATCH_MAX).for_each(&mut send));
         }
-        outcomes
+        results
     }
 
     fn wait_for_probes(&self) {

@@ -3,7 +3,6 @@
 //! Linux puts each packet that crosses a veth pair or `lo` into a queue of the current CPU. So when a thread that stays on one CPU has
 //! received a datagram over `lo`, all of its earlier packets have crossed one more link, however busy the machine is.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::netdevice::name_to_index;
+use rustix::net::{RecvFlags, recv, recvfrom};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use socket2::{Domain, Socket, Type};
 
@@ -42,6 +42,25 @@ pub enum Outcome {
     Lost,
 }
 
+/// A probe, as its server sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Arrival {
+    /// The machine that has received it.
+    pub machine: String,
+    /// The service that has received it.
+    pub service: Service,
+    /// Its source after all NAT.
+    pub source: IpAddr,
+}
+
+/// What a TCP probe sends after its handshake.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TcpData {
+    Nothing,
+    /// The number of the probe, so that the server can report its [`Arrival`].
+    Number,
+}
+
 /// The listening sockets of one machine.
 pub(super) struct Servers {
     sockets: Vec<(Service, Socket)>,
@@ -59,23 +78,33 @@ impl Servers {
         Ok(Servers { sockets })
     }
 
-    /// Empties all queues. Returns the numbers at the ends of the datagrams.
-    pub(super) fn receive(&self) -> BTreeSet<usize> {
-        let mut numbers = BTreeSet::new();
+    /// Empties all queues. Returns the probes that have sent their numbers.
+    pub(super) fn receive(&self, machine: &str) -> Vec<(usize, Arrival)> {
+        let mut arrivals = Vec::new();
         let mut buffer = [0; 128];
         for (service, socket) in &self.sockets {
-            if let Service::Tcp(_) = service {
-                while socket.accept().is_ok() {}
-                continue;
-            }
-            while let Ok(length) = (&*socket).read(&mut buffer) {
+            while let Some((length, source)) = receive_one(*service, socket, &mut buffer) {
                 if let Some(number) = buffer[..length].last_chunk() {
-                    numbers.insert(usize::from_be_bytes(*number));
+                    let arrival = Arrival { machine: machine.to_owned(), service: *service, source };
+                    arrivals.push((usize::from_be_bytes(*number), arrival));
                 }
             }
         }
-        numbers
+        arrivals
     }
+}
+
+/// Reads the next datagram or connection, and returns the length of its data and its source.
+fn receive_one(service: Service, socket: &Socket, buffer: &mut [u8]) -> Option<(usize, IpAddr)> {
+    if let Service::Tcp(_) = service {
+        // Linux keeps the received data of a connection after its reset.
+        let (connection, client) = socket.accept().ok()?;
+        let length = recv(&connection, buffer, RecvFlags::DONTWAIT).map_or(0, |(length, _)| length);
+        return Some((length, client.as_socket()?.ip()));
+    }
+
+    let (length, _, client) = recvfrom(socket, buffer, RecvFlags::empty()).ok()?;
+    Some((length, SocketAddr::try_from(client?).ok()?.ip()))
 }
 
 fn listen(listener: &Listener, family: Family) -> io::Result<Socket> {
@@ -104,7 +133,7 @@ fn listen(listener: &Listener, family: Family) -> io::Result<Socket> {
 }
 
 /// Sends probes from the namespace of this thread, and returns what the client sees. Each datagram ends with the number of its probe.
-pub(super) fn send(probes: &[(usize, &Probe)]) -> io::Result<Vec<Outcome>> {
+pub(super) fn send(probes: &[(usize, &Probe)], data: TcpData) -> io::Result<Vec<Outcome>> {
     let mut this_cpu = CpuSet::new();
     this_cpu.set(sched_getcpu());
     sched_setaffinity(None, &this_cpu)?;
@@ -113,6 +142,16 @@ pub(super) fn send(probes: &[(usize, &Probe)]) -> io::Result<Vec<Outcome>> {
         sockets.push((probe.service, start(probe, *number)?));
     }
     wait_for_delivery()?;
+
+    if data == TcpData::Number {
+        for ((number, _), (_, socket)) in probes.iter().zip(&sockets) {
+            if socket.peer_addr().is_ok() {
+                socket.send(&number.to_be_bytes())?;
+            }
+        }
+        wait_for_delivery()?;
+    }
+
     let outcomes = sockets.into_iter().map(|(service, socket)| finish(service, socket)).collect();
     // The resets of the closed sockets must not meet a later policy.
     wait_for_delivery()?;

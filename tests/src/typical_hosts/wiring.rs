@@ -19,6 +19,11 @@ const SETTINGS: &str = "cd /proc/sys/net/ipv4
 
 const FORWARD: &str = "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding";
 
+/// A node lists and evaluates all tracked connections again and again, so the kernel soon forgets the probes that have ended. The files
+/// exist only once the module for connection tracking is loaded.
+const FORGET_PROBES: &str = "for name in tcp_timeout_close icmp_timeout icmpv6_timeout; do
+    file=/proc/sys/net/netfilter/nf_conntrack_$name; [ ! -e $file ] || echo 1 >$file; done";
+
 /// After a redirect, two machines on one link would no longer send their packets through the host.
 const IGNORE_REDIRECTS: &str = "cd /proc/sys/net
     for version in ipv4 ipv6; do for name in all eth0; do echo 0 >$version/conf/$name/accept_redirects; done; done";
@@ -55,6 +60,7 @@ impl Wiring {
         if layout.forwards {
             run(&host, FORWARD);
         }
+        run(&host, FORGET_PROBES);
         run_for_each_family(&host, layout.script);
         if let Some(address) = layout.nat_address {
             let gateway = Arc::clone(&self.machines[&layout.machine(&layout.neighbours[0])]);
@@ -69,8 +75,7 @@ impl Wiring {
         let machine = self.add_machine(&layout.machine(neighbour));
         let interface = layout.interface(neighbour.interface);
         self.connect(&machine, host, interface, neighbour.name);
-        add_addresses(&machine, "eth0", neighbour.gateway.as_slice());
-        add_addresses(&machine, "eth0", &neighbour.addresses());
+        add_addresses(&machine, "eth0", &[neighbour.gateway.as_slice(), &neighbour.addresses()].concat());
         add_default_route(&machine, interface.addresses[0]);
     }
 
@@ -124,25 +129,35 @@ impl Wiring {
 }
 
 fn add_addresses(machine: &Namespace, interface: &str, addresses: &[Ipv4Addr]) {
-    for address in addresses {
-        machine.ip(&["address", "add", &Family::V4.on_link(*address).to_string(), "dev", interface]);
-        machine.ip(&["address", "add", &Family::V6.on_link(*address).to_string(), "dev", interface, "nodad"]);
-    }
+    ip_for_each_address(machine, addresses, |family, address| {
+        format!("address add {} dev {interface} {}", family.on_link(address), family.select("", "nodad"))
+    });
 }
 
 fn add_default_route(machine: &Namespace, gateway: Ipv4Addr) {
-    for family in Family::ALL {
-        machine.ip(&["route", "add", "default", "via", &family.address(gateway).to_string()]);
-    }
+    ip_for_each_address(machine, &[gateway], |family, gateway| {
+        format!("route add {}/0 via {}", family.select("0.0.0.0", "::"), family.address(gateway))
+    });
 }
 
 fn add_routes(machine: &Namespace, destinations: &[Ipv4Addr], gateway: Ipv4Addr) {
-    for family in Family::ALL {
-        let gateway = family.address(gateway).to_string();
-        for destination in destinations {
-            machine.ip(&["route", "add", &family.address(*destination).to_string(), "via", &gateway]);
-        }
-    }
+    ip_for_each_address(machine, destinations, |family, destination| {
+        format!("route add {} via {}", family.address(destination), family.address(gateway))
+    });
+}
+
+/// Runs a command of `ip` for each address in both IP versions, all in one process.
+fn ip_for_each_address(
+    machine: &Namespace,
+    addresses: &[Ipv4Addr],
+    command: impl Fn(Family, Ipv4Addr) -> String,
+) {
+    let lines =
+        addresses.iter().flat_map(|address| Family::ALL.map(|family| command(family, *address) + "\n"));
+    let batch = String::from_iter(lines);
+
+    let output = ctl::run(machine.command("ip").args(["-batch", "-"]), &batch);
+    assert_eq!(output.code, 0, "{batch}{}", output.err);
 }
 
 fn run_for_each_family(machine: &Namespace, script: fn(Family) -> String) {
