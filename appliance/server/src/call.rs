@@ -238,6 +238,7 @@ impl<'a> Call<'a> {
     pub(crate) fn asks_for_effects(&self) -> bool {
         let version = self.header(&USER_AGENT).and_then(|agent| agent.strip_prefix("appliance-ctl/"));
 
+        // All releases before 0.4.0 report the version 0.1.0.
         version.is_some_and(|version| !["0.1.0", "0.4.0"].contains(&version))
     }
 

@@ -184,9 +184,10 @@ fn policy_shares_its_name_with_a_derived_one_only_after_the_upgrade() {
     let apply = |cluster: &Cluster, text: &str| {
         cluster.nodes[0].ctl_of(&old, &["apply", "--atomic", "-f", "-"], text)
     };
-    let _ = apply(&cluster, &(namesake("a") + &nat("b"))).success();
+    let _ = apply(&cluster, &nat("b")).success();
 
-    let clashes = [nat("a"), namesake("b"), namesake("c") + &nat("c")];
+    // The older member would accept a NatPolicy for the first of these at any time.
+    let clashes = [namesake("a"), namesake("b"), namesake("c") + &nat("c")];
     for text in &clashes {
         let refusal = apply(&cluster, text).failure();
         assert!(refusal.contains("h2 (version 0.5.0)"), "{refusal}");

@@ -9,9 +9,10 @@
 //! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
 
 use appliance_consensus::transport;
+use appliance_resources::nat::admission;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::options::RuleOptions;
-use appliance_resources::{AnyResource, Kind, Rule};
+use appliance_resources::{AnyResource, Kind, ResourceKey, Rule};
 use appliance_storage::{Fatal, Key, Reader};
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,7 @@ const DOMAINS: u32 = 12;
 const NAT: u32 = 13;
 
 /// From this level on, a stored policy can have the name that the hosts derive from a NatPolicy.
-pub const SHARED_NAT_NAMES: u32 = 14;
+const SHARED_NAT_NAMES: u32 = 14;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -198,6 +199,19 @@ pub fn missing_level(reader: &Reader, resource: &AnyResource) -> Result<Option<S
     let used = FEATURES.iter().filter(|feature| (feature.used_by)(resource));
     let Some(feature) = used.max_by_key(|feature| feature.level) else { return Ok(None) };
     why_below(reader, feature.level, feature.name)
+}
+
+/// Why a new object cannot have this key yet, and what to do about it.
+///
+/// A member of level 13 enforces only one of a stored and a derived policy with the same name, and so could lose a Deny. Below that
+/// level, there are no derived policies.
+pub fn reserved_name(reader: &Reader, key: &ResourceKey) -> Result<Option<String>, Fatal> {
+    let can_clash = key.kind == Kind::GlobalNetworkPolicy && admission::nat_name(&key.name).is_some();
+    if !can_clash || of_cluster(reader)? < NAT {
+        return Ok(None);
+    }
+
+    why_below(reader, SHARED_NAT_NAMES, "a name that begins with appliance-nat-")
 }
 
 /// Why something cannot be used if the cluster has a lower level than `needed`, and what to do about it.

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_cluster::records::{MemberRecord, feature_level};
-use appliance_resources::nat::admission::Keys;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
+use appliance_resources::{AnyResource, Kind, Status};
 use appliance_storage::{Compare, Key, Op, Reader, Record, Revision};
 
 use super::dependents::After;
@@ -104,28 +103,6 @@ impl Plan {
         Ok(value)
     }
 
-    /// Older members enforce only one of a stored and a derived policy with the same name, and so could lose a Deny.
-    fn check_nat_name(&self, reader: &Reader, new: &ResourceKey) -> Result<(), ApiError> {
-        let Some(Keys { nat, usual, .. }) = Keys::of(new) else { return Ok(()) };
-        let other = Key::from(if *new == nat { usual.path() } else { nat.path() });
-        let exists = self
-            .changed
-            .get(&other)
-            .map_or_else(|| reader.contains(&other), |after| *after != After::Deleted);
-        if !exists {
-            return Ok(());
-        }
-
-        match feature_level::why_below(
-            reader,
-            feature_level::SHARED_NAT_NAMES,
-            &format!("{usual} beside {nat}"),
-        )? {
-            Some(why) => Err(Status::forbidden(new.kind, &new.name, &why).into()),
-            None => Ok(()),
-        }
-    }
-
     /// Requires that all members can enforce an object, that the objects which it needs exist, and that `stored` is still current.
     pub(super) fn keep(
         &mut self,
@@ -136,8 +113,10 @@ impl Plan {
         if let Some(why) = feature_level::missing_level(reader, next)? {
             return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
         }
-        if stored.is_none() {
-            self.check_nat_name(reader, &next.key())?;
+        if stored.is_none()
+            && let Some(why) = feature_level::reserved_name(reader, &next.key())?
+        {
+            return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
         }
         for needed in admission::required_objects(next) {
             let key = Key::from(needed.path());

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::queries;
 
-/// How long a change waits for the comparison. A build for the tests is not optimised, and shares its machine with many nodes.
+/// How long a change waits for the comparison. The build of `make run` and of the tests is not optimised, so it gets more time.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 30 } else { 2 });
 
 /// The policy that the hosts enforce before a change.
