@@ -70,7 +70,8 @@ impl Machine {
     }
 
     /// `ip netns exec` has created a mount namespace, so these mounts exist only here. `set -a` exports the variables of a page to
-    /// its commands in a terminal.
+    /// its commands in a terminal. Python's web server looks up the name of its host, and would wait for DNS without the line in
+    /// `/etc/hosts`. It prints one line when it listens.
     fn set_up(&mut self, name: &str) {
         let printed = self.run(&format!(
             "set -e
@@ -80,6 +81,8 @@ impl Machine {
              mkdir lib web home
              mount --bind lib /var/lib
              mount -t tmpfs tmpfs /run
+             (cat /etc/hosts && echo 127.0.1.1 {name}) >/run/hosts
+             mount --bind /run/hosts /etc/hosts
              mkdir /run/bin
              ln -s {} /run/bin/appliance
              ln -s {} /run/bin/kubectl
@@ -87,8 +90,9 @@ impl Machine {
              export PATH=/run/bin:$PATH:/usr/sbin:/sbin HOME=$PWD/home
              ssh() {{ dbclient -y -y \"$@\" 2>&1 | grep -v '^dbclient:\\|^$'; return $PIPESTATUS; }}
              echo 'It works!' >web/index.html
-             python3 -m http.server --directory web --bind :: 80 >/dev/null 2>&1 &
-             until ss -Hltn sport 80 | grep -q .; do sleep 0.1; done
+             mkfifo serving
+             python3 -S -u -m http.server --directory web --bind :: 80 >serving 2>/dev/null &
+             read <serving
              cd home
              set +e -a",
             self.directory.path().display(),
@@ -131,7 +135,8 @@ impl Machine {
         let terminal = root().join("tests/it/docs/terminal.py");
         let (terminal, script) = (terminal.display(), script.display());
         let last_line = last_line.unwrap_or_default();
-        let printed = self.run(&format!("python3 {terminal} {script} '{QUESTION}' '{answer}' '{last_line}'"));
+        let printed =
+            self.run(&format!("python3 -S {terminal} {script} '{QUESTION}' '{answer}' '{last_line}'"));
 
         Printed { text: screen::text(&printed.text), ..printed }
     }
