@@ -81,7 +81,7 @@ impl<'a> TestHosts<'a> {
         let from = self.host(from).namespace;
         let to = self.address(to);
         match mark {
-            "✔" => packets::is_answered_at_last(from, to, request),
+            "✔" => packets::is_eventually_answered(from, to, request),
             "✘" => !packets::is_answered(from, to, request, SILENCE),
             _ => panic!("not in the notation: {packet:?}"),
         }

@@ -78,7 +78,7 @@ pub fn is_answered(from: &Namespace, to: IpAddr, request: Request, limit: Durati
 /// The same for a request that must be answered, however long the echo server waits for the CPU. A TCP handshake still has only
 /// [`ATTEMPT`]: it needs no process, and with more time the kernel's retransmissions would hide a dropped packet.
 #[must_use]
-pub fn is_answered_at_last(from: &Namespace, to: IpAddr, request: Request) -> bool {
+pub fn is_eventually_answered(from: &Namespace, to: IpAddr, request: Request) -> bool {
     let Request::Tcp(port) = request else { return is_answered(from, to, request, TIMEOUT) };
     let Ok(mut stream) = open(from, to, port) else { return false };
 

@@ -112,6 +112,7 @@ impl Drop for KillOnDrop {
 /// A number that differs in each run of a test. The process id does not, because each test has its own PID namespace.
 #[must_use]
 pub fn run_id() -> u32 {
-    static ID: LazyLock<u32> = LazyLock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos() / 100);
+    static ID: LazyLock<u32> =
+        LazyLock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos() / 100);
     *ID
 }

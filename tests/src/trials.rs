@@ -1,7 +1,6 @@
 //! A cluster whose hosts are open by policy, and a trial that closes them.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -30,8 +29,8 @@ metadata: {name: access}
 spec: {selector: all(), types: [Ingress, Egress], egress: [{action: Allow}]}
 ";
 
-/// The shortest trial that a node accepts.
-const SHORT_TRIAL: Duration = Duration::from_secs(5);
+/// A trial that ends in real time. The hosts have five seconds to begin it, and the rest leaves time for one round of probes.
+const SHORT_TRIAL: &str = "15s";
 
 /// Three hosts that allow all traffic by policy, and a host outside of the cluster.
 pub struct Hosts {
@@ -88,7 +87,11 @@ impl Hosts {
 
     /// The same with another manifest.
     pub fn start_with(&self, at: usize, manifest: &str) -> String {
-        let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
+        self.start_for(at, "1h", manifest)
+    }
+
+    fn start_for(&self, at: usize, duration: &str, manifest: &str) -> String {
+        let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
         let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
         assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
         self.wait_open([false; 3]);
@@ -100,16 +103,7 @@ impl Hosts {
     ///
     /// On a slow machine, the trial can be over at any later step. A test that needs an open trial uses [`Hosts::start`].
     pub fn start_short(&self, at: usize) -> String {
-        let before = Instant::now();
-        let duration = format!("{}s", SHORT_TRIAL.as_secs());
-        let arguments = ["apply", "-f", "-", "--confirm", &duration, "--detach"];
-        let started = self.cluster.nodes[at].ctl_with(&arguments, TRIED).success();
-
-        let open = reached(&self.outsider, &self.addresses, CLOSED);
-        let may_be_over = before.elapsed() >= SHORT_TRIAL;
-        assert!(open == [false; 3] || may_be_over, "{open:?} after {started}");
-
-        trial_name(&started)
+        self.start_for(at, SHORT_TRIAL, TRIED)
     }
 
     /// Lets the hour of a trial pass on all nodes.

@@ -65,14 +65,16 @@ impl Findings {
 
 impl Display for Findings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, command) in self.commands.iter().enumerate() {
-            writeln!(formatter, "{:4}. {command}", index + 1)?;
-        }
         for (kind, examples) in &self.examples {
             writeln!(formatter, "\n* {kind} ({} times)", examples.len())?;
             for (command, example) in examples.iter().step_by(examples.len().div_ceil(EXAMPLES_MAX)) {
                 writeln!(formatter, "  after {command}: {}", example.trim_end().replace('\n', "\n      | "))?;
             }
+        }
+
+        writeln!(formatter, "\nThe commands were:")?;
+        for (index, command) in self.commands.iter().enumerate() {
+            writeln!(formatter, "{:4}. {command}", index + 1)?;
         }
         Ok(())
     }

@@ -415,6 +415,7 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
     // A lost member returns with data of the old cluster. It must not affect the new one. It ignores the address of a host that
     // does not exist any more.
     cluster.nodes[0].set_argument("--join", "172.17.0.98:6443");
+    cluster.nodes[0].use_test_clock();
     cluster.nodes[0].spawn();
     super::wait_quorum_lost(cluster, 0);
     assert_ne!(cluster_id(&cluster.nodes[0]), cluster_id(&cluster.nodes[2]));
@@ -431,7 +432,6 @@ fn recover_continues_with_one_member_and_accepts_new_ones() {
     // Without a leader it looks for the recovered cluster, and joins it without a command.
     let new = cluster_id(&cluster.nodes[2]);
     cluster.nodes[0].skip_wait_for_leader();
-    cluster.restart(0);
     wait_followed(cluster, 0, &new);
     // Another one returns while the member that was recovered is off.
     cluster.wait_role(0, "voter");

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use appliance_tests::ctl::run;
 use appliance_tests::eventually::eventually;
@@ -80,13 +81,15 @@ fn unused_lists_the_rules_without_a_match() {
     change(&bed.node, "allow 8055/tcp,8056/tcp");
     assert!(!ctl(&bed.node, "unused").success().contains("allow-8056"));
     let unused = || {
+        let before_match = Instant::now();
         assert!(bed.reaches(8055));
-        ctl(&bed.node, "unused --since 4s").success()
+        let text = ctl(&bed.node, "unused --since 4s").success();
+
+        // After a pause of the machine, the match is really too old. The node keeps its time in whole seconds.
+        if before_match.elapsed() < Duration::from_secs(3) { text } else { String::new() }
     };
-    // Both rules have the same age. After a pause of the machine, the last match of the first one is too old as well.
-    eventually("only the unused rule", unused, |text| {
-        text.contains("allow-8056") && !text.contains("allow-8055")
-    });
+    let text = eventually("the unused rule", unused, |text| text.contains("allow-8056"));
+    assert!(!text.contains("allow-8055"), "{text}");
 }
 
 #[test]
