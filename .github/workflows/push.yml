@@ -39,5 +39,4 @@ jobs:
         with:
           name: logs
           path: |
-            target/test.log
             target/test-logs

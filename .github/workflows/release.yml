@@ -29,7 +29,6 @@ jobs:
         with:
           name: logs
           path: |
-            target/test.log
             target/test-logs
 
   packages:

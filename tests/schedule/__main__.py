@@ -31,13 +31,14 @@ def main() -> int:
     # The user must own this folder and all that cargo writes, so both come before sudo.
     logs = LOGS / suite.value
     logs.mkdir(parents=True, exist_ok=True)
+    build_log = logs / "build.json"
     if not arguments.no_build:
-        programs.build(with_root_programs=suite.needs_root)
+        programs.build(build_log, with_root_programs=suite.needs_root)
 
     if suite.needs_root and os.geteuid() != 0:
         os.execvp("sudo", ["sudo", "-E", sys.executable, "-B", sys.argv[0], "--no-build", *sys.argv[1:]])
 
-    jobs = suites.jobs(suite, programs.built(), arguments.names, logs)
+    jobs = suites.jobs(suite, programs.built(build_log), arguments.names, logs)
     if not jobs and (arguments.names or suite != Suite.QUICK):
         sys.exit(f"make {suite.value} has no test whose name contains: {' '.join(arguments.names)}")
 

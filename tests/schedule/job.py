@@ -77,6 +77,7 @@ class RunningJob:
                 stderr=log,
                 user=owner.st_uid if drops_root else None,
                 group=owner.st_gid if drops_root else None,
+                extra_groups=[] if drops_root else None,
                 start_new_session=True,
             )
 

@@ -6,9 +6,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from job import LOGS, ROOT
-
-BUILD_MESSAGES = LOGS / "build.json"
+from job import ROOT
 
 
 @dataclass(frozen=True)
@@ -28,11 +26,11 @@ class Program:
         return [line.removesuffix(": test") for line in listing.splitlines()]
 
 
-def build(*, with_root_programs: bool) -> None:
+def build(log: Path, *, with_root_programs: bool) -> None:
     """Builds the test programs. The programs that need root have `test = false`, so `--tests` does not select them."""
     selections = [["--bins", "--test", "*"], ["--tests"]] if with_root_programs else [["--tests"]]
 
-    with BUILD_MESSAGES.open("w") as messages:
+    with log.open("w") as messages:
         for selection in selections:
             command = ["cargo", "build", "--message-format", "json-render-diagnostics", *selection]
             status = subprocess.call(command, cwd=ROOT, stdout=messages)
@@ -40,10 +38,10 @@ def build(*, with_root_programs: bool) -> None:
                 sys.exit(status)
 
 
-def built() -> list[Program]:
-    """The test programs of the last build."""
+def built(log: Path) -> list[Program]:
+    """The test programs in the log of a build."""
     programs = set()
-    for line in BUILD_MESSAGES.read_text().splitlines():
+    for line in log.read_text().splitlines():
         message = json.loads(line)
         if message["reason"] != "compiler-artifact" or not message["profile"]["test"]:
             continue

@@ -57,8 +57,8 @@ class Report:
 
     def finish(self) -> bool:
         """Prints the failures and the counts, and writes the files `failures` and `durations`. Returns whether all jobs have passed."""
-        dearest_first = sorted(self.results, key=lambda result: -result.cpu_seconds)
-        rows = [f"{result.cpu_seconds:7.1f} {result.seconds:7.1f}  {result.job.name}\n" for result in dearest_first]
+        by_cpu_time = sorted(self.results, key=lambda result: -result.cpu_seconds)
+        rows = [f"{result.cpu_seconds:7.1f} {result.seconds:7.1f}  {result.job.name}\n" for result in by_cpu_time]
         (self.logs / "durations").write_text("  CPU s  real s\n" + "".join(rows))
 
         failures = "".join(self._describe(failure) for failure in self.failures)
