@@ -10,7 +10,7 @@ use std::time::Duration;
 use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::{EndpointState, EnforcementState};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::*;
@@ -25,11 +25,18 @@ use crate::saved_ruleset::{RulesetWriter, last_revision};
 
 /// The fake kernel, shared with the test, which changes it as other processes would.
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<FakeNft>>);
+struct Shared {
+    fake: Arc<Mutex<FakeNft>>,
+    /// Wakes the reader of events after each access, which may have caused one.
+    accessed: Arc<Notify>,
+}
 
 impl Shared {
     fn with<T>(&self, ask: impl FnOnce(&mut FakeNft) -> T) -> T {
-        ask(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        let result = ask(&mut self.fake.lock().unwrap_or_else(PoisonError::into_inner));
+
+        self.accessed.notify_waiters();
+        result
     }
 
     /// The futures of the fake are always ready.
@@ -86,7 +93,7 @@ impl Nft for Shared {
             if !events.is_empty() {
                 return events;
             }
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            self.accessed.notified().await;
         }
     }
 
