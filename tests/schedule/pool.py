@@ -19,7 +19,7 @@ TICK_SECONDS = 0.05
 
 # The run queue is averaged over so many ticks. They all follow the last start, so that they include the load of that job.
 SAMPLES = 8
-RUNNABLE_THREADS_MAX = 2 * CORES
+RUNNABLE_THREADS_MAX = 3 * CORES
 
 
 @dataclass(frozen=True)

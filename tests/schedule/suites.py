@@ -48,7 +48,7 @@ class Suite(Enum):
     @property
     def concurrency(self) -> Concurrency:
         # Each long test loads the machine by itself.
-        return Concurrency(CORES, CORES) if self == Suite.LONG else Concurrency(2 * CORES, 8 * CORES)
+        return Concurrency(CORES, CORES) if self == Suite.LONG else Concurrency(3 * CORES, 8 * CORES)
 
     def tests_in(self, program: Program) -> list[str]:
         if self == Suite.LONG and program.name in SIMULATIONS:
