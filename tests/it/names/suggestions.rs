@@ -66,7 +66,10 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
         out.contains("deb.example.org (") && out.contains("api.example.com (")
     });
     assert_has(&drops, &["appliance ctl allow 8080/tcp --out --from h1 --to deb.example.org"]);
-    let commands = internet.ctl("suggest --commands").success();
+
+    // The node records a flow at its first packet, and finds out only later that the flow was answered.
+    let suggest = || internet.ctl("suggest --commands").success();
+    let commands = eventually("the answers", suggest, |out| !out.contains("nothing was answered"));
     let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines, ["allow 8080/tcp --out --from h1 --to api.example.com,deb.example.org"], "{commands}");
 
