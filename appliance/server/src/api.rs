@@ -22,6 +22,7 @@ use http::StatusCode;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::catch_up::CatchUp;
 use crate::call::Call;
 use crate::load::Load;
 use crate::metrics::Metrics;
@@ -63,6 +64,7 @@ pub struct ApiOptions {
 pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,
+    pub(crate) catch_up: CatchUp,
     pub(crate) for_warnings: warnings::Kept,
     pub(crate) join_service: JoinService<Registry>,
     /// Locked while this node joins another cluster.
@@ -72,6 +74,7 @@ pub struct Api {
 impl Api {
     pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
         Arc::new(Api {
+            catch_up: CatchUp::default(),
             for_warnings: warnings::Kept::default(),
             join_service: JoinService::new(&options.cluster, registry.clone()),
             registry,

@@ -39,8 +39,9 @@ impl Api {
         let started = Instant::now();
         let _in_progress = self.options.load.request();
         let (head, body) = request.into_parts();
+        let now = OffsetDateTime::now_utc();
         let caller =
-            authenticate::authenticate(self.cluster(), caller, &head.headers, OffsetDateTime::now_utc());
+            authenticate::authenticate(self.cluster(), &self.catch_up, caller, &head.headers, now).await;
         let is_anonymous = caller.identity == Identity::Anonymous;
         if !is_anonymous {
             authenticated();

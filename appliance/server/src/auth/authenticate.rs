@@ -2,6 +2,7 @@
 //!
 //! A certificate or a local uid has precedence over a token. Tokens are checked against this node's copy of the
 //! records, so they work without a quorum. A revoked credential stays valid on a node until the node applies the revocation.
+//! Before a node refuses a credential, it catches up with the leader, because another member may just have issued it.
 //! [`host_certificates`] checks the certificates that belong to a member.
 
 use std::time::Instant;
@@ -20,21 +21,29 @@ use rustls_pki_types::CertificateDer;
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::catch_up::CatchUp;
 use super::host_certificates;
 
 /// The authentication scheme, in any case.
 const SCHEME: &str = "bearer ";
 
 /// The caller of a request. Without valid credentials it is anonymous.
-pub(crate) fn authenticate(
+pub(crate) async fn authenticate(
     cluster: &ClusterHandle,
+    catch_up: &CatchUp,
     caller: Caller,
     headers: &HeaderMap,
     now: OffsetDateTime,
 ) -> Caller {
     let caller = with_token(caller, headers);
-    let (identity, provenance) =
-        check(cluster, &caller, now).unwrap_or((Identity::Anonymous, Provenance::default()));
+
+    let mut checked = check(cluster, &caller, now);
+    if checked.is_none() && caller.proof != Proof::Connection {
+        catch_up.wait(&cluster.records).await;
+        checked = check(cluster, &caller, now);
+    }
+
+    let (identity, provenance) = checked.unwrap_or((Identity::Anonymous, Provenance::default()));
     let provenance = Provenance { person: caller.provenance.person.clone(), ..provenance };
     Caller { identity, provenance, ..caller }
 }
