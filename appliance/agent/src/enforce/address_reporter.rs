@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult};
+use appliance_cluster::records::record_store::{self, RecordStoreError};
 use appliance_cluster::records::reported_addresses::{self, AddressRecord};
 use appliance_cluster::records::{self, MemberRecord};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
@@ -125,10 +125,7 @@ async fn report(
     // This node may not have received the newest endpoints yet.
     cluster.records.catch_up().await?;
     let Some(change) = change(cluster, &mut wanted)? else { return Ok(()) };
-    match cluster.write_report(REASON, change).await? {
-        TxnResult::Committed(_) => Ok(()),
-        TxnResult::Conflict => Err(RecordStoreError::Removed),
-    }
+    cluster.write_report(REASON, change).await
 }
 
 /// The operation that brings the record of this host up to date. `None` if it is.

@@ -164,11 +164,20 @@ impl ClusterHandle {
         Err(last)
     }
 
-    /// Writes or deletes a record in which this host reports about itself. A removed member must not report: it has no member
-    /// record, so its write is a conflict.
-    pub async fn write_report(&self, reason: &str, change: Op) -> Result<TxnResult, RecordStoreError> {
+    /// Writes or deletes a record in which this host reports about itself.
+    ///
+    /// The write fails if the member was removed. On a restricted host, it also fails if the member record changes at the same
+    /// time, which is common after a join.
+    pub async fn write_report(&self, reason: &str, change: Op) -> Result<(), RecordStoreError> {
         let is_member = Compare::Exists { key: records::member_key(self.member) };
-        self.records.txn(author::node(&self.node_name, reason), vec![is_member], vec![change]).await
+        let author = author::node(&self.node_name, reason);
+
+        match self.records.txn(author, vec![is_member], vec![change]).await? {
+            TxnResult::Committed(_) => Ok(()),
+            TxnResult::Conflict => {
+                Err(RecordStoreError::Refused("the record of this member was changed or deleted".to_owned()))
+            }
+        }
     }
 
     /// The record of this member, if it has arrived.

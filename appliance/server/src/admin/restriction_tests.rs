@@ -3,6 +3,7 @@
 use appliance_cluster::pki::certificate::Certificate;
 use appliance_cluster::records::{self, CaRecord, MemberId};
 use appliance_cluster::testing::upgrade;
+use appliance_storage::Op;
 use serde_json::{Value, json};
 
 use super::join_tests::{Host, token};
@@ -227,4 +228,17 @@ async fn theft_revokes_the_token_of_a_large_fleet() {
         "{reply}"
     );
     assert_eq!(Host::new("thief", EDGE).join(&api, &token).await.code, 401);
+}
+
+/// A reporter that takes a conflict for a success does not repeat its report.
+#[tokio::test]
+async fn report_fails_if_its_condition_on_the_member_record_fails() {
+    let api = start().await;
+    let report = || Op::Delete { key: records::network_key("n1") };
+    let mut cluster = api.cluster.clone();
+    assert!(cluster.write_report("test", report()).await.is_ok());
+
+    cluster.member = OTHER.parse().expect("an id");
+
+    assert!(cluster.write_report("test", report()).await.is_err());
 }
