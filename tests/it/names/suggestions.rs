@@ -58,6 +58,9 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     internet.change("protect --yes --now --outgoing observe --ssh-port 22");
     assert_has(&internet.ctl("status").success(), &["Outgoing connections are only observed"]);
     assert!(!internet.h1.namespace.shell("nft list table inet appliance").contains("dns/hold"));
+
+    // The recorder assigns new connections to the earlier policy until it has noticed the change. A query makes it notice.
+    let _ = internet.ctl("flows").success();
     for _ in 0..3 {
         assert!(apt(&internet) && curl(&internet, "api.example.com"));
     }
@@ -66,10 +69,7 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
         out.contains("deb.example.org (") && out.contains("api.example.com (")
     });
     assert_has(&drops, &["appliance ctl allow 8080/tcp --out --from h1 --to deb.example.org"]);
-
-    // The node records a flow at its first packet, and finds out only later that the flow was answered.
-    let suggest = || internet.ctl("suggest --commands").success();
-    let commands = eventually("the answers", suggest, |out| !out.contains("nothing was answered"));
+    let commands = internet.ctl("suggest --commands").success();
     let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines, ["allow 8080/tcp --out --from h1 --to api.example.com,deb.example.org"], "{commands}");
 

@@ -230,7 +230,11 @@ impl Recorder {
     }
 
     fn read_counters(&mut self) {
-        let start = Instant::now();
+        let ((), reading) = Reading::measure(|| self.add_counters());
+        self.schedule.counters_read(reading);
+    }
+
+    fn add_counters(&mut self) {
         match self.kernel.counters.read() {
             Ok(counts) => {
                 let has_passed =
@@ -241,7 +245,6 @@ impl Recorder {
             }
             Err(error) => tracing::debug!("cannot read the counters: {error}"),
         }
-        self.schedule.counters_read(Reading { start, end: Instant::now() });
     }
 
     fn read_samples(&mut self) {
@@ -266,9 +269,11 @@ impl Recorder {
         if !self.decider.has_policy() {
             self.follow();
         }
-        let (start, count) = (Instant::now(), connection_count());
-        let listed = self.list_connections();
-        self.schedule.connections_read(Reading { start, end: Instant::now() }, count);
+
+        let count = connection_count();
+        let (listed, reading) = Reading::measure(|| self.list_connections());
+        self.schedule.connections_read(reading, count);
+
         match listed {
             Ok(mut listing) => {
                 self.records.network = self.decider.follow_network();

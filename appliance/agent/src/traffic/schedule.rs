@@ -1,6 +1,11 @@
-//! Decides when the recorder reads the kernel and saves the archive. A slow listing is repeated less often.
+//! Decides when the recorder reads the kernel and saves the archive. An expensive listing is repeated less often.
+//!
+//! The cost of a listing is its CPU time. By elapsed time, every listing on a busy host would count as expensive, and queries would
+//! miss the newest flows.
 
 use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// How often the counters and the connections are read. The kernel keeps a connection for at least this time after its end.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -8,11 +13,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// How often the connections are read while nothing shows that there are new ones.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// After a listing comes a pause that is this many times as long.
+/// After a listing comes a pause that is this many times its cost.
 const PAUSE_FACTOR: u32 = 25;
 
-/// A faster listing is repeated for each query, without a pause.
-const FAST_LISTING: Duration = Duration::from_millis(50);
+/// A cheaper listing is repeated for each query, without a pause.
+const CHEAP_LISTING: Duration = Duration::from_millis(50);
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(3_600);
 const SAVE_INTERVAL_WHILE_OBSERVING: Duration = Duration::from_secs(600);
@@ -25,16 +30,16 @@ pub(super) struct Schedule {
     saved: Instant,
 }
 
-/// When the kernel was last read.
+/// When the kernel was last read, and the CPU time for that.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
-    pub(super) start: Instant,
-    pub(super) end: Instant,
+    end: Instant,
+    cost: Duration,
 }
 
 impl Schedule {
     pub(super) fn new(now: Instant) -> Schedule {
-        let reading = Reading { start: now, end: now };
+        let reading = Reading { end: now, cost: Duration::ZERO };
         Schedule { counters: reading, connections: reading, connection_count: None, saved: now }
     }
 
@@ -62,7 +67,7 @@ impl Schedule {
     }
 
     pub(super) fn may_list_for_query(&self, now: Instant) -> bool {
-        now >= self.connections.pause_end() || self.connections.duration() < FAST_LISTING
+        now >= self.connections.pause_end() || self.connections.cost < CHEAP_LISTING
     }
 
     pub(super) fn connections_read(&mut self, reading: Reading, count: u64) {
@@ -81,13 +86,22 @@ impl Schedule {
 }
 
 impl Reading {
-    fn duration(self) -> Duration {
-        self.end - self.start
+    /// Runs `read`, which must do its work on this thread.
+    pub(super) fn measure<T>(read: impl FnOnce() -> T) -> (T, Reading) {
+        let start = cpu_time();
+        let result = read();
+
+        (result, Reading { end: Instant::now(), cost: cpu_time().saturating_sub(start) })
     }
 
     fn pause_end(self) -> Instant {
-        self.end + self.duration() * PAUSE_FACTOR
+        self.end + self.cost * PAUSE_FACTOR
     }
+}
+
+/// The CPU time of this thread. It includes the work of the kernel for a netlink request.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -98,7 +112,7 @@ mod tests {
     fn idle_host_lists_its_connections_once_a_minute() {
         let start = Instant::now();
         let mut schedule = Schedule::new(start);
-        schedule.connections_read(Reading { start, end: start }, 5);
+        schedule.connections_read(Reading { end: start, cost: Duration::ZERO }, 5);
         assert!(!schedule.are_connections_due(start + INTERVAL, false, 5));
         assert!(schedule.are_connections_due(start + INTERVAL, false, 6));
         assert!(schedule.are_connections_due(start + IDLE_INTERVAL, false, 5));
@@ -107,12 +121,23 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_queries_wait_for_the_pause_after_a_slow_listing() {
+    fn listing_that_has_only_waited_delays_no_query() {
+        let mut schedule = Schedule::new(Instant::now());
+        let ((), reading) = Reading::measure(|| std::thread::sleep(2 * CHEAP_LISTING));
+
+        schedule.connections_read(reading, 5);
+
+        assert!(schedule.may_list_for_query(reading.end));
+    }
+
+    #[test]
+    fn changes_and_queries_wait_for_the_pause_after_an_expensive_listing() {
         let start = Instant::now();
-        let end = start + Duration::from_millis(200);
+        let cost = Duration::from_millis(200);
+        let end = start + cost;
         let mut schedule = Schedule::new(start);
-        schedule.counters_read(Reading { start, end });
-        schedule.connections_read(Reading { start, end }, 5);
+        schedule.counters_read(Reading { end, cost });
+        schedule.connections_read(Reading { end, cost }, 5);
         let pause_end = end + Duration::from_secs(5);
         assert_eq!([true, false].map(|changed| schedule.counters_due(changed)), [pause_end, end + INTERVAL]);
         assert_eq!([end, pause_end].map(|now| schedule.may_list_for_query(now)), [false, true]);
