@@ -54,7 +54,7 @@ class Suite(Enum):
         if self == Suite.LONG and program.name in SIMULATIONS:
             simulation, _ = SIMULATIONS[program.name]
             return [test for test in program.tests(ignored=False) if simulation in test]
-        if self != Suite.TEST and self.needs_root != program.needs_root:
+        if program.needs_root and not self.needs_root:
             return []
 
         tests = program.tests(ignored=self in (Suite.LONG, Suite.OLDER_RELEASES))
