@@ -94,7 +94,7 @@ impl From<&Status> for Roles {
 }
 
 /// The quorum counts as lost after this time without contact: two missed status reports at the default tick.
-const QUORUM_TIMEOUT_TICKS: u32 = 20;
+pub(crate) const QUORUM_TIMEOUT_TICKS: u32 = 20;
 
 impl Status {
     /// Whether this member is the leader.

@@ -5,7 +5,7 @@
 //! store the waiting callers. [`checkpoints`] decides when the state is exported and the log is compacted, and
 //! [`snapshots`] handles the snapshots that are sent and received. [`status_report`] reports this member's status to the
 //! other members, and [`divergence`] compares their data. [`leader_check`] notices a leader that has lost entries.
-//! [`replicas`] serves the nodes outside of the raft group.
+//! [`replicas`] serves the nodes outside of the raft group, and [`relayed_contact`] tells such a node whether there is a quorum.
 
 mod checkpoints;
 mod divergence;
@@ -13,6 +13,7 @@ mod leader_check;
 pub(crate) mod proposals;
 pub(crate) mod reads;
 mod ready;
+mod relayed_contact;
 pub(crate) mod replicas;
 pub(crate) mod snapshots;
 mod status_report;
@@ -31,6 +32,7 @@ use crate::raft_core::divergence::Divergence;
 use crate::raft_core::leader_check::LeaderCheck;
 use crate::raft_core::proposals::Proposals;
 use crate::raft_core::reads::Reads;
+use crate::raft_core::relayed_contact::RelayedContact;
 use crate::raft_core::replicas::{ReplicaReads, UpdateWaiter};
 use crate::raft_core::snapshots::Snapshots;
 use crate::raft_node::RaftNode;
@@ -54,6 +56,7 @@ pub(crate) struct RaftCore<M> {
     checkpoints: Checkpoints,
     divergence: Divergence,
     leader_check: LeaderCheck,
+    relayed_contact: Option<RelayedContact>,
     /// Why this member's data is not valid. The driver then stops the member.
     pub(crate) diverged: Option<String>,
     /// Messages to send at the end of [`RaftCore::process_ready`], besides raft's own.
@@ -101,6 +104,7 @@ impl<M: StateMachine> RaftCore<M> {
             checkpoints: Checkpoints::new(config, entries, bytes),
             divergence: Divergence::default(),
             leader_check: LeaderCheck::Due,
+            relayed_contact: None,
             diverged: None,
             outbox: Vec::new(),
             send,
@@ -183,6 +187,9 @@ impl<M: StateMachine> RaftCore<M> {
         self.proposals.tick();
         self.checkpoints.tick();
         self.tick_status();
+        if self.node.is_in_group() {
+            self.relayed_contact = self.relayed_contact.and_then(RelayedContact::aged);
+        }
         if let Some(context) = self.reads.tick() {
             self.node.read_index(context);
         }
@@ -345,15 +352,16 @@ impl<M: StateMachine> RaftCore<M> {
     pub(crate) fn status(&self) -> Status {
         let mut status = self.node.status(self.machine.applied_index());
         let peers = &self.membership.peers;
-        status.quorum_contact = match status.leader {
-            // The source of this replica has contact with the leader.
-            Some(_) if status.is_replica => 0,
-            _ => peers.quorum_contact(status.node_id, &status.voters),
-        };
+
+        status.quorum_contact = peers.quorum_contact(status.node_id, &status.voters);
         if !status.outgoing_voters.is_empty() && !status.is_replica {
             let outgoing = peers.quorum_contact(status.node_id, &status.outgoing_voters);
             status.quorum_contact = status.quorum_contact.max(outgoing);
         }
+        if let Some(contact) = self.relayed_contact {
+            contact.add_to(&mut status);
+        }
+
         status.diverged = self.diverged.is_some();
         let peer_status = |(id, peer): (u64, &PeerActivity)| {
             let (matched, snapshotting) = (self.node.matched(id), self.snapshots.is_sending(id));

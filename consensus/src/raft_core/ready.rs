@@ -22,7 +22,7 @@ use crate::error::WalError;
 use crate::message::{Outgoing, Payload, ProposalId};
 use crate::panics::stop_member;
 use crate::raft_core::leader_check::LeaderCheck;
-use crate::raft_core::{RaftCore, snapshots};
+use crate::raft_core::{RaftCore, relayed_contact::RelayedContact, snapshots};
 use crate::raft_node::append_merge;
 use crate::state_machine::StateMachine;
 
@@ -172,6 +172,10 @@ impl<M: StateMachine> RaftCore<M> {
     /// If the leader has changed, commands that went to the old one may be lost, and open reads go to the new one.
     pub(super) fn update_leader(&mut self) {
         let leader = self.node.leader();
+        if !self.node.is_in_group() {
+            self.relayed_contact = leader.map(RelayedContact::new);
+        }
+
         if self.membership.set_leader(leader) {
             self.proposals.leader_changed(leader);
             self.leader_check = LeaderCheck::Due;

@@ -44,8 +44,8 @@ macro_rules! scripts {
 scripts! {
     demote diverged diverged_leader diverged_pair forward forward_leader_change forward_refused join joint leader_loss
     leader_loss_committed lone_replay lost_entries membership reads refusals remove remove_leader removed_returns replace
-    replace_new_leader replica replica_change single slow_follower snapshot snapshot_election snapshot_retried
-    snapshot_twice transfer
+    replace_new_leader replica replica_change replica_enters single slow_follower snapshot snapshot_election
+    snapshot_retried snapshot_twice transfer
 }
 
 fn folder() -> PathBuf {

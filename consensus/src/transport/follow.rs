@@ -84,7 +84,10 @@ async fn follow_any(shared: &Shared, leaderless: &mut Leaderless) {
         connected = connect_any(shared, &members) => connected,
         () = shared.stopping() => None,
     };
-    if let Some((peer, established)) = connected {
+
+    // This node may have entered the group meanwhile. Following would then drop what it has queued for the member.
+    let is_replica = shared.raft.roles.borrow().is_replica;
+    if is_replica && let Some((peer, established)) = connected {
         follow(shared, &peer, established, leaderless).await;
     }
 }

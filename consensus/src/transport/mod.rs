@@ -60,6 +60,7 @@ pub use handshake::ALPN;
 pub use incidents::Incident;
 pub use options::{Addresses, Entry, NodeQuestion, Options, PeerTls, RebuildCommand, Removed, Restrictions};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};
+pub use questions::Delivery;
 pub use restricted::RESTRICTED_COMMAND_BYTES_MAX;
 pub use supervisor::{TransportHandle, TransportStatus};
 pub use wire::hello::{PROTOCOL, PROTOCOL_OLDEST};

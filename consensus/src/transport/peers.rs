@@ -236,6 +236,12 @@ impl Peer {
         matches!(lock(&self.connections).outbound, OutboundState::Connected { .. })
     }
 
+    /// Whether both connections between two members of the raft group are open, and neither node still follows the other.
+    pub(crate) fn is_connected_as_member(&self) -> bool {
+        let PeerConnections { inbound, follows, .. } = self.connections();
+        self.is_connected() && inbound && !follows && !*self.followed.borrow()
+    }
+
     pub(crate) fn connections(&self) -> PeerConnections {
         let (queued, queued_bytes) = {
             let outbox = lock(&self.outbox);

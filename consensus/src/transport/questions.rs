@@ -2,6 +2,9 @@
 //!
 //! A member of the raft group asks the other members of the group, and each of them asks the replicas that follow it. The answers
 //! return on the same connections.
+//!
+//! A question or its answer can be lost while a replica enters the group, because that replaces its connections. So a member that
+//! connects after a question was sent is asked again, if the question is [`Delivery::Repeatable`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +14,13 @@ use std::{
 
 use tokio::{
     sync::{mpsc, watch},
-    time::timeout,
+    time::{interval, timeout},
 };
 
-use super::{options::NodeQuestion, peers::Peers};
+use super::{
+    options::NodeQuestion,
+    peers::{Peer, Peers},
+};
 use crate::{
     message::{Answer, Payload, Question},
     panics::lock,
@@ -31,8 +37,20 @@ pub(crate) struct Questions {
     pub(crate) open: Mutex<BTreeMap<u64, mpsc::Sender<Answer>>>,
 }
 
+/// Whether a node may receive a question twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// The question has an effect, so the answer to a repetition would be wrong.
+    Once,
+    /// The question only reads.
+    Repeatable,
+}
+
 /// Answers that wait for the caller of a question. More nodes than this cannot be connected.
 const ANSWERS_MAX: usize = 16_384;
+
+/// How often this member looks for new connections while it waits for answers.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A question for which this member collects answers, until this is dropped.
 struct OpenQuestion<'a> {
@@ -52,6 +70,7 @@ impl Questions {
     pub(crate) async fn ask_all(
         self: &Arc<Questions>,
         content: Vec<u8>,
+        delivery: Delivery,
         expected: &BTreeSet<u64>,
         time_limit: Duration,
     ) -> BTreeMap<u64, Vec<u8>> {
@@ -59,22 +78,61 @@ impl Questions {
         let (sender, mut received) = mpsc::channel(ANSWERS_MAX);
         lock(&self.open).insert(id, sender);
         let _open = OpenQuestion { id, questions: self };
+
         let question = Question { id, asked_by: self.member, content };
-        let members = self.roles.borrow().group.clone();
-        for peer in members.into_iter().filter_map(|member| self.peers.get_or_add(member)) {
+        let mut connected = self.connected_members();
+        for peer in self.other_members() {
             peer.push(Payload::Question(question.clone()));
         }
-        self.receive(question);
+        self.receive(question.clone());
+
         let mut answers = BTreeMap::new();
+        let mut missing = expected.clone();
+        let mut check = interval(CHECK_INTERVAL);
         let collecting = async {
-            while !expected.iter().all(|node| answers.contains_key(node)) {
-                let Some(Answer { node, content, .. }) = received.recv().await else { return };
-                answers.insert(node, content);
+            while !missing.is_empty() {
+                tokio::select! {
+                    biased;
+                    Some(Answer { node, content, .. }) = received.recv() => {
+                        missing.remove(&node);
+                        answers.entry(node).or_insert(content);
+                    }
+                    _ = check.tick(), if delivery == Delivery::Repeatable => {
+                        self.repeat_on_new_connections(&question, &missing, &mut connected);
+                    }
+                    else => return,
+                }
             }
         };
+
         // The caller finds out which answers are missing.
         let _ = timeout(time_limit, collecting).await;
         answers
+    }
+
+    /// Asks the `missing` members again that were not `connected` at the last check, but are now. Updates that set.
+    fn repeat_on_new_connections(
+        &self,
+        question: &Question,
+        missing: &BTreeSet<u64>,
+        connected: &mut BTreeSet<u64>,
+    ) {
+        let earlier = std::mem::replace(connected, self.connected_members());
+
+        for member in connected.difference(&earlier).filter(|member| missing.contains(member)) {
+            if let Some(peer) = self.peers.get_or_add(*member) {
+                peer.push(Payload::Question(question.clone()));
+            }
+        }
+    }
+
+    fn connected_members(&self) -> BTreeSet<u64> {
+        self.other_members().filter(|peer| peer.is_connected_as_member()).map(|peer| peer.member).collect()
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = Arc<Peer>> {
+        let members = self.roles.borrow().group.clone();
+        members.into_iter().filter_map(|member| self.peers.get_or_add(member))
     }
 
     /// Passes a question to this node, and to the replicas that follow it.
@@ -101,11 +159,10 @@ impl Questions {
             }
             return;
         }
-        let next = {
-            let roles = self.roles.borrow();
-            if roles.is_replica { roles.source } else { Some(answer.asked_by) }
-        };
-        if let Some(peer) = next.and_then(|next| self.peers.get_or_add(next)) {
+
+        // A new learner has no source, and can be asked before it knows that it is in the group.
+        let next = self.roles.borrow().source.unwrap_or(answer.asked_by);
+        if let Some(peer) = self.peers.get_or_add(next) {
             peer.push(Payload::Answer(answer));
         }
     }

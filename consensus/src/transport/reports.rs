@@ -101,6 +101,8 @@ impl Shared {
     pub(crate) fn receive_report(&self, from: u64, report: NumberedReport) {
         let NumberedReport { number, report } = report;
         let node = report.node;
+        let is_in_group = self.raft.roles.borrow().group.contains(&node);
+
         let is_outdated = {
             let mut senders = lock(&self.report_senders);
             let senders = senders.entry(node).or_default();
@@ -108,7 +110,13 @@ impl Shared {
                 Some(_) => senders.insert(from),
                 None => senders.remove(&from),
             };
-            // The connection to `from` has ended, but the node follows another member already.
+
+            // A replica that has entered the group leaves its source, and sends its reports itself.
+            if is_in_group {
+                senders.insert(node);
+            }
+
+            // The connection to `from` has ended, but the node already follows another member, or is in the group.
             report.report.is_none() && !senders.is_empty()
         };
         if !is_outdated && self.options.reports.try_send(report).is_err() {

@@ -25,6 +25,7 @@ use super::{
     outbound,
     peers::Peer,
     pending::PendingConnection,
+    questions::Delivery,
     reports,
     shared::{Shared, Way},
     snapshot,
@@ -73,6 +74,14 @@ impl TransportStatus {
         self.shared.as_ref().map(|shared| shared.incidents.recent()).unwrap_or_default()
     }
 
+    /// Waits until a peer reports that this member was removed from the cluster.
+    pub async fn removal_reported(&self) {
+        let Some(shared) = &self.shared else { return std::future::pending().await };
+
+        // The sender exists as long as `self`.
+        let _ = shared.removal_reported.subscribe().wait_for(|removed| *removed).await;
+    }
+
     /// Whether this node reaches the cluster by its [`super::Entry`], and not at the addresses of the members.
     pub fn uses_entry(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| *lock(&shared.way) == Some(Way::Entry))
@@ -117,11 +126,12 @@ impl TransportStatus {
     pub async fn ask_all(
         &self,
         question: Vec<u8>,
+        delivery: Delivery,
         expected: &BTreeSet<u64>,
         time_limit: Duration,
     ) -> BTreeMap<u64, Vec<u8>> {
         match &self.shared {
-            Some(shared) => shared.questions.ask_all(question, expected, time_limit).await,
+            Some(shared) => shared.questions.ask_all(question, delivery, expected, time_limit).await,
             None => BTreeMap::new(),
         }
     }
@@ -151,11 +161,6 @@ impl TransportHandle {
     pub fn ended(&self) -> impl Future<Output = ()> + use<> {
         let mut running = self.running.clone();
         async move { while running.changed().await.is_ok() {} }
-    }
-
-    /// Becomes true when a peer reports that this member was removed from the cluster.
-    pub fn removal_reported(&self) -> watch::Receiver<bool> {
-        self.shared.removal_reported.subscribe()
     }
 
     /// Returns a handle that reads the state of the connections.

@@ -15,6 +15,7 @@ mod join_and_leave;
 mod joining;
 mod keys;
 mod kills;
+mod lag;
 mod large;
 mod large_objects;
 mod links;

@@ -48,7 +48,10 @@ impl AskNodes {
         let mut members = cluster.records.members_local()?;
         members.retain(|member| self.nodes.contains(&member.name));
         let ids = members.iter().map(|member| member.id.0).collect();
-        let mut answers = cluster.transport.ask_all(self.question.encode(), &ids, self.time_limit).await;
+
+        let delivery = self.question.delivery();
+        let mut answers =
+            cluster.transport.ask_all(self.question.encode(), delivery, &ids, self.time_limit).await;
         Ok(members
             .into_iter()
             .filter_map(|member| Some((member.name, answers.remove(&member.id.0)?)))

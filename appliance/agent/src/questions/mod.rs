@@ -3,12 +3,13 @@
 pub mod ask_nodes;
 pub mod trace_session;
 
-use appliance_consensus::transport::NodeQuestion;
+use appliance_consensus::transport::{Delivery, NodeQuestion};
+use appliance_resources::packet::live_trace::Command;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::connections::local::LocalConnections;
-use crate::connections::messages::Search;
+use crate::connections::messages::{Purpose, Search};
 use crate::live_trace::local::{LocalTracer, TraceRequest};
 use crate::traffic::{self, Traffic};
 use crate::trials::in_force;
@@ -38,6 +39,20 @@ impl Question {
     pub fn encode(&self) -> Vec<u8> {
         // Only a map with other keys than strings could fail.
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    fn delivery(&self) -> Delivery {
+        let has_effect = match self {
+            Question::Connections(search) => matches!(search.purpose, Purpose::Sever),
+            Question::LiveTrace(request) => request.command != Command::Read,
+            Question::Ping
+            | Question::Trial(_)
+            | Question::Services(_)
+            | Question::Traffic(_)
+            | Question::Names(_) => false,
+        };
+
+        if has_effect { Delivery::Once } else { Delivery::Repeatable }
     }
 }
 

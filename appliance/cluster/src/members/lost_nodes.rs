@@ -37,9 +37,11 @@ fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
         Some(peer) if peer.last_contact_ticks != u32::MAX => {
             cluster.tick.saturating_mul(peer.last_contact_ticks)
         }
+        // A replica that has just entered the group has had no time to connect.
+        Some(peer) => cluster.tick.saturating_mul(peer.silent_ticks),
         None if *id == cluster.member.0 => Duration::ZERO,
-        // The leader has never had contact with this member, or the member has left the group. The real time is unknown.
-        _ => limit + CHECK_INTERVAL,
+        // The member has left the group, so the real time is unknown.
+        None => limit + CHECK_INTERVAL,
     };
     let members = peers.keys().map(|id| (*id, silence(id)));
     let replicas = cluster.transport.report_senders().into_iter().filter(|(id, _)| !peers.contains_key(id));

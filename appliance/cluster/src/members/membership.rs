@@ -194,7 +194,13 @@ pub async fn remove(
     if member.id == cluster.member {
         cluster.records.audit(author, &format!("asked to remove {member}")).await;
     }
-    let removed = proposal::change_members(cluster.records.raft(), MemberChange::Remove(member.id.0)).await;
+
+    let change = MemberChange::Remove(member.id.0);
+    let removed = tokio::select! {
+        removed = proposal::change_members(cluster.records.raft(), change) => removed,
+        // The others may reject a removed member before it has received the change.
+        () = cluster.transport.removal_reported(), if member.id == cluster.member => Ok(()),
+    };
     if matches!(removed, Err(ChangeError::Refused { .. })) {
         edit(cluster, author, member.id, |record| record.leaving = false).await?;
     }

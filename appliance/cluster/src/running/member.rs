@@ -289,9 +289,11 @@ impl Member {
     /// Waits until the cluster removes this member: a peer or a record may report it first.
     pub async fn removed(&self) {
         let Some(transport) = &self.transport else { return std::future::pending().await };
+        let transport = transport.status();
         let id = self.local.id.0;
+
         tokio::select! {
-            () = wait_for(transport.removal_reported(), |removed| *removed) => {}
+            () = transport.removal_reported() => {}
             () = wait_for(self.directory.published.removed.subscribe(), |removed: &RemovedMembers| removed.contains(&id)) => {}
         }
     }

@@ -1,5 +1,7 @@
 //! Three members with raft and the real transport.
 
+use std::collections::BTreeSet;
+
 use futures_util::FutureExt;
 
 use super::*;
@@ -10,7 +12,7 @@ use crate::{
     message::{MemberChange, NodeReport, Origin},
     start,
     tests::{ELECTION_TICKS, folder_in_memory, map::Map},
-    transport::NodeQuestion,
+    transport::{Delivery, NodeQuestion},
 };
 
 /// A member with its raft.
@@ -184,7 +186,7 @@ async fn leader_receives_reports_and_answers_of_all_nodes_and_the_end_of_a_conne
     wait_for_reports(&mut leader, &[(2, Some(vec![2])), (3, Some(vec![3]))]).await;
     let ask = async |nodes: &[u64], time_limit| {
         let nodes = nodes.iter().copied().collect();
-        leader.transport.status().ask_all(vec![9], &nodes, time_limit).await
+        leader.transport.status().ask_all(vec![9], Delivery::Once, &nodes, time_limit).await
     };
     let answers = BTreeMap::from([(1, vec![9, 1]), (2, vec![9, 2]), (3, vec![9, 3])]);
 
@@ -196,6 +198,33 @@ async fn leader_receives_reports_and_answers_of_all_nodes_and_the_end_of_a_conne
 
     replica.transport.stop().await;
     wait_for_reports(&mut leader, &[(3, None)]).await;
+}
+
+#[tokio::test]
+async fn lost_question_is_repeated_when_the_member_has_connected() {
+    let authority = Authority::new();
+    let leader = node(&authority, 1, Origin::NewCluster).await;
+    let member = node(&authority, 2, Origin::Join).await;
+    change(&leader.raft, MemberChange::AddLearner(2)).await;
+
+    let transport = leader.transport.status();
+    let expected = BTreeSet::from([2]);
+    let mut answers = Box::pin(transport.ask_all(vec![9], Delivery::Repeatable, &expected, TIMEOUT));
+    assert_eq!(answers.as_mut().now_or_never(), None);
+
+    // The leader has no address of the member, so it drops the question.
+    let dropped = async {
+        while transport.connections().get(&2).is_some_and(|connections| connections.queued > 0) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TIMEOUT, dropped).await.expect("an empty queue");
+
+    leader.addresses.send_replace(Addresses::from([(2, vec![member.address.to_string()])]));
+    member.addresses.send_replace(Addresses::from([(1, vec![leader.address.to_string()])]));
+    wait_until_equal(&leader.raft, &member.raft).await;
+
+    assert_eq!(answers.await.get(&2), Some(&vec![9, 2]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

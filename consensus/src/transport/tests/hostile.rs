@@ -10,6 +10,8 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+use futures_util::FutureExt;
+
 use super::*;
 use crate::transport::{
     connection::Connection,
@@ -249,10 +251,10 @@ async fn urgent_payload_is_sent_before_waiting_appends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn removal_is_reported_on_an_open_connection() {
     let (one, listener, tls) = member_and_test_peer().await;
-    let mut reported = one.transport.removal_reported();
+    let transport = one.transport.status();
     let mut connection = accept(&listener, &tls, 2).await;
-    assert!(!*reported.borrow());
+    assert_eq!(transport.removal_reported().now_or_never(), None);
     Rejection::Removed.write(connection.writer.out());
     connection.writer.flush().await.unwrap();
-    timeout(TIMEOUT, reported.wait_for(|reported| *reported)).await.expect("no report in time").unwrap();
+    timeout(TIMEOUT, transport.removal_reported()).await.expect("no report in time");
 }

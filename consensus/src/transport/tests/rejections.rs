@@ -1,5 +1,7 @@
 //! Members reject wrong peers, and both sides log the reason.
 
+use futures_util::FutureExt;
+
 use super::{
     hostile::{accept, connect_with, hello},
     *,
@@ -102,17 +104,17 @@ async fn removed_member_is_rejected_at_once_and_later() {
     let authority = Authority::new();
     let (mut one, mut two) = pair(&authority).await;
     two.send_until_received(&mut one, 1).await;
-    let mut reported = two.transport.removal_reported();
-    assert!(!*reported.borrow());
+    let transport = two.transport.status();
+    assert_eq!(transport.removal_reported().now_or_never(), None);
 
     one.removed.send_replace(Removed::from([2]));
-    timeout(TIMEOUT, reported.wait_for(|reported| *reported)).await.expect("no report in time").unwrap();
+    timeout(TIMEOUT, transport.removal_reported()).await.expect("no report in time");
     wait_for_rejection(&two, 1, "the connecting member was removed").await;
     assert!(
         eventually(|| !one.transport.status().connections().contains_key(&2)).await,
         "it is no longer a peer"
     );
-    assert!(!*one.transport.removal_reported().borrow());
+    assert_eq!(one.transport.status().removal_reported().now_or_never(), None);
 
     let tls = authority.tls(CLUSTER, 2);
     for purpose in [Purpose::Raft, Purpose::Snapshot] {
