@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 
+use appliance_resources::manifest;
 use appliance_storage::{Store, StoreOptions};
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
@@ -279,6 +280,25 @@ impl Node {
         self.wait_enforced();
     }
 
+    /// Creates the objects of manifests in one transaction, and waits until this node enforces them. For hundreds of policies, this is
+    /// much faster than [`Node::apply`], which also searches for their side effects.
+    ///
+    /// # Panics
+    /// If they are refused or not enforced.
+    pub fn create_many(&self, manifests: &str) {
+        let documents = manifest::read(manifests, "-").expect("valid manifests");
+        let operations =
+            documents.iter().map(|document| json!({"operation": "create", "object": document.resource}));
+        let transaction = json!({"operations": Vec::from_iter(operations)});
+
+        let response = self
+            .api()
+            .ask("POST", "/apis/appliance/v1/transactions", Some(&transaction))
+            .expect("a response");
+        assert!(response.status < 300, "{}", response.body);
+        self.wait_enforced();
+    }
+
     /// Deletes an object, and waits until this node enforces the change.
     ///
     /// # Panics
@@ -300,6 +320,15 @@ impl Node {
             || (metric("appliance_enforcing"), metric("appliance_enforced_revision")),
             |(enforcing, revision)| *enforcing > 0.0 && *revision >= now,
         );
+    }
+
+    /// Waits until this node knows the addresses of a host. A host reports them a moment after it has got its first endpoint.
+    ///
+    /// # Panics
+    /// If the host reports none.
+    pub fn wait_for_addresses_of(&self, host: &str) {
+        let reported = || self.api().ask("GET", "/cluster/addresses", None).expect("a response").body;
+        eventually(&format!("the addresses of {host}"), reported, |all| all.get(host).is_some());
     }
 
     /// The current revision of policy resources. To learn it, this writes a small object.

@@ -8,6 +8,7 @@ use super::{
     process::{Input, Process},
     simulation::{Session, Simulation, describe},
 };
+use crate::log::has_member;
 use crate::message::{GroupStatus, Payload};
 
 /// Percent of ticks at which a replica without a source connects to one.
@@ -43,9 +44,10 @@ impl Simulation<'_> {
     fn reject_former_member(&mut self, id: u64) {
         let Some(leader) = self.leader() else { return };
         let Some(process) = &self.members[&leader].process else { return };
-        let status = process.status();
-        if status.knows_members
-            && !status.is_in_group(id)
+
+        // The status comes second, because it reads the log.
+        if !has_member(process.core.node.log().conf_state(), id)
+            && process.status().knows_members
             && self.rng.percent(CONNECT_PERCENT)
             && let Some(delay) = self.network.arrivals(leader, id).first().copied()
         {

@@ -16,10 +16,7 @@ use super::{
     state_machine::History,
     statistics::Statistics,
 };
-use crate::{
-    message::{GroupStatus, Outgoing, Payload},
-    status::Status,
-};
+use crate::message::{GroupStatus, Outgoing, Payload};
 
 /// Milliseconds of a tick on a correct clock.
 pub(crate) const TICK: u64 = 100;
@@ -179,9 +176,10 @@ impl<'a> Simulation<'a> {
 
     /// The member that leads the newest term.
     pub(crate) fn leader(&self) -> Option<u64> {
-        let processes = self.members.values().filter_map(|member| member.process.as_ref());
-        let leaders = processes.map(|process| process.status()).filter(Status::is_leader);
-        leaders.max_by_key(|status| status.term).map(|status| status.node_id)
+        let nodes =
+            self.members.iter().filter_map(|(id, member)| Some((*id, &member.process.as_ref()?.core.node)));
+        let leaders = nodes.filter(|(_, node)| node.is_leader());
+        leaders.max_by_key(|(_, node)| node.term()).map(|(id, _)| id)
     }
 
     /// An input arrives at a member after `delay`.

@@ -310,14 +310,9 @@ impl<'a> Judge<'a> {
         for host in items(&self.status["hosts"]).filter(|host| items(&host["endpoints"]).next().is_some()) {
             let name = host["name"].as_str().expect("a name");
             // A host behind NAT has no address that others could see.
-            if self.site.layout(name).nat_address.is_some() {
-                continue;
+            if self.site.layout(name).nat_address.is_none() {
+                first.wait_for_addresses_of(name);
             }
-            eventually(
-                "the addresses of a host",
-                || get("/cluster/addresses"),
-                |all| all.get(name).is_some(),
-            );
         }
 
         // The API does not tell the revision of a report, so a later change serves as a marker.

@@ -59,6 +59,7 @@ fn objects(node: &Node) -> String {
 pub(crate) fn protected() -> Testbed {
     let testbed = Testbed::new();
     change(&testbed.node, "protect --yes --ssh-port 22");
+    testbed.node.wait_for_addresses_of("h1");
     testbed
 }
 

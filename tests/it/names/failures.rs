@@ -139,6 +139,8 @@ fn restricted_host_learns_after_a_boot_without_its_cluster() {
         let run = || first.ctl_on_host(&line.split(' ').collect::<Vec<_>>());
         eventually(line, run, |output| output.code == 0);
     }
+    first.wait_for_addresses_of("h1");
+
     let learned = internet.address(NAME);
     assert!(internet.may_send(learned));
     assert_eq!(first.ctl_on_host(&["trace", "--from", "h1", "--to", &format!("{learned}:443")]).code, 0);

@@ -30,7 +30,7 @@ fn policy(number: u32, rules: &str) -> String {
 fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
     let bed = protected();
 
-    bed.node.apply(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    bed.node.create_many(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
     let mut rules: Vec<String> = (ITEMS..2 * ITEMS).map(other).collect();
     rules[70] =
         "{action: Deny, protocol: TCP, source: {nets: [172.17.0.3/32]}, destination: {ports: [8055]}}"
@@ -63,7 +63,7 @@ fn drops_name_a_rule_without_a_chain_of_its_own_also_after_its_part_was_written_
 
     let to_8055 =
         |action: &str| format!("{{action: {action}, protocol: TCP, destination: {{ports: [8055]}}}}");
-    bed.node.apply(&(0..2 * ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    bed.node.create_many(&(0..2 * ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
     bed.node.apply(&policy(300, &to_8055("Deny")));
     let table = bed.h1.namespace.shell("nft list table inet appliance");
     assert!(table.contains("ingress 0 gnp/p300") && !table.contains("chain gnp/p300/"));
@@ -82,7 +82,7 @@ fn staged_policy_in_a_long_list_counts_only_the_packets_that_reach_it() {
         format!("{{action: {action}, protocol: TCP, destination: {{ports: [{port}]}}}}")
     };
     let staged = |number, port| policy(number, &to("Deny", port)).replace("Global", "StagedGlobal");
-    bed.node.apply(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    bed.node.create_many(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
     bed.node.apply(
         &[
             policy(100, &to("Allow", 8055)),
@@ -112,7 +112,7 @@ fn flows_name_the_rule_of_an_endpoint_whose_policies_the_report_does_not_list() 
     let own = "{action: Allow, protocol: TCP, destination: {ports: [8055]}}";
     let own = policy(ITEMS, own).replace("order:", "selector: has(appliance/protected), order:");
     let objects = (0..63).map(endpoint).chain((0..ITEMS).map(|number| policy(number, &other(number))));
-    bed.node.apply(&objects.chain([own]).collect::<String>());
+    bed.node.create_many(&objects.chain([own]).collect::<String>());
     let endpoints = bed.node.current_report()["status"]["endpoints"].clone();
     assert!(endpoints[63]["unlistedPolicies"].as_u64() > Some(ITEMS.into()), "{:#}", endpoints[63]);
     TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔");

@@ -73,7 +73,7 @@ fn staged_policy_after_many_tiers_closes_nothing_and_counts_the_packets_that_rea
         })
         .collect();
     objects += &object("StagedGlobalNetworkPolicy", "name: last", "ingress: [{action: Deny, protocol: TCP}]");
-    testbed.node.apply(&objects);
+    testbed.node.create_many(&objects);
     TestHosts::of(&testbed).check("many tiers", "x → h1:8056 ✔, x → h1:443 ✘, x → h1:8055 ✔");
 
     let packets = || testbed.node.report()["status"]["staged"][0]["packets"].as_u64().unwrap_or(0);
@@ -97,7 +97,7 @@ fn staged_policy_in_a_long_last_tier_counts_only_undecided_packets_in_each_stage
         let mut objects: String = (0..20).map(tier).chain(long(5)).chain(long(19)).collect();
         objects += &(policy("", 5, "Pass", 8055) + &policy("", 5, "Deny", 8056));
         objects.extend([8055, 8056].map(|port| policy("Staged", 19, "Deny", port)));
-        testbed.node.apply(&objects);
+        testbed.node.create_many(&objects);
         TestHosts::of(&testbed).check(class, "x → h1:8056 ✘, x → h1:8055 ✔, x → h1:443 ✔");
 
         let packets = || {

@@ -152,7 +152,7 @@ impl Check {
 
     /// Checks one line of text. Without a `typed` command, only the flags within a command count.
     fn text(&mut self, place: &str, typed: Option<&Command>, text: &str) {
-        if OF_OTHER_COMMANDS.iter().any(|known| text.contains(known)) {
+        if !text.contains("--") || OF_OTHER_COMMANDS.iter().any(|known| text.contains(known)) {
             return;
         }
 
