@@ -47,7 +47,8 @@ impl Cluster {
     fn start(&self, id: u64, origin: Origin) -> Raft {
         let dir = self.folder.path().join(id.to_string());
         fs::create_dir_all(&dir).unwrap();
-        let map = Map::open(&dir).with_slow_disk(self.slow_disk.clone().filter(|_| id == 1));
+        let slow_disk = if id == 1 { self.slow_disk.clone() } else { None };
+        let map = Map::open(&dir).with_slow_disk(slow_disk);
         let config = Config { node_id: id, data_dir: dir, ..self.settings.clone() };
         let raft = start(config, map, origin, self.sender(id)).unwrap();
         lock(&self.network).members.insert(id, raft.clone());

@@ -74,7 +74,7 @@ impl ActivePolicies {
 
     /// The policy with this key, unless it is derived.
     pub(crate) fn stored(&self, key: &ResourceKey) -> Option<&Policy> {
-        self.policies.get(key).map(Arc::as_ref).filter(|_| !self.derived.contains(key))
+        if self.derived.contains(key) { None } else { self.policies.get(key).map(Arc::as_ref) }
     }
 
     fn add(&mut self, mut policy: Policy) {

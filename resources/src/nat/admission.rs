@@ -66,7 +66,11 @@ pub fn nat_name(policy: &str) -> Option<&str> {
 
 /// The key of the NatPolicy from which this policy is derived. `None` for any other object.
 pub fn source(policy: &AnyResource) -> Option<ResourceKey> {
-    let name = nat_name(&policy.meta().name).filter(|_| policy.meta().is_derived)?;
+    if !policy.meta().is_derived {
+        return None;
+    }
+
+    let name = nat_name(&policy.meta().name)?;
 
     Some(ResourceKey::global(Kind::NatPolicy, name))
 }

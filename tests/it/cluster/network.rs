@@ -112,7 +112,8 @@ fn links_lose_duplicate_delay_and_reorder_packets_as_configured() {
     let received = meter.transmit(&a, &b, 300).len();
     assert!((330..450).contains(&received), "{received} of 300 arrived with 30 % duplicates");
     network.set(2, 3, Link { delay, ..Link::default() });
-    let (sent, delayed) = (Instant::now(), meter.arrivals(&a, &b, 20));
+    let sent = Instant::now();
+    let delayed = meter.arrivals(&a, &b, 20);
     assert_eq!(delayed.len(), 20);
     assert!(delayed[0].1 >= sent + delay, "the first arrived after {:?}", delayed[0].1 - sent);
     network.set(2, 3, Link { jitter: Duration::from_millis(20), ..Link::default() });

@@ -40,7 +40,8 @@ pub(super) struct Installation {
 impl Installation {
     pub(super) fn start(ctl: &Path, node_binary: &Path) -> Installation {
         let lan = Lan::new();
-        let (host, client) = (lan.host(2), lan.host(9));
+        let host = lan.host(2);
+        let client = lan.host(9);
         let listeners = Listeners::new(&host.namespace, &[PORT]);
         let mut node = Node::prepare(&host, "h1", &["--advertise-address", &host.ipv4.to_string()]);
         node.set_binary(node_binary);

@@ -140,7 +140,8 @@ pub fn blocks(page: &str) -> Vec<Block> {
         let indent = line.len() - line.trim_start().len();
         let text = lines.by_ref().map(|(_, line)| line.get(indent..).unwrap_or_default());
         let text = text.take_while(|line| !line.starts_with("```")).map(str::to_owned).collect();
-        let (language, comment) = (language.to_owned(), std::mem::take(&mut comment).to_owned());
+        let language = language.to_owned();
+        let comment = std::mem::take(&mut comment).to_owned();
         blocks.push(Block { line: index + 1, language, text, comment });
     }
     blocks
@@ -150,7 +151,9 @@ pub fn blocks(page: &str) -> Vec<Block> {
 fn prompt(line: &str) -> Option<(&str, &str)> {
     let (host, rest) = line.split_at(line.find(['#', '$'])?);
     let is_name = host.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    rest.get(1..)?.strip_prefix(' ').filter(|_| is_name).map(|command| (host, command))
+    let command = rest.get(1..)?.strip_prefix(' ')?;
+
+    is_name.then_some((host, command))
 }
 
 #[cfg(test)]

@@ -344,7 +344,7 @@ mod tests {
             let objects = nat.iter().chain(&namesake).enumerate();
             let changed = objects.filter(|(index, _)| before[*index] != after[*index]);
             changed
-                .map(|(index, (key, object))| (key.clone(), object.clone().filter(|_| after[index])))
+                .map(|(index, (key, object))| (key.clone(), if after[index] { object.clone() } else { None }))
                 .collect()
         };
 

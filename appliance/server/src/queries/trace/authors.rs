@@ -49,9 +49,11 @@ impl<'a> Authors<'a> {
             return self.of(&Origin { key, rule: None });
         }
 
-        let Some(record) = self.policy.records.get(&origin.key).filter(|_| (self.may_continue)()) else {
+        let Some(record) = self.policy.records.get(&origin.key) else { return Ok(None) };
+        if !(self.may_continue)() {
             return Ok(None);
-        };
+        }
+
         match origin.rule {
             Some((list, index)) => self.of_rule(record, list, index).map(Some),
             None => self.change(record.mod_revision).map(Some),
