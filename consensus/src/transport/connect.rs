@@ -8,6 +8,7 @@ use rustls_pki_types::ServerName;
 use socket2::SockRef;
 use tokio::{
     net::{TcpStream, lookup_host},
+    sync::watch,
     time::timeout,
 };
 use tokio_rustls::{TlsConnector, TlsStream};
@@ -56,6 +57,25 @@ pub(crate) struct Established {
     pub(crate) address: String,
     /// The process that answered.
     pub(crate) incarnation: u64,
+    pub(crate) settings: HelloSettings,
+}
+
+/// Reports each change of the settings in a hello. The watch must begin before the hello is sent. Otherwise a change during the
+/// handshake would reach the peer only with the next connection, which can be hours later.
+pub(crate) struct HelloSettings {
+    pub(crate) advertise: watch::Receiver<Vec<String>>,
+    pub(crate) oldest_protocol: watch::Receiver<u32>,
+}
+
+impl HelloSettings {
+    fn watch(shared: &Shared) -> HelloSettings {
+        let mut advertise = shared.options.advertise.clone();
+        let mut oldest_protocol = shared.options.oldest_protocol.clone();
+
+        advertise.mark_unchanged();
+        oldest_protocol.mark_unchanged();
+        HelloSettings { advertise, oldest_protocol }
+    }
 }
 
 /// Why there is no connection to a peer.
@@ -78,12 +98,13 @@ pub(crate) async fn connect(
 ) -> Result<Established, ConnectError> {
     let (mut unreachable, mut rejected) = (None, None);
     for address in shared.addresses_of(peer.member) {
+        let settings = HelloSettings::watch(shared);
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(shared, peer, &address, purpose)).await;
         let error = match handshake.unwrap_or(Err(HandshakeError::Timeout)) {
             Ok((connection, incarnation)) => {
                 shared.log_dedup.clear(&log_subject(peer));
                 *lock(&shared.way) = Some(Way::PeerPort);
-                return Ok(Established { connection, address, incarnation });
+                return Ok(Established { connection, address, incarnation, settings });
             }
             Err(error) => error,
         };
@@ -154,10 +175,11 @@ async fn entry_handshake(
         return Err(HandshakeError::NotPeer);
     }
     let peer = shared.peers.get_or_add(member).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
+    let settings = HelloSettings::watch(shared);
     let (hello, address) =
         (Hello { sockets: Some(sockets), ..shared.hello(member, purpose) }, entry.to_string());
     match exchange_hellos(shared, &peer, &mut connection, hello, &address).await {
-        Ok(incarnation) => Ok((peer, Established { connection, address, incarnation })),
+        Ok(incarnation) => Ok((peer, Established { connection, address, incarnation, settings })),
         Err(error) => {
             note_failure(shared, &peer, &error).await;
             Err(error)

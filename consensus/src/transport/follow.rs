@@ -145,7 +145,7 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
 
 /// Follows a member until the connection ends.
 async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless: &mut Leaderless) {
-    let Established { mut connection, address, incarnation } = connected;
+    let Established { mut connection, address, incarnation, mut settings } = connected;
     shared.incidents.remove(&Incident::Superseded);
     connection.use_for_replica(shared.options.replica_keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
@@ -157,6 +157,7 @@ async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless
     let reason = tokio::select! {
         reason = follow_until_end(shared, peer, &mut connection, leaderless) => reason,
         () = peer.replaced(incarnation) => "it has restarted".to_owned(),
+        Ok(()) = settings.advertise.changed() => "the address of this node has changed".to_owned(),
     };
     shared.raft.until_queued(|raft| raft.set_source(None)).await;
     peer.set_state(OutboundState::Connecting { failure: None });
@@ -174,8 +175,6 @@ async fn follow_until_end(
     leaderless: &mut Leaderless,
 ) -> String {
     let mut roles = shared.raft.roles.clone();
-    let mut advertise = shared.options.advertise.clone();
-    advertise.mark_unchanged();
     let uses_entry = *lock(&shared.way) == Some(Way::Entry);
     let Connection { reader, writer } = connection;
     tokio::select! {
@@ -191,7 +190,6 @@ async fn follow_until_end(
         () = reachable_peer_port(shared, peer), if uses_entry => "its peer port is reachable".to_owned(),
         () = nearer_member(shared, peer.member), if !uses_entry => "a member in the same site is reachable".to_owned(),
         () = copy_elsewhere(shared, peer.member) => "a copy of this replica may follow another member".to_owned(),
-        Ok(()) = advertise.changed() => "the address of this node has changed".to_owned(),
         _ = roles.wait_for(|roles| !roles.is_replica) => "this node is in the raft group now".to_owned(),
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::{
     backoff::{Backoff, random_fraction},
-    connect::{ConnectError, Established, connect, log_failure},
+    connect::{ConnectError, Established, HelloSettings, connect, log_failure},
     connection::{Connection, ConnectionError, FrameReader, FrameWriter},
     connection_status::OutboundState,
     peers::Peer,
@@ -157,12 +157,12 @@ async fn send_or_fail(shared: &Shared, peer: &Peer, connected: Result<Establishe
 }
 
 async fn send(shared: &Shared, peer: &Peer, established: Established) -> Attempt {
-    let Established { mut connection, address, incarnation } = established;
+    let Established { mut connection, address, incarnation, settings } = established;
     tracing::info!("connected to member {:016x} at {address}", peer.member);
     peer.set_state(OutboundState::Connected { address: address.clone() });
 
     let start = Instant::now();
-    let ended = send_until_end(shared, peer, &mut connection, incarnation).await;
+    let ended = send_until_end(shared, peer, &mut connection, incarnation, settings).await;
     peer.set_state(OutboundState::Connecting { failure: None });
     // The last messages may be lost.
     shared.raft.unreachable(peer.member);
@@ -186,19 +186,16 @@ async fn send_until_end(
     peer: &Peer,
     connection: &mut Connection,
     incarnation: u64,
+    mut settings: HelloSettings,
 ) -> Ended {
-    let mut oldest_protocol = shared.options.oldest_protocol.clone();
-    oldest_protocol.mark_unchanged();
-    let mut advertise = shared.options.advertise.clone();
-    advertise.mark_unchanged();
     tokio::select! {
         ended = receive_rejection(&mut connection.reader) => ended,
         ended = write_queued(shared, peer, &mut connection.writer) => ended,
         () = peer.replaced(incarnation) => Ended::Restarted,
         // The next handshake finds out whether the peer is too old.
-        Ok(()) = oldest_protocol.changed() => Ended::Outdated,
+        Ok(()) = settings.oldest_protocol.changed() => Ended::Outdated,
         // The next hello has the new addresses of this member.
-        Ok(()) = advertise.changed() => Ended::Outdated,
+        Ok(()) = settings.advertise.changed() => Ended::Outdated,
     }
 }
 

@@ -138,6 +138,28 @@ async fn member_is_found_at_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn address_that_changes_during_the_handshake_is_announced() {
+    let authority = Authority::new();
+    let listener = bind().await;
+    let tls = authority.tls(CLUSTER, 2);
+    let spec = Spec::new(&authority, 1);
+    let advertise = spec.advertise.clone();
+    let one = spec.start().await;
+    one.set_addresses(&[(2, listener.local_addr().unwrap())]);
+
+    let (mut connection, first) = hostile::receive_hello(&listener, &tls).await;
+    advertise.send_replace(vec![one.address.to_string()]);
+    hostile::hello(2, 1, first.purpose).write(1, connection.writer.out());
+    connection.writer.flush().await.unwrap();
+
+    // Without keepalives, the member would soon connect again for that reason.
+    tokio::spawn(async move { connection.writer.send_keepalives().await });
+    let (_, second) =
+        timeout(TIMEOUT, hostile::receive_hello(&listener, &tls)).await.expect("a new connection");
+    assert_eq!(second.advertise, [one.address.to_string()]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn running_member_announces_its_new_address() {
     let authority = Authority::new();
     let one = Spec::new(&authority, 1).start().await;

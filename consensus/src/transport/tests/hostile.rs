@@ -2,6 +2,7 @@
 
 use std::{io, time::Duration};
 
+use futures_util::FutureExt;
 use rustls_pki_types::ServerName;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -9,8 +10,6 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-
-use futures_util::FutureExt;
 
 use super::*;
 use crate::transport::{
@@ -65,13 +64,19 @@ pub(super) async fn greet(connection: &mut Connection, hello: &Hello) -> frame::
 
 /// Accepts one connection and answers its hello.
 pub(super) async fn accept(listener: &TcpListener, tls: &PeerTls, member: u64) -> Connection {
+    let (mut connection, received) = receive_hello(listener, tls).await;
+    hello(member, received.from, received.purpose).write(1, connection.writer.out());
+    connection.writer.flush().await.unwrap();
+    connection
+}
+
+/// Accepts one connection and reads its hello.
+pub(super) async fn receive_hello(listener: &TcpListener, tls: &PeerTls) -> (Connection, Hello) {
     let (stream, _) = listener.accept().await.unwrap();
     let stream = TlsAcceptor::from(tls.server.clone()).accept(stream).await.unwrap();
     let mut connection = Connection::new(TlsStream::from(stream));
     let received = Hello::read(&connection.reader.frame(FRAME_BYTES_MAX).await.unwrap(), 1).unwrap();
-    hello(member, received.from, received.purpose).write(1, connection.writer.out());
-    connection.writer.flush().await.unwrap();
-    connection
+    (connection, received)
 }
 
 /// Waits until the other side closes the connection.
