@@ -39,15 +39,18 @@ impl Api {
         let started = Instant::now();
         let _in_progress = self.options.load.request();
         let (head, body) = request.into_parts();
+        let target = request::parse(&head.method, head.uri.path(), head.uri.query().unwrap_or_default());
+
+        // A probe needs no credentials, so it must not wait for the leader because of invalid ones.
+        let catch_up = if matches!(target, Ok(Target::Probe(_))) { None } else { Some(&self.catch_up) };
         let now = OffsetDateTime::now_utc();
-        let caller =
-            authenticate::authenticate(self.cluster(), &self.catch_up, caller, &head.headers, now).await;
+        let caller = authenticate::authenticate(self.cluster(), catch_up, caller, &head.headers, now).await;
         let is_anonymous = caller.identity == Identity::Anonymous;
         if !is_anonymous {
             authenticated();
         }
+
         let call = Call::new(&caller, &head);
-        let target = request::parse(&head.method, head.uri.path(), call.query);
         let mut body = pin!(body);
         let mut response = match self.route(&call, target.as_ref(), body.as_mut()).await {
             Ok(response) => compression::compress(&head.headers, warn(response, &call.warnings.take())).await,

@@ -30,7 +30,7 @@ const SCHEME: &str = "bearer ";
 /// The caller of a request. Without valid credentials it is anonymous.
 pub(crate) async fn authenticate(
     cluster: &ClusterHandle,
-    catch_up: &CatchUp,
+    catch_up: Option<&CatchUp>,
     caller: Caller,
     headers: &HeaderMap,
     now: OffsetDateTime,
@@ -38,7 +38,10 @@ pub(crate) async fn authenticate(
     let caller = with_token(caller, headers);
 
     let mut checked = check(cluster, &caller, now);
-    if checked.is_none() && caller.proof != Proof::Connection {
+    if checked.is_none()
+        && caller.proof != Proof::Connection
+        && let Some(catch_up) = catch_up
+    {
         catch_up.wait(&cluster.records).await;
         checked = check(cluster, &caller, now);
     }
