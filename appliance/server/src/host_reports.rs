@@ -1,48 +1,21 @@
 //! The summary of each node's last report. Only the leader has all of them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::lost_nodes;
-use appliance_cluster::peers::member_client;
-use appliance_cluster::records::{MemberId, author};
-use appliance_cluster::status::node_reports::HostStatus;
-use appliance_protocol::path;
+pub(crate) use appliance_cluster::members::leader_reports::{Hosts, of_leader, received};
+use appliance_cluster::records::author;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::stored;
 use appliance_resources::host::state::GapKind;
 use appliance_storage::{Fatal, Outline, Reader, Revision};
-use tokio::time::timeout;
-
-/// Time limit for the answer of the leader. The status must also work while the network does not.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node enforces and reports a change within this time.
 const REPORT_TIME_MS: u64 = 10_000;
 
 /// The revisions that are searched for the last change of policy.
 const REVISIONS_MAX: usize = 1_000;
-
-/// What each node has reported last.
-pub(crate) type Hosts = BTreeMap<MemberId, HostStatus>;
-
-/// `None` if no leader responds.
-pub(crate) async fn of_leader(cluster: &ClusterHandle) -> Result<Option<Hosts>, ApiError> {
-    if cluster.records.raft().status().is_leader() {
-        return Ok(Some(received(cluster)));
-    }
-    for server in cluster.leader_servers()? {
-        // The entry is usually behind a slow link, and its member must ask the leader.
-        let time_limit = if server.is_one_member() { LEADER_TIMEOUT } else { 2 * LEADER_TIMEOUT };
-        let response = member_client::get(&server, cluster.client_tls(), path::HOSTS);
-        if let Ok(Ok(hosts)) = timeout(time_limit, response).await {
-            return Ok(Some(hosts));
-        }
-    }
-    Ok(None)
-}
 
 /// The names of the hosts that have reported local rules.
 pub(crate) async fn with_local_rules(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
@@ -53,12 +26,6 @@ pub(crate) async fn with_local_rules(cluster: &ClusterHandle) -> Result<BTreeSet
         }
     }
     Ok(names)
-}
-
-/// What this node has received as the leader.
-pub(crate) fn received(cluster: &ClusterHandle) -> Hosts {
-    lost_nodes::mark(cluster);
-    cluster.reports.hosts()
 }
 
 /// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.

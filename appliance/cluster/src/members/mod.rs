@@ -6,6 +6,7 @@
 
 pub mod cluster_handle;
 pub(crate) mod leader_cleanup;
+pub mod leader_reports;
 pub mod lost_nodes;
 mod member_list;
 pub mod membership;
