@@ -213,12 +213,8 @@ async fn lost_question_is_repeated_when_the_member_has_connected() {
     assert_eq!(answers.as_mut().now_or_never(), None);
 
     // The leader has no address of the member, so it drops the question.
-    let dropped = async {
-        while transport.connections().get(&2).is_some_and(|connections| connections.queued > 0) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(TIMEOUT, dropped).await.expect("an empty queue");
+    let is_dropped = || transport.connections().get(&2).is_none_or(|connections| connections.queued == 0);
+    assert!(eventually(is_dropped).await, "the question is still queued");
 
     leader.addresses.send_replace(Addresses::from([(2, vec![member.address.to_string()])]));
     member.addresses.send_replace(Addresses::from([(1, vec![leader.address.to_string()])]));
