@@ -25,6 +25,7 @@ pub(crate) struct Report {
     pub(crate) state: OpenEnum<EnforcementState>,
     pub(crate) disconnected: Option<String>,
     pub(crate) message: String,
+    pub(crate) contested_members: Vec<String>,
     pub(crate) endpoints: Vec<Entry>,
     pub(crate) uncovered: Vec<UncoveredInterface>,
     pub(crate) refusals: Vec<Entry>,

@@ -1,11 +1,14 @@
 //! `--wait`: waits until every member reports that it enforces a revision, and checks the written objects.
 //!
-//! If enforcement is switched off on a member (`Disabled`, `Disarmed`), the wait ends at once with an error.
+//! If enforcement is switched off on a member (`Disabled`, `Disarmed`), the wait ends at once with an error. A member that two
+//! machines claim to be does not count as enforcing, because its report speaks for only one of them.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
+use appliance_protocol::status::MemberStatus;
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
 use appliance_resources::{Kind, ResourceKey};
 
@@ -56,10 +59,9 @@ pub(crate) async fn until_enforced(
     loop {
         // The list of Nodes would be wrong here, because it still contains removed members.
         let status = cluster_status::read(&client.get(path::STATUS).await?)?;
-        let members = status.members.iter().map(|member| member.name.as_str());
         let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
         let reports = &Report::read_list(&reports);
-        match progress(members, reports, revision) {
+        match progress(&status.members, reports, revision) {
             Progress::Enforced => return check_written(client, written, reports).await,
             Progress::Blocked(members) => {
                 let members = members.join(", ");
@@ -138,10 +140,15 @@ pub(crate) async fn deletion_revision(
     Err(ClientError::ConnectionLost("the watch ended before the deletion event".to_string()))
 }
 
-fn progress<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], revision: u64) -> Progress {
-    let (mut waiting, mut blocked) = (Vec::new(), Vec::new());
-    for name in members {
-        let report = reports.iter().find(|report| report.node == name);
+fn progress(members: &[MemberStatus], reports: &[Report], revision: u64) -> Progress {
+    // A node without a connection cannot withdraw what it has reported.
+    let current = reports.iter().filter(|report| report.disconnected.is_none());
+    let contested: BTreeSet<&String> = current.flat_map(|report| &report.contested_members).collect();
+
+    let mut waiting = Vec::new();
+    let mut blocked = Vec::new();
+    for MemberStatus { id, name, .. } in members {
+        let report = reports.iter().find(|report| report.node == *name);
         let state = report.map(|report| report.state.to_string()).filter(|state| !state.is_empty());
         let state = state.as_deref().unwrap_or("no report");
         let reached = report.and_then(|report| report.revision).unwrap_or(0);
@@ -149,6 +156,9 @@ fn progress<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], revi
             Some(Report { state: Known(Disabled | Disarmed), .. }) => {
                 blocked.push(format!("{name} ({state})"))
             }
+            _ if contested.contains(id) => waiting.push(format!(
+                "{name} (two machines claim to be this host; see `appliance ctl cluster check`)"
+            )),
             Some(Report { state: Known(Enforcing), .. }) if reached >= revision => {}
             Some(Report { disconnected: Some(_), .. }) => {
                 waiting.push(format!("{name} (not connected, at revision {reached})"))
@@ -176,9 +186,28 @@ mod tests {
         Report::read(&json!({"metadata": {"name": name}, "status": {"state": state, "revision": revision}}))
     }
 
+    fn check(reports: &[Report], revision: u64) -> Progress {
+        let member = |name: &str| MemberStatus {
+            id: format!("id-{name}"),
+            name: name.to_owned(),
+            ..MemberStatus::default()
+        };
+        progress(&["a", "b"].map(member), reports, revision)
+    }
+
+    #[test]
+    fn member_does_not_count_while_a_connected_node_sees_two_machines_for_it() {
+        let mut reports = [report("a", "Enforcing", 9), report("b", "Enforcing", 9)];
+        reports[0].contested_members = vec!["id-b".to_owned()];
+        let reason = "b (two machines claim to be this host; see `appliance ctl cluster check`)";
+        assert_eq!(check(&reports, 9), Progress::Waiting(vec![reason.to_owned()]));
+
+        reports[0].disconnected = Some("2026-01-01T00:00:00Z".to_owned());
+        assert_eq!(check(&reports, 9), Progress::Enforced);
+    }
+
     #[test]
     fn every_member_must_enforce_the_revision() {
-        let check = |reports: &[Report], revision| progress(["a", "b"].into_iter(), reports, revision);
         let both = [report("a", "Enforcing", 9), report("b", "Enforcing", 12)];
         assert_eq!(check(&both, 9), Progress::Enforced);
         let behind = vec!["a (Enforcing at revision 9)".to_string()];

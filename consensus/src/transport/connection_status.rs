@@ -13,6 +13,8 @@ pub struct PeerConnections {
     pub follows: bool,
     /// From where the last connection of the peer came, and when.
     pub source: Option<(Source, Instant)>,
+    /// The addresses that the peer advertised when it last ran on other hardware than at first. Empty if this node has not seen that.
+    pub moved_to: Vec<String>,
     /// Payloads that wait to be sent.
     pub queued: usize,
     /// The size of these payloads in memory.

@@ -22,6 +22,10 @@ pub enum Incident {
         /// The address of the second process.
         address: String,
     },
+    /// The original host of this member waits for its place, because the quorum depends on the vote of a copy.
+    Displaced(u64),
+    /// The process with these addresses also runs as this member. Either of the two can be the copy.
+    Rival(Vec<String>),
     /// Another member takes this process for a copy.
     Superseded,
     /// By the clock of the client at this IP address, the certificate of this member has expired.

@@ -207,6 +207,9 @@ impl Peer {
         );
         if matches!(admission, Admission::Accepted | Admission::ReplacesCopy(_)) {
             *lock(&self.clock) = Some((hello.now_ms, Instant::now()));
+            if hello.has_moved {
+                self.update(|connections| connections.moved_to.clone_from(&hello.advertise));
+            }
             self.incarnation
                 .send_if_modified(|before| std::mem::replace(before, hello.incarnation) != hello.incarnation);
         }

@@ -1,18 +1,22 @@
-//! A copied data directory: two processes run as the same member. The real host keeps following, and every node names the copy.
+//! A copied data directory: two processes run as the same member. The real host keeps its place or gets it back, and every
+//! node names the copy.
 
 use std::process::Command;
 
-use appliance_tests::cluster::{Cluster, name};
+use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::run;
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::rng::seed;
 
+fn enforcing_cluster(size: usize) -> Cluster {
+    Cluster::form_with(size, Options { seed: seed(), enforce: true, ..Options::default() })
+}
+
 /// Copies the data of a node to another host. Both nodes are stopped then.
 fn copy_of(cluster: &mut Cluster, number: usize) -> (Node, Host) {
     let host = cluster.network.host(77);
-    let copy =
-        Node::prepare(&host, &name(number), &["--no-enforce", "--advertise-address", &host.ipv4.to_string()]);
+    let copy = Node::prepare(&host, &name(number), &["--advertise-address", &host.ipv4.to_string()]);
     cluster.nodes[number].kill();
     let _ = run(Command::new("cp").arg("-a").args([cluster.nodes[number].data_dir(), copy.data_dir()]), "")
         .success();
@@ -63,6 +67,91 @@ fn check_real_host_wins(cluster: &Cluster, real: usize) {
     assert!(revision < Some(60), "{revision:?} revisions");
 }
 
+/// Starts a copy while the real node is off, and waits until `h1` has accepted it.
+fn start_in_place_of(cluster: &Cluster, real: usize, copy: &mut Node) {
+    copy.spawn();
+    let seen = || cluster.member_seen_by(0, real).unwrap_or_default();
+    cluster.eventually("the copy to follow", seen, |member| member["peer"][0] == "172.17.0.77:2380");
+}
+
+fn check_wait_succeeds(cluster: &Cluster) {
+    let block = || cluster.ctl(0, &["block", "203.0.113.1", "--wait"]);
+    let _ = cluster.eventually("--wait to succeed", block, |block| block.code == 0);
+}
+
+fn check_wait_fails_for(cluster: &Cluster, contested: usize) {
+    let reason = format!("{} (two machines claim to be this host", name(contested));
+    let block = || cluster.ctl(0, &["block", "203.0.113.2", "--wait", "--timeout", "1s"]);
+    let _ =
+        cluster.eventually("--wait to fail", block, |block| block.code == 1 && block.err.contains(&reason));
+}
+
+/// Checks that the real node becomes a voter with a new id, and that no problem remains.
+fn check_real_host_replaces_copy(cluster: &mut Cluster, real: usize, copy: &Node) {
+    let _ = cluster.nodes[real].logged("moved the old data of this member");
+    let _ = copy.logged("the cluster has removed this host");
+    cluster.wait_role(real, "voter");
+
+    check_wait_succeeds(cluster);
+    cluster.wait_same_history();
+    let check = || cluster.ctl(0, &["cluster", "check"]).out;
+    cluster.eventually("the end of the alarms", check, |problems| !problems.contains("copy"));
+}
+
+#[test]
+fn voter_replaces_an_older_copy_after_a_power_failure_when_the_quorum_allows_it() {
+    let mut cluster = enforcing_cluster(3);
+    cluster.make_leader(0);
+    let (mut copy, _host) = copy_of(&mut cluster, 2);
+    cluster.nodes[2].spawn();
+    write(&cluster, 2, "newer");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+
+    cluster.nodes[0].spawn();
+    start_in_place_of(&cluster, 2, &mut copy);
+    cluster.nodes[2].spawn();
+
+    let check = || cluster.ctl(0, &["cluster", "check"]).out;
+    let problems = cluster
+        .eventually("the alarm", check, |problems| problems.contains("the real h3 receives no policy"));
+    assert!(!problems.contains("appliance reset"), "{problems}");
+    check_wait_fails_for(&cluster, 2);
+
+    cluster.nodes[1].spawn();
+    check_real_host_replaces_copy(&mut cluster, 2, &copy);
+}
+
+#[test]
+fn moved_disk_works_until_the_original_returns_and_two_voters_keep_their_quorum() {
+    let mut cluster = enforcing_cluster(2);
+    let (mut copy, _host) = copy_of(&mut cluster, 1);
+    start_in_place_of(&cluster, 1, &mut copy);
+    cluster.make_leader(0);
+    check_wait_succeeds(&cluster);
+
+    cluster.nodes[1].spawn();
+    check_real_host_replaces_copy(&mut cluster, 1, &copy);
+}
+
+#[test]
+fn damaged_copy_does_not_replace_a_running_restricted_host() {
+    let mut cluster = enforcing_cluster(1);
+    let real = cluster.add_host();
+    let token = cluster.token(0, &["--restricted"]);
+    cluster.begin_join_with(real, 0, &token);
+    cluster.wait_healthy();
+
+    let (mut copy, _host) = copy_of(&mut cluster, real);
+    cluster.nodes[real].spawn();
+    check_wait_succeeds(&cluster);
+
+    std::fs::remove_dir_all(copy.data_dir().join("wal")).expect("the copy has a log");
+    copy.spawn();
+    let _ = copy.logged("was first used on other hardware");
+    check_real_host_wins(&cluster, real);
+    check_wait_fails_for(&cluster, real);
+}
+
 #[test]
 fn copy_of_a_running_voter_is_rejected() {
     let mut cluster = Cluster::form(3, seed());
@@ -95,16 +184,15 @@ fn older_copy_does_not_replace_a_voter_that_restarts() {
 
 #[test]
 fn replica_takes_its_place_back_from_a_copy() {
-    let mut cluster = Cluster::form(3, seed());
+    let mut cluster = enforcing_cluster(3);
     let replica = cluster.add_host();
     cluster.nodes[replica].set_environment("APPLIANCE_REPLICA_ONLY", "true");
     cluster.begin_join(replica, 0);
     cluster.wait_healthy();
     let (mut copy, _host) = copy_of(&mut cluster, replica);
     copy.set_environment("APPLIANCE_REPLICA_ONLY", "true");
-    copy.spawn();
-    let seen = || cluster.member_seen_by(0, replica).unwrap_or_default();
-    cluster.eventually("the copy to follow", seen, |member| member["peer"][0] == "172.17.0.77:2380");
+    start_in_place_of(&cluster, replica, &mut copy);
     cluster.nodes[replica].spawn();
     check_real_host_wins(&cluster, replica);
+    check_wait_fails_for(&cluster, replica);
 }

@@ -59,7 +59,12 @@ impl StatusWriter {
             let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
             let host_state = Some(host.reported_state());
             let depends_on_network = host.older_endpoint().is_some();
-            let status = NodeReportStatus { alarms: self.alarms.texts(), host_state, ..status };
+            let status = NodeReportStatus {
+                alarms: self.alarms.texts(),
+                contested_members: self.reports.contested(),
+                host_state,
+                ..status
+            };
             let mut pause = GAP;
             if written.as_ref() != Some(&status) {
                 pause = pace.pause_after_report(Instant::now());
@@ -96,7 +101,12 @@ impl StatusWriter {
         // If the stored report is the same, for example after a restart, the registry writes nothing.
         let report = NodeReport {
             metadata: ObjectMeta::named(&self.node_name),
-            status: NodeReportStatus { alarms: Vec::new(), host_state: None, ..status.clone() },
+            status: NodeReportStatus {
+                alarms: Vec::new(),
+                contested_members: Vec::new(),
+                host_state: None,
+                ..status.clone()
+            },
         };
         Write::by_node(&self.registry, author::node(&self.node_name, REASON))
             .put(report.into())

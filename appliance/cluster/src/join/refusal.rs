@@ -40,6 +40,8 @@ pub enum JoinRefusal {
          \"appliance reset\", and join under another name. Otherwise the node joins within ten minutes"
     )]
     Copy { old: MemberId },
+    #[error("a copy of the node's data votes as member {old}, and cannot be removed yet: {reason}")]
+    Displaced { old: MemberId, reason: String },
     #[error(
         "the data directory of the new node belongs to a member of cluster {cluster}; start the node without \
          --join to continue as that member, or with another --data-dir to join this cluster"
@@ -135,6 +137,7 @@ impl JoinRefusal {
             JoinRefusal::TooManyJoins
             | JoinRefusal::ProtectionDelayed(_)
             | JoinRefusal::Copy { .. }
+            | JoinRefusal::Displaced { .. }
             | JoinRefusal::TooManyReplacements
             | JoinRefusal::Conflict
             | JoinRefusal::Change(_)

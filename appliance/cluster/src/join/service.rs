@@ -7,10 +7,8 @@
 //!
 //! After a crash at any step, the node sends the same request again to any member, and the join continues.
 
-use std::time::Duration;
-
 use appliance_consensus::transport::Incident;
-use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
+use appliance_consensus::{GROUP_SIZE, MemberChange, Status};
 use appliance_host::sockets::ssh;
 use appliance_storage::Author;
 use time::OffsetDateTime;
@@ -21,6 +19,7 @@ use crate::access::restricted_writes::check_report;
 use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::attempt::{AddMember, JoinAttempt};
+use crate::join::copies;
 use crate::join::protection::{JoiningHost, Protector};
 use crate::join::protocol::{JoinRequest, JoinResponse};
 use crate::join::reachability;
@@ -42,12 +41,6 @@ const JOINS_MAX: usize = 256;
 
 /// How often the transaction is repeated when another write changed one of its conditions.
 const ATTEMPTS: usize = 10;
-
-/// Data from other hardware or another address replaces a member only after this time without contact. The real host may be restarting.
-const COPY_WAIT: Duration = Duration::from_secs(600);
-
-/// The same at the member's own address, where the real host cannot be as well.
-const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
 
 /// Adds nodes to the cluster.
 pub struct JoinService<P> {
@@ -108,6 +101,9 @@ impl<P: Protector> JoinService<P> {
                     .transport
                     .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
             }
+            JoinRefusal::Displaced { old, .. } => {
+                self.cluster.transport.add_incident(Incident::Displaced(old.0))
+            }
             JoinRefusal::Clock { node, theirs, ours, wrong } => {
                 let peers = self.cluster.transport.connections().into_values();
                 let others: Vec<_> = peers.filter_map(|peer| peer.clock_ms).map(clock::from_ms).collect();
@@ -129,7 +125,7 @@ impl<P: Protector> JoinService<P> {
             let (theirs, version) = (request.feature_level, request.version.clone());
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
-        self.check_not_a_copy(records, request)?;
+        let held_by_copy = copies::check(&self.cluster, request).await?;
         let is_restricted = attempt.rights()?.is_restricted;
         let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
         // Hosts behind NAT may have the same address, but not a host that answers there.
@@ -145,6 +141,9 @@ impl<P: Protector> JoinService<P> {
         let attempt = JoinAttempt { is_reachable, ..attempt };
         let writing = self.writing.lock().await;
         let may_enter = enters_raft(&records.raft().status(), attempt, level);
+        if let Some(old) = held_by_copy {
+            copies::remove_from_raft(&self.cluster, old).await?;
+        }
         let issued = self.write_record(attempt, may_enter).await?;
         let enters_raft = may_enter && !issued.read.is_restricted;
         if enters_raft {
@@ -195,23 +194,6 @@ impl<P: Protector> JoinService<P> {
         match records.audited(&author::node(node_name, ""), &action, compare, vec![put]).await? {
             TxnResult::Committed(_) => Ok(()),
             TxnResult::Conflict => Err(JoinRefusal::Conflict),
-        }
-    }
-
-    /// The older log of a copied disk looks like lost data. If the copy replaced the member, the real host would be cut off.
-    fn check_not_a_copy(&self, records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
-        let Some(old) = request.replaces else { return Ok(()) };
-        let Some(record) = records.get_local::<MemberRecord>(&records::member_key(old))? else {
-            return Ok(());
-        };
-        let wait = copy_wait(&record.value.peer, &request.peer, request.has_moved);
-        // After a power failure, the copy may start before the real host was ever heard.
-        let silent = |peer: &PeerStatus| peer.last_contact_ticks.min(peer.silent_ticks);
-        match records.raft().status().peers.get(&old.0) {
-            Some(peer) if self.cluster.tick.saturating_mul(silent(peer)) < wait => {
-                Err(JoinRefusal::Copy { old })
-            }
-            _ => Ok(()),
         }
     }
 
@@ -268,16 +250,6 @@ impl<P: Protector> JoinService<P> {
             }
         }
         Err(JoinRefusal::Conflict)
-    }
-}
-
-/// How long a member must be silent before its data may replace it. An image from an older version does not know its hardware, so
-/// another address counts too.
-fn copy_wait(recorded: &[String], requested: &[String], has_moved: bool) -> Duration {
-    match (requested.iter().any(|address| recorded.contains(address)), has_moved) {
-        (true, false) => Duration::ZERO,
-        (true, true) if recorded == requested => COPY_WAIT_AT_ADDRESS,
-        _ => COPY_WAIT,
     }
 }
 
@@ -356,13 +328,5 @@ mod tests {
         let refusal = add_to_raft(&node.cluster.records, &request).await.expect_err("refused");
         assert!(matches!(refusal, JoinRefusal::IdRemoved(id) if id == request.member), "{refusal}");
         assert_eq!(node.raft.status().learners, Vec::<u64>::new());
-    }
-
-    #[test]
-    fn data_at_another_address_or_on_other_hardware_may_be_a_copy() {
-        let (own, other) = (["10.0.0.1:2380".to_owned()], ["10.0.0.2:2380".to_owned()]);
-        assert_eq!(copy_wait(&own, &own, false), Duration::ZERO);
-        assert_eq!(copy_wait(&own, &own, true), COPY_WAIT_AT_ADDRESS);
-        assert_eq!([copy_wait(&own, &other, false), copy_wait(&own, &other, true)], [COPY_WAIT; 2]);
     }
 }

@@ -1,5 +1,6 @@
 //! Raises alarms about copied disks, wrong clocks and a proxy that refuses this host, with the name of the host and the remedy.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
@@ -25,7 +26,9 @@ const COPY_REMEDY: &str = "run \"appliance reset\" there, and join it under its 
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut valid_until = None;
     for round in (0..INTERVALS_FOR_EXPIRY).cycle() {
-        let (now, incidents) = (OffsetDateTime::now_utc(), cluster.transport.incidents());
+        let now = OffsetDateTime::now_utc();
+        let incidents = cluster.transport.incidents();
+
         let mut texts = Vec::new();
         if now < clock::EARLIEST {
             texts.push(format!(
@@ -50,12 +53,31 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         if !incidents.is_empty() {
             let members = cluster.records.members_local().unwrap_or_default();
             let has_quorum = status.has_quorum();
-            let observer = Observer { name: &cluster.node_name, members: &members, has_quorum, now };
+            let observer = Observer {
+                name: &cluster.node_name,
+                members: &members,
+                incidents: &incidents,
+                has_quorum,
+                now,
+            };
             texts.extend(incidents.iter().filter_map(|incident| observer.describe(incident)));
         }
+
+        // The change of the alarms causes the next report, so it comes last.
+        cluster.reports.set_contested(contested_members(&incidents, cluster.member));
         cluster.alarms.set(ALARM, texts);
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// The members that two machines claim to be.
+fn contested_members(incidents: &[Incident], own: MemberId) -> BTreeSet<MemberId> {
+    let contested = |incident: &Incident| match incident {
+        Incident::Copy { member, .. } | Incident::Displaced(member) => Some(MemberId(*member)),
+        Incident::Rival(_) | Incident::Superseded => Some(own),
+        Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
+    };
+    incidents.iter().filter_map(contested).collect()
 }
 
 /// When the last certificate of the other voters expires. Connections from before a jump of the clock go on working.
@@ -71,6 +93,7 @@ fn last_expiry(cluster: &ClusterHandle, voters: &[u64]) -> Option<OffsetDateTime
 struct Observer<'a> {
     name: &'a str,
     members: &'a [MemberRecord],
+    incidents: &'a [Incident],
     /// With a quorum, the other members accept the clock and the certificate of this node.
     has_quorum: bool,
     now: OffsetDateTime,
@@ -78,14 +101,32 @@ struct Observer<'a> {
 
 impl Observer<'_> {
     fn describe(&self, incident: &Incident) -> Option<String> {
-        let (own, today) = (self.name, self.now.date());
+        let own = self.name;
+        let today = self.now.date();
+        let record_of = |member: &u64| self.members.iter().find(|record| record.id.0 == *member);
+
         match incident {
+            // The usual remedy would end the quorum.
+            Incident::Copy { member, .. } if self.incidents.contains(&Incident::Displaced(*member)) => None,
             Incident::Copy { member, address } => {
-                let name = &self.members.iter().find(|record| record.id.0 == *member)?.name;
+                let name = &record_of(member)?.name;
                 Some(format!(
-                    "the host at {address} runs with a copy of the data directory of {name}: {COPY_REMEDY}"
+                    "the host at {address} runs with a copy of the data directory of {name}: {COPY_REMEDY}. If that host is \
+                     the real {name}, stop the node on the other machine instead"
                 ))
             }
+            Incident::Displaced(member) => {
+                let MemberRecord { name, peer, .. } = record_of(member)?;
+                Some(format!(
+                    "the real {name} receives no policy, because the quorum depends on a copy of it at {}: start the voters that \
+                     are off, or remove them with \"appliance ctl member remove\"; {name} then replaces the copy",
+                    peer.join(", ")
+                ))
+            }
+            Incident::Rival(addresses) => Some(format!(
+                "two machines run as {own}, and one of them has the address {}: find out which is the copy, {COPY_REMEDY}",
+                addresses.join(", ")
+            )),
             Incident::Superseded => Some(format!(
                 "this host runs with a copy of the data directory of {own}, and receives no policy: {COPY_REMEDY}"
             )),

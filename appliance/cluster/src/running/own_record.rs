@@ -65,16 +65,9 @@ pub(crate) async fn run(
         }
         if let Some(other) = written.take().and_then(|written: Vec<String>| overwritten(&cluster, &written)) {
             cluster.transport.suspect_copy();
-            // At first a member finds out which of the two is the copy. That fails if they reach different members only.
-            if overwritten_pause == OVERWRITTEN_PAUSE_MAX {
-                cluster.transport.add_incident(Incident::Copy {
-                    member: cluster.member.0,
-                    address: format!(
-                        "{} or the one at {}",
-                        other.peer.join(", "),
-                        addresses.peer().borrow().join(", ")
-                    ),
-                });
+            // The first time, the record may be from a copy that has been switched off since.
+            if !overwritten_pause.is_zero() {
+                cluster.transport.add_incident(Incident::Rival(other.peer));
             }
             tokio::time::sleep(overwritten_pause).await;
             overwritten_pause = (overwritten_pause * 2).clamp(RETRY_PAUSE, OVERWRITTEN_PAUSE_MAX);

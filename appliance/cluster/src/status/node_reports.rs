@@ -158,6 +158,7 @@ pub struct NodeReports {
     /// The same for the transport, which sends it to the leader. Empty while older members would not understand it.
     sent: watch::Sender<Vec<u8>>,
     received: Arc<Mutex<ReceivedReports>>,
+    contested: Arc<Mutex<BTreeSet<MemberId>>>,
 }
 
 impl NodeReports {
@@ -169,7 +170,18 @@ impl NodeReports {
             own: watch::Sender::default(),
             sent: watch::Sender::default(),
             received: Arc::default(),
+            contested: Arc::default(),
         }
+    }
+
+    /// Sets the members for which this node has recently seen two machines.
+    pub(crate) fn set_contested(&self, members: BTreeSet<MemberId>) {
+        *lock(&self.contested) = members;
+    }
+
+    /// The ids of these members, for the report of this node.
+    pub fn contested(&self) -> Vec<String> {
+        lock(&self.contested).iter().map(MemberId::to_string).collect()
     }
 
     /// Sets the report of this node.
