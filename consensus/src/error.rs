@@ -33,6 +33,12 @@ pub enum ProposeError {
     /// Nothing was written. This member was removed from its cluster.
     #[error("this member was removed from its cluster; ask another one")]
     Removed,
+    /// Nothing was written. The leader would lose the command at its next start.
+    #[error(
+        "the data directory of the leader was deleted, moved or replaced, so a change would be lost. Do not stop that node. To \
+         see how to rescue its data: appliance ctl cluster check"
+    )]
+    FilesLost,
     /// Nothing was written. The member has stopped.
     #[error("this member has stopped")]
     Stopped,

@@ -1,6 +1,9 @@
 //! The state machine to which committed commands are applied, and its implementation by the store.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use appliance_storage::{Command, Outcome, Revision, Store, inspect};
 
@@ -54,6 +57,11 @@ pub trait StateMachine: Send + 'static {
 
     /// The hash over the history up to an earlier revision, if it is still stored.
     fn history_hash_at(&self, revision: u64) -> Option<[u8; 32]>;
+
+    /// An open file of the state that was deleted, moved or replaced.
+    fn lost_file(&self) -> Option<PathBuf> {
+        None
+    }
 }
 
 impl StateMachine for Store {
@@ -112,6 +120,10 @@ impl StateMachine for Store {
     fn history_hash_at(&self, revision: u64) -> Option<[u8; 32]> {
         or_stop("cannot read the hash of an old revision", self.reader().history_hash_at(Revision(revision)))
             .map(|head| head.hash.0)
+    }
+
+    fn lost_file(&self) -> Option<PathBuf> {
+        Store::lost_file(self)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The status of this member, and what it knows about the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use crate::message::{MemberChange, StatusReport};
 
@@ -40,6 +41,8 @@ pub struct Status {
     pub removed: bool,
     /// This member's data differs from the other members' data, so it stops.
     pub diverged: bool,
+    /// A file of the log or of the state that was deleted, moved or replaced while this member runs.
+    pub lost_file: Option<PathBuf>,
     /// The other members.
     pub peers: BTreeMap<u64, PeerStatus>,
     /// Ticks since this member last had contact with a majority of the voters, itself included; `u32::MAX` if it
@@ -76,6 +79,8 @@ pub struct Roles {
     pub knows_members: bool,
     /// See [`Status::is_replica`].
     pub is_replica: bool,
+    /// See [`Status::lost_file`].
+    pub lost_file: Option<PathBuf>,
     /// See [`Status::source`].
     pub source: Option<u64>,
 }
@@ -88,6 +93,7 @@ impl From<&Status> for Roles {
             group: status.group().collect(),
             knows_members: status.knows_members,
             is_replica: status.is_replica,
+            lost_file: status.lost_file.clone(),
             source: status.source,
         }
     }

@@ -68,6 +68,12 @@ impl Store {
         self.repair.as_ref()
     }
 
+    /// The file of the database, if it was deleted, moved or replaced. The store still works with the open file, but the
+    /// next start will not find it.
+    pub fn lost_file(&self) -> Option<PathBuf> {
+        self.shared.read().db.lost_file()
+    }
+
     /// The cluster to which the store belongs.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.shared.read().cluster

@@ -10,9 +10,11 @@ use std::{
     time::Duration,
 };
 
+use raft::eraftpb::MessageType;
+
 use crate::{
     membership::requests,
-    message::{Incoming, LeaderRequest, ProposalId},
+    message::{Incoming, IncomingPayload, LeaderRequest, ProposalId},
     panics::lock,
     raft_core::{proposals, reads, replicas::UpdateWaiter},
 };
@@ -51,6 +53,23 @@ pub(crate) enum Input {
 }
 
 impl Input {
+    /// Whether it can add an entry or a vote to the log. Heartbeats and reads cannot.
+    pub(super) fn may_write(&self) -> bool {
+        match self {
+            Input::Propose { .. } | Input::Request { .. } => true,
+            Input::Step(Incoming { payload: IncomingPayload::Message(message), .. }) => {
+                match message.msg_type {
+                    MessageType::MsgAppend => !message.entries.is_empty(),
+                    kind => kind == MessageType::MsgRequestVote,
+                }
+            }
+            Input::Step(Incoming { payload, .. }) => {
+                matches!(payload, IncomingPayload::Propose { .. } | IncomingPayload::Request { .. })
+            }
+            _ => false,
+        }
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Input::Propose { command, .. } => command.len(),

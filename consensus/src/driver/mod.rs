@@ -39,7 +39,7 @@ use crate::{
 /// Ticks that a replica handles at once. It takes part in no election, so an idle one wakes up once a second.
 const REPLICA_TICKS: u32 = 10;
 
-/// Ticks between two purges of the store. Each purge wakes all threads of sled if there are new rows.
+/// Ticks between two purges of the store, and two checks of idle files. Each purge wakes all threads of sled if there are new rows.
 const PURGE_TICKS: u32 = 10;
 
 /// The state of the thread.
@@ -174,7 +174,11 @@ impl<M: StateMachine> Driver<M> {
             self.unpurged_ticks += ticks;
             if self.unpurged_ticks >= PURGE_TICKS {
                 self.unpurged_ticks = 0;
-                self.core.machine.purge();
+                self.core.check_files();
+                // A purge can rewrite the database, at a path that may belong to other data.
+                if self.core.node.lost_file.is_none() {
+                    self.core.machine.purge();
+                }
             }
         }
         for (member, ok) in self.inputs.take_snapshot_reports() {
@@ -197,7 +201,12 @@ impl<M: StateMachine> Driver<M> {
             Err(RecvTimeoutError::Disconnected) => return Flow::NoHandles,
         };
         let more = std::iter::from_fn(|| self.inputs.try_recv());
-        for input in first.into_iter().chain(more).take(INPUTS_MAX) {
+        let inputs: Vec<Input> = first.into_iter().chain(more).take(INPUTS_MAX).collect();
+        if inputs.iter().any(Input::may_write) {
+            self.core.check_files();
+        }
+
+        for input in inputs {
             match input {
                 Input::Propose { command, waiter } => self.core.propose(command, waiter),
                 Input::Read { waiter } => self.core.read(waiter),
@@ -247,6 +256,7 @@ impl<M: StateMachine> Driver<M> {
             self.finish_export(export)?;
         }
         if self.export.is_none()
+            && self.core.node.lost_file.is_none()
             && let Some(export) = self.core.begin_checkpoint()
         {
             let thread = thread::Builder::new().name("export".to_owned()).spawn(export);
@@ -443,6 +453,29 @@ mod tests {
         assert_eq!(raft.propose(b"a=3".to_vec()).await, Err(ProposeError::Stopped));
         assert_eq!(raft.read_index().await, Err(ReadError::Stopped));
         raft.stop().await;
+    }
+
+    #[tokio::test]
+    async fn first_write_after_the_loss_of_a_log_file_is_refused() {
+        let folder = TempDir::new().unwrap();
+        let raft = member(&folder);
+        let write = || raft.propose(b"a=1".to_vec());
+        let file = folder.path().join("wal/0000000000000001.raftlog");
+        let aside = folder.path().join("aside");
+        write().await.unwrap();
+        let backup = std::fs::read(&file).unwrap();
+
+        std::fs::rename(&file, &aside).unwrap();
+        assert_eq!(write().await, Err(ProposeError::FilesLost), "the file is missing");
+        std::fs::copy(&aside, &file).unwrap();
+        assert_eq!(write().await, Err(ProposeError::FilesLost), "a copy is at its path");
+        assert_eq!(raft.read_index().await, Ok(3));
+
+        std::fs::rename(&aside, &file).unwrap();
+        write().await.unwrap();
+
+        std::fs::write(&file, backup).unwrap();
+        assert_eq!(write().await, Err(ProposeError::FilesLost), "the file is overwritten");
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ pub(crate) mod wal;
 
 use std::cell::Cell;
 use std::fmt::Display;
+use std::path::PathBuf;
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -183,6 +184,10 @@ impl Log {
 
     pub(crate) fn unreadable(&self, reason: impl Display) -> WalError {
         self.wal.unreadable(reason)
+    }
+
+    pub(crate) fn lost_file(&self) -> Option<PathBuf> {
+        self.wal.lost_file()
     }
 
     /// Ends the offer.

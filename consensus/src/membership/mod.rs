@@ -126,9 +126,10 @@ impl Membership {
         id: ProposalId,
         request: LeaderRequest,
     ) -> Result<(), Refusal> {
-        if !node.is_leader() || self.stopping {
+        if self.stopping {
             return Err(Refusal::NoLeader);
         }
+        node.may_append()?;
         if node.is_transferring() {
             return Err(Refusal::Busy);
         }
@@ -184,7 +185,7 @@ impl Membership {
 
     /// Makes the change that a leader makes without a request, if there is one. Called about once a second.
     pub(crate) fn run_autopilot(&self, node: &mut RaftNode, new_id: impl FnOnce() -> ProposalId) {
-        if !node.is_leader() || self.stopping || node.is_changing() || node.is_transferring() {
+        if node.may_append().is_err() || self.stopping || node.is_changing() || node.is_transferring() {
             return;
         }
         if let Some(change) = autopilot::next_change(&self.view(node), &self.config)
@@ -248,7 +249,7 @@ impl Membership {
         };
 
         MemberHealth {
-            healthy: answers && !peer.is_diverged(),
+            healthy: answers && !peer.is_diverged() && !peer.has_lost_files(),
             caught_up: replicated.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= node.commit()),
             silent_ticks: self.silent_ticks(peer),
         }

@@ -45,6 +45,11 @@ impl PeerActivity {
         self.answered_heartbeats >= LEARNER_HEARTBEATS
     }
 
+    /// Whether it reported a state without a log. Such a member has lost its files, and counts for no quorum.
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.reported.is_some_and(|status| status.applied > 0 && status.last == 0)
+    }
+
     /// Whether it reported that its data differs from the other members' data.
     pub(crate) fn is_diverged(&self) -> bool {
         self.reported.is_some_and(|status| status.diverged)

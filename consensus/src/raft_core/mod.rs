@@ -6,10 +6,12 @@
 //! [`snapshots`] handles the snapshots that are sent and received. [`status_report`] reports this member's status to the
 //! other members, and [`divergence`] compares their data. [`leader_check`] notices a leader that has lost entries.
 //! [`replicas`] serves the nodes outside of the raft group, and [`relayed_contact`] tells such a node whether there is a quorum.
+//! [`lost_files`] limits a member whose data directory has disappeared.
 
 mod checkpoints;
 mod divergence;
 mod leader_check;
+mod lost_files;
 pub(crate) mod proposals;
 pub(crate) mod reads;
 mod ready;
@@ -131,6 +133,9 @@ impl<M: StateMachine> RaftCore<M> {
         }
         if self.membership.stopping {
             return answer(waiter, Err(ProposeError::Stopped));
+        }
+        if self.node.is_leader() && self.node.lost_file.is_some() {
+            return answer(waiter, Err(ProposeError::FilesLost));
         }
         let Some(leader) = self.membership.reachable_leader(&self.node) else {
             return answer(waiter, Err(ProposeError::NoLeader));

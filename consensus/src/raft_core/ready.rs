@@ -83,6 +83,7 @@ impl<M: StateMachine> RaftCore<M> {
     }
 
     fn outgoing(&mut self, message: Message) -> Option<Outgoing> {
+        let message = self.without_false_promise(message)?;
         let to = message.to;
         if to == INVALID_ID {
             // A response to the source of this replica, which needs none.

@@ -29,10 +29,11 @@ impl<M: StateMachine> RaftCore<M> {
     pub(super) fn report_status(&mut self) {
         let (revision, history_hash) = self.machine.history_hash();
         let log = self.node.log();
+        let has_lost_log = self.node.lost_file.is_some() && self.node.is_in_group();
         let status = StatusReport {
             applied: self.machine.applied_index(),
             commit: self.node.commit(),
-            last: log.last(),
+            last: if has_lost_log { 0 } else { log.last() },
             last_term: log.last_term(),
             term: self.node.term(),
             revision,

@@ -15,12 +15,14 @@ pub(crate) mod append_merge;
 pub(crate) mod logger;
 mod message_filter;
 
+use std::path::PathBuf;
+
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, Message, MessageType};
 use raft::{INVALID_ID, LightReady, Progress, ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 
 use crate::config::Config;
-use crate::error::{StartError, WalError};
+use crate::error::{ProposeError, StartError, WalError};
 use crate::log::{Log, has_member};
 use crate::message::{LeaderTerm, ProposalId, Refusal};
 use crate::raft_node::message_filter::Rejected;
@@ -56,6 +58,8 @@ pub(crate) struct RaftNode {
     left_group: bool,
     /// Determines the election timeouts, so that a test can repeat a run.
     seed: u64,
+    /// See [`Status::lost_file`].
+    pub(crate) lost_file: Option<PathBuf>,
 }
 
 impl RaftNode {
@@ -69,7 +73,8 @@ impl RaftNode {
         log.check_against(applied)?;
         let raw = RawNode::new(&config.to_raft(applied), log, &logger::logger())
             .map_err(|error| StartError::Raft(error.to_string()))?;
-        let mut node = RaftNode { raw, config: config.clone(), source: None, left_group: false, seed };
+        let mut node =
+            RaftNode { raw, config: config.clone(), source: None, left_group: false, seed, lost_file: None };
         node.set_election_timeout();
         Ok(node)
     }
@@ -156,9 +161,7 @@ impl RaftNode {
 
     /// Proposes a command. Only a leader can do this.
     pub(crate) fn propose(&mut self, id: ProposalId, command: Vec<u8>) -> Result<(), Refusal> {
-        if !self.is_leader() {
-            return Err(Refusal::NoLeader);
-        }
+        self.may_append()?;
         // Raft refuses a proposal during a transfer of the leadership, or if too many bytes are uncommitted.
         self.raw.propose(id.to_bytes().to_vec(), command).map_err(|_| Refusal::Busy)
     }
@@ -169,10 +172,19 @@ impl RaftNode {
         context: Vec<u8>,
         change: &ConfChangeV2,
     ) -> Result<(), Refusal> {
+        self.may_append()?;
+        self.raw.propose_conf_change(context, change.clone()).map_err(|_| Refusal::Busy)
+    }
+
+    /// Only a leader that has all of its files adds entries to the log.
+    pub(crate) fn may_append(&self) -> Result<(), Refusal> {
         if !self.is_leader() {
             return Err(Refusal::NoLeader);
         }
-        self.raw.propose_conf_change(context, change.clone()).map_err(|_| Refusal::Busy)
+        if self.lost_file.is_some() {
+            return Err(Refusal::Invalid(ProposeError::FilesLost.to_string()));
+        }
+        Ok(())
     }
 
     /// Requests the index of a linearizable read. Raft may drop the request silently, so the caller must repeat it.
@@ -351,6 +363,7 @@ impl RaftNode {
             last: self.log().last(),
             last_term: self.log().last_term(),
             removed: self.config.removed,
+            lost_file: self.lost_file.clone(),
             is_replica: !self.is_in_group(),
             source: self.source(),
             knows_members: self.knows_members(),

@@ -6,7 +6,7 @@ use std::{
     fs::File,
     io,
     ops::Bound,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -209,6 +209,11 @@ impl Db {
             Err(error) => return Err(self.fail(Fatal::io("list", &blobs, &error))),
         };
         if empty { Ok(()) } else { Err(self.fail(Fatal::UnsyncedFiles(blobs))) }
+    }
+
+    /// The file of the database, if it was deleted, moved or replaced.
+    pub(crate) fn lost_file(&self) -> Option<PathBuf> {
+        self.sled.lost_file()
     }
 
     /// The failure that stopped this database, if any.

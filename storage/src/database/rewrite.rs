@@ -69,6 +69,8 @@ fn copy_and_exchange(old: &SledGuard, may_continue: &dyn Fn() -> bool) -> Result
     new.flush()?;
     let failed = |what, error| Fatal::io(what, &path, &error);
     sync_files(&path).map_err(|error| failed("sync", error))?;
+
+    let _exchanging = old.exchanging.lock();
     renameat_with(CWD, &path, CWD, old.path(), RenameFlags::EXCHANGE)
         .map_err(|error| failed("rename", error.into()))?;
     // A flush of the new database must not count as durable before the exchange is.

@@ -6,10 +6,11 @@
 use std::{
     fs::File,
     io,
+    os::unix::fs::MetadataExt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
-        Arc, OnceLock, PoisonError, RwLock,
+        Arc, Mutex, OnceLock, PoisonError, RwLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -43,6 +44,8 @@ pub(super) struct SledGuard {
     failed: OnceLock<Fatal>,
     /// Whether new rows are compressed.
     pub(super) compresses: AtomicBool,
+    /// Locked while a rewrite exchanges the directories. The open file is not at its path during that time.
+    pub(super) exchanging: Mutex<()>,
 }
 
 /// What a [rewrite](super::rewrite) replaces. A scan that has begun goes on in the old one, which has the same rows.
@@ -78,6 +81,7 @@ impl SledGuard {
             opened: RwLock::new(Arc::new(Opened { sled, trees, main })),
             failed: OnceLock::new(),
             compresses: AtomicBool::new(false),
+            exchanging: Mutex::new(()),
         })
     }
 
@@ -134,6 +138,16 @@ impl SledGuard {
     /// The size of the main file.
     pub(super) fn file_bytes(&self) -> u64 {
         self.opened().main.metadata().map_or(0, |metadata| metadata.len())
+    }
+
+    /// The path of the main file, if that path does not lead to the open file.
+    pub(super) fn lost_file(&self) -> Option<PathBuf> {
+        let _exchanging = self.exchanging.try_lock().ok()?;
+        let path = self.path.join("db");
+        match (self.opened().main.metadata(), path.metadata()) {
+            (Ok(open), Ok(named)) if open.dev() == named.dev() && open.ino() == named.ino() => None,
+            _ => Some(path),
+        }
     }
 
     pub(super) fn tree(&self, tree: Tree) -> sled::Tree {

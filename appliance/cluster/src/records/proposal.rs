@@ -84,6 +84,7 @@ fn is_temporary(error: &ProposeError, when_busy: WhenBusy) -> bool {
         ProposeError::NoLeader | ProposeError::Uncertain => true,
         ProposeError::Busy => when_busy == WhenBusy::Wait,
         ProposeError::Removed
+        | ProposeError::FilesLost
         | ProposeError::Stopped
         | ProposeError::TooLarge { .. }
         | ProposeError::Invalid { .. } => false,

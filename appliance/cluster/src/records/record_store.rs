@@ -29,6 +29,8 @@ pub enum RecordStoreError {
     Removed,
     #[error("this member was removed from its cluster, or has stopped; ask another one")]
     Stopped,
+    #[error("{}", ProposeError::FilesLost)]
+    FilesLost,
     #[error("the record {key} {reason}")]
     Unreadable { key: Key, reason: RecordError },
     #[error("the store refuses the write: {0}")]
@@ -52,6 +54,7 @@ impl From<ProposeError> for RecordStoreError {
             ProposeError::Busy => RecordStoreError::Busy,
             ProposeError::Uncertain => RecordStoreError::Uncertain,
             ProposeError::Removed => RecordStoreError::Removed,
+            ProposeError::FilesLost => RecordStoreError::FilesLost,
             ProposeError::Stopped => RecordStoreError::Stopped,
             ProposeError::TooLarge { .. } | ProposeError::Invalid { .. } => {
                 RecordStoreError::Refused(error.to_string())

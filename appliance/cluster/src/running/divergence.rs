@@ -1,6 +1,6 @@
 //! A store that applies one write with another value than the other members, as a flipped bit would. Debug builds only.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use appliance_consensus::{Export, SnapshotBody, StateMachine};
 use appliance_storage::Store;
@@ -96,6 +96,10 @@ impl StateMachine for DivergingStore {
 
     fn history_hash_at(&self, revision: u64) -> Option<[u8; 32]> {
         StateMachine::history_hash_at(&self.store, revision)
+    }
+
+    fn lost_file(&self) -> Option<PathBuf> {
+        self.store.lost_file()
     }
 }
 

@@ -67,7 +67,9 @@ impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> ApiError {
         match error {
             ProposeError::NoLeader => Status::no_quorum(error.to_string(), RETRY_SECONDS).into(),
-            ProposeError::Busy | ProposeError::Removed | ProposeError::Stopped => unavailable(error).into(),
+            ProposeError::Busy | ProposeError::Removed | ProposeError::FilesLost | ProposeError::Stopped => {
+                unavailable(error).into()
+            }
             ProposeError::Uncertain => Status::timeout(error).into(),
             ProposeError::TooLarge { size, limit } => Status::too_large(format!(
                 "limit is {limit} bytes after compression, the write has {size}; write fewer objects at once"

@@ -5,6 +5,7 @@
 
 mod files;
 mod headers;
+mod open_files;
 mod tail;
 
 use std::fmt::Display;
@@ -57,6 +58,7 @@ impl Record {
 /// The log on disk. Changes are staged first, and `commit` writes all of them or none.
 pub(crate) struct Wal {
     engine: Engine<WalFiles, raft_engine::internals::FilePipeLog<WalFiles>>,
+    files: WalFiles,
     staged: LogBatch,
     pub(crate) dir: PathBuf,
 }
@@ -90,12 +92,13 @@ impl Wal {
             enable_log_recycle: false,
             ..raft_engine::Config::default()
         };
+        let files = WalFiles::default();
         // raft-engine panics if the sync of a new file fails.
         let engine =
-            catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, WalFiles.into())))
+            catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files.clone().into())))
                 .map_err(|panic| panic_error(dir, panics::message(&*panic)))?
                 .map_err(|error| engine_error(dir, error, damaged))?;
-        let wal = Wal { engine, staged: LogBatch::with_capacity(64), dir: dir.to_owned() };
+        let wal = Wal { engine, files, staged: LogBatch::with_capacity(64), dir: dir.to_owned() };
         wal.sync_directories().map_err(|error| system(error.to_string()))?;
         Ok(wal)
     }
@@ -104,6 +107,11 @@ impl Wal {
     fn sync_directories(&self) -> std::io::Result<()> {
         let mut directories = self.dir.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty());
         directories.try_for_each(|dir| File::open(dir)?.sync_all())
+    }
+
+    /// A file that was deleted, moved or replaced since it was opened.
+    pub(crate) fn lost_file(&self) -> Option<PathBuf> {
+        self.files.find_lost()
     }
 
     /// The first and last entry, if there are any.
