@@ -70,6 +70,7 @@ pub use reader::{Reader, Stopped};
 pub use record::Record;
 pub use revision::Revision;
 pub use snapshot_file::{
+    contents::{SnapshotContents, read_contents},
     inspect::{SnapshotInfo, inspect, inspect_head},
     new_cluster::{NewCluster, REVISION_JUMP, write_new_cluster},
     write::Snapshot,

@@ -120,6 +120,13 @@ impl Reader {
             .collect()
     }
 
+    /// The key of the record under a prefix that was created first. It reads only the index.
+    pub fn oldest_key(&self, prefix: &Key) -> Option<Key> {
+        let core = self.shared.read();
+        let oldest = core.index.range(prefix).min_by_key(|(_, entry)| entry.counters.create_revision);
+        oldest.map(|(key, _)| key.clone())
+    }
+
     /// Sorts keys in the order of their records on the disk. In this order, reading many small records loads each page once.
     pub fn sort_for_reading(&self, keys: &mut [Key]) {
         let core = self.shared.read();

@@ -13,7 +13,7 @@ use appliance_cluster::data_dir::node_identity::NodeIdentity;
 use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
-use appliance_cluster::recovery::{periodic_snapshots, successor};
+use appliance_cluster::recovery::{lost_data, periodic_snapshots, successor};
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
@@ -24,21 +24,19 @@ use appliance_server::listen::unix_listener::SOCKET;
 use super::{boot_copy, queued_bans};
 use crate::config::Config;
 
-/// Starts the compaction of the store, the copy for the boot unit, and the periodic snapshots.
+/// Starts the compaction of the store, the copy for the boot unit, the alarm about lost data, and the periodic snapshots.
 pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHandle, registry: &Registry) {
-    let ClusterHandle { records, node_name, data_dir, .. } = cluster;
+    let ClusterHandle { records, node_name, .. } = cluster;
     let clock = cluster.housekeeping_clock.clone();
     tasks.spawn(
         "compaction",
         compaction::run(records.clone(), registry.history().clone(), clock, node_name.clone()),
     );
     tasks.spawn("boot copy", boot_copy::run(config.data_dir.clone()));
+    tasks.spawn("lost data", lost_data::run(cluster.clone()));
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
-        tasks.spawn(
-            "snapshots",
-            periodic_snapshots::run(data_dir.clone(), records.reader().clone(), schedule),
-        );
+        tasks.spawn("snapshots", periodic_snapshots::run(cluster.clone(), schedule));
     }
 }
 

@@ -11,9 +11,10 @@ use serde_json::Value;
 /// The functions. Each returns JSON to print, or an error message.
 #[derive(Clone, Copy, Debug)]
 pub struct Offline {
-    /// Verifies a whole snapshot file: `{cluster, revision, compacted, applied, records, bytes, chain}`.
+    /// Verifies a whole snapshot file: `{cluster, revision, compacted, applied, records, bytes, chain, date, hosts,
+    /// hostsWithoutEndpoint, rules}`.
     pub inspect: fn(&Path) -> Result<Value, String>,
-    /// Creates a data directory from a snapshot: `{cluster, revision, records, node, dataDir}`.
+    /// Creates a data directory from a snapshot: `{cluster, revision, records, node, dataDir}`, and optionally `warnings`.
     pub restore: fn(RestoreArgs) -> Result<Value, String>,
     /// Writes a reseed request into the data directory of a stopped node: `{node, message}`.
     pub reseed: fn(&Path) -> Result<Value, String>,

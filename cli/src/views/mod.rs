@@ -17,6 +17,7 @@ mod port_rows;
 pub(crate) mod preview;
 pub(crate) mod report;
 pub(crate) mod screen;
+pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod trace;

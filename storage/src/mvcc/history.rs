@@ -47,16 +47,16 @@ fn damaged(db: &Db, at: Location, text: &str) -> Fatal {
 }
 
 /// An entry that has written a record.
-struct Put {
+pub(crate) struct Put {
     /// The value is empty if the entry is a delta.
-    record: Record,
+    pub(crate) record: Record,
     /// The delta, and the entry of its base.
-    delta: Option<(Delta, Location)>,
+    pub(crate) delta: Option<(Delta, Location)>,
 }
 
 impl Put {
     /// `None` for a deletion.
-    fn of(entry: Entry<'_>, revision: Revision) -> Result<Option<Put>, String> {
+    pub(crate) fn of(entry: Entry<'_>, revision: Revision) -> Result<Option<Put>, String> {
         let (create_revision, version, value, delta) = match entry.mutation {
             Mutation::Delete => return Ok(None),
             Mutation::Put { create_revision, version, value } => (create_revision, version, value, None),

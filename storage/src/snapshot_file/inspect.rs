@@ -63,7 +63,7 @@ impl SnapshotInfo {
 
 /// Reads a whole snapshot file and verifies it.
 pub fn inspect(file: &Path) -> Result<SnapshotInfo, SnapshotError> {
-    let snapshot = read_and_verify(file, Digests::default())?;
+    let snapshot = read_and_verify(file, Digests::default(), |_, _| Ok(()))?;
 
     Ok(SnapshotInfo::new(&snapshot.head, snapshot.bytes))
 }
@@ -93,10 +93,11 @@ pub(crate) struct CheckedSnapshot<I> {
     pub(crate) history: CheckedHistory<I>,
 }
 
-/// Reads and verifies a whole file. `index` must be empty.
+/// Reads and verifies a whole file. `index` must be empty. `visit` gets the key and the blob of each entry of the history.
 pub(crate) fn read_and_verify<I: CurrentRecords>(
     file: &Path,
     index: I,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
 ) -> Result<CheckedSnapshot<I>, SnapshotError> {
     let (mut frames, head) = FrameReader::new(open(file)?)?;
     let mut range = RangeCheck::new(&head.state, Position::first(&head.state));
@@ -111,6 +112,7 @@ pub(crate) fn read_and_verify<I: CurrentRecords>(
             _ => rev.push(&key, &value).and_then(|blob| match blob {
                 Some((key, blob)) => {
                     range.add_blob(&key, &blob)?;
+                    visit(&key, &blob)?;
                     range.take_entries().try_for_each(|entry| history.add_entry(entry))
                 }
                 None => Ok(()),

@@ -54,7 +54,7 @@ pub struct NewCluster {
 
 /// Reads and verifies the snapshot `file`, and durably writes the first snapshot of the new cluster to `out`.
 pub fn write_new_cluster(file: &Path, out: &Path, to: &NewCluster) -> Result<SnapshotInfo, SnapshotError> {
-    let CheckedSnapshot { head, history, .. } = inspect::read_and_verify(file, Index::new(0))?;
+    let CheckedSnapshot { head, history, .. } = inspect::read_and_verify(file, Index::new(0), |_, _| Ok(()))?;
     let (kept, records) = select(&history, &to.without);
     drop(history);
     let head = SnapshotHead { cluster: Some(to.cluster), state: first_state(&head.state, to, records)? };

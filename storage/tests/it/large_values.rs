@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use appliance_storage::{
     BULK_BYTES_MAX, COMMAND_BYTES_MAX, ClusterId, Command, Compare, DELTAS_MAX, Delta, Edit, KEY_BYTES_MAX,
     Key, LARGE_VALUE_BYTES, NewCluster, Op, Outcome, REPLIES_BYTES_MAX, Reader, Revision, Store,
-    UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, write_new_cluster,
+    UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, read_contents, write_new_cluster,
 };
 use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
 
@@ -289,6 +289,9 @@ proptest! {
         let (backup, first) = (fixture.store().export().unwrap(), fixture.path().join("first"));
         let to = NewCluster { cluster: ClusterId([1; 16]), applied: 1, above: Revision::ZERO, revision_jump: 9, without: Vec::new() };
         write_new_cluster(&backup, &first, &to).unwrap();
+        for file in [&backup, &first] {
+            prop_assert_eq!(read_contents(file, |_| true).unwrap().records, fixture.reader().list(&Key::all()).unwrap().1);
+        }
         let folder = tempfile::tempdir().unwrap();
         let mut restored = Store::open(folder.path(), options()).unwrap();
         restored.restore_from(&first).unwrap();

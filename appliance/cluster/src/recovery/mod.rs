@@ -3,6 +3,8 @@
 //! | file | used by |
 //! |---|---|
 //! | [`periodic_snapshots`] | every node, to write snapshot files |
+//! | [`lost_data`] | every node, to report a data directory that disappears while the node runs |
+//! | [`snapshot_file`] | `ctl snapshot status`: describes a snapshot file |
 //! | [`restore`] | `ctl snapshot restore`: makes a new cluster from a snapshot file |
 //! | [`recover`] | `ctl recover` and `--force-new-cluster`: make a new cluster from the data of a remaining member |
 //! | [`successor`] | the other hosts, to follow a recovered cluster |
@@ -12,6 +14,7 @@
 
 use std::error::Error;
 
+pub mod lost_data;
 pub(crate) mod new_cluster;
 pub mod periodic_snapshots;
 pub mod quorum_probe;
@@ -20,6 +23,7 @@ pub mod reseed;
 pub mod restore;
 pub(crate) mod revision_floor;
 pub(crate) mod snapshot_ca;
+pub mod snapshot_file;
 pub(crate) mod staging;
 pub mod successor;
 

@@ -3,21 +3,36 @@
 //! The files are `<data-dir>/snapshots/<UTC time>-r<revision>.snap`. Every member writes its own, and keeps the
 //! newest ones. The interval counts from the newest file, so a node that restarts often still writes them. Files with
 //! a time in the future were written with a wrong clock: they do not count, and are deleted first.
+//!
+//! Most rules are written soon after `protect`. So an *early* snapshot follows a protection at once, and further ones follow with
+//! pauses that double until they reach the interval. Early snapshots replace each other, so that they do not displace older backups.
+//! The schedule depends only on the store and the names of the files, so a restart does not change it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use appliance_storage::{Reader, Revision};
+use appliance_resources::{Kind, ResourceKey, protection};
+use appliance_storage::{Fatal, Key, Reader, Revision};
 use time::OffsetDateTime;
 
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
+use crate::members::cluster_handle::ClusterHandle;
 use crate::recovery::OperatorError;
+
+/// The name of the alarm.
+pub const ALARM: &str = "snapshots";
 
 const SUFFIX: &str = ".snap";
 
 /// How often the age of the newest file is checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The pause after a failure. It is longer, because each attempt may write most of a file.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+/// On average, early snapshots write no more than this, so that a large store does not wear out an SD card.
+const EARLY_BYTES_PER_SECOND: u64 = 32 * 1024;
 
 /// When to write snapshots, and how many to keep.
 #[derive(Clone, Copy, Debug)]
@@ -51,50 +66,115 @@ pub(crate) fn revisions(data_dir: &Path) -> Vec<Revision> {
 }
 
 /// Runs until it is aborted.
-pub async fn run(data_dir: PathBuf, reader: Reader, schedule: Schedule) {
-    let directory = data_dir.join(layout::SNAPSHOTS);
-    let mut ticks = tokio::time::interval(CHECK_INTERVAL.min(schedule.interval));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut failed = false;
+pub async fn run(cluster: ClusterHandle, schedule: Schedule) {
+    let directory = cluster.data_dir.join(layout::SNAPSHOTS);
     loop {
-        ticks.tick().await;
-        let (directory, reader) = (directory.clone(), reader.clone());
-        let now = OffsetDateTime::now_utc();
-        let write = move || write_if_due(&directory, &reader, schedule, now);
-        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|panic| Err(panic.into()));
-        let was_failing = std::mem::replace(&mut failed, written.is_err());
-        match written {
-            Ok(Some(file)) => tracing::info!("wrote snapshot {}", file.display()),
-            Ok(None) => {}
-            // One warning, not one every half minute.
-            Err(error) if !was_failing => tracing::warn!("cannot write a snapshot: {error}; trying again"),
-            Err(error) => tracing::debug!("cannot write a snapshot: {error}"),
+        let mut pause = CHECK_INTERVAL;
+        match attempt(&cluster, directory.clone(), schedule).await {
+            Ok(()) => cluster.alarms.clear(ALARM),
+            Err(error) => {
+                let text = format!(
+                    "{} cannot write its automatic snapshots: {error}. Make {} a writable folder with free space; the node keeps trying",
+                    cluster.node_name,
+                    directory.display()
+                );
+                cluster.alarms.raise(ALARM, text);
+                pause = RETRY_PAUSE;
+            }
         }
+        tokio::time::sleep(pause.min(schedule.interval)).await;
     }
 }
 
-/// Writes a snapshot if the newest is old enough and has another revision, and deletes the oldest files.
+async fn attempt(
+    cluster: &ClusterHandle,
+    directory: PathBuf,
+    schedule: Schedule,
+) -> Result<(), OperatorError> {
+    // A lost data directory has its own alarm. New files at its path would be in the way of the rescue.
+    let has_identity = files::exists(&cluster.data_dir.join(layout::IDENTITY))?;
+    if !has_identity || cluster.records.raft().status().lost_file.is_some() {
+        return Ok(());
+    }
+
+    let reader = cluster.records.reader().clone();
+    let host = cluster.node_name.clone();
+    let write = move || write_if_due(&directory, &reader, &host, schedule, OffsetDateTime::now_utc());
+    if let Some(file) = tokio::task::spawn_blocking(write).await?? {
+        tracing::info!("wrote snapshot {}", file.display());
+    }
+    Ok(())
+}
+
+/// Writes a snapshot if the newest is old enough and has another revision, and deletes the surplus files.
 fn write_if_due(
     directory: &Path,
     reader: &Reader,
+    host: &str,
     schedule: Schedule,
     now: OffsetDateTime,
 ) -> Result<Option<PathBuf>, OperatorError> {
     files::create_directory(directory)?;
     let mut names = list(directory, now)?;
+    let revision = reader.revision().0;
     // A node that has just joined has no data yet.
-    if reader.records() == 0 || !is_due(names.last(), reader.revision().0, schedule.interval, now) {
+    if reader.records() == 0 {
         return Ok(None);
     }
+    let is_early = !is_due(names.last(), revision, schedule.interval, now);
+    if is_early
+        && let Some(newest) = names.last()
+        && !is_due_early(newest, reader, host, now)?
+    {
+        return Ok(None);
+    }
+
     let snapshot = reader.snapshot()?;
-    let newest = SnapshotName { at: now, revision: snapshot.history_hash().revision.0 };
-    let path = directory.join(newest.file_name());
+    let name = SnapshotName { at: now, revision: snapshot.history_hash().revision.0 };
+    let path = directory.join(name.file_name());
     snapshot.save(&path)?;
-    names.push(newest);
-    for old in names.iter().rev().skip(schedule.keep) {
-        files::remove(&directory.join(old.file_name()))?;
+
+    while !names.is_empty() && names.len() >= schedule.keep {
+        let surplus = if is_early { first_early(&names, schedule.interval, now).unwrap_or(0) } else { 0 };
+        files::remove(&directory.join(names.remove(surplus).file_name()))?;
     }
     Ok(Some(path))
+}
+
+/// The position of the first file that has followed its predecessor within the interval, unless a file has a time in the future.
+fn first_early(names: &[SnapshotName], interval: Duration, now: OffsetDateTime) -> Option<usize> {
+    if names.first()?.at > now {
+        return None;
+    }
+    (1..names.len()).find(|position| names[*position].at - names[position - 1].at < interval)
+}
+
+/// The pauses count from the last change of this host's endpoint, which includes the end of an observation. A host without the
+/// endpoint of `protect` uses the oldest endpoint of the cluster. So a new host does not make a whole fleet write snapshots.
+fn is_due_early(
+    newest: &SnapshotName,
+    reader: &Reader,
+    host: &str,
+    now: OffsetDateTime,
+) -> Result<bool, Fatal> {
+    let shortest_pause = Duration::from_secs(reader.total_bytes() / EARLY_BYTES_PER_SECOND);
+    if !is_due(Some(newest), reader.revision().0, shortest_pause, now) {
+        return Ok(false);
+    }
+
+    let mut key = Key::from(protection::endpoint_key(host).path());
+    if !reader.contains(&key) {
+        key = reader.oldest_key(&Key::from(ResourceKey::prefix(Kind::HostEndpoint, None))).unwrap_or(key);
+    }
+    let Some(endpoint) = reader.get(&key)? else { return Ok(false) };
+    if newest.revision < endpoint.mod_revision.0 {
+        return Ok(true);
+    }
+
+    let Some(author) = reader.author(endpoint.mod_revision)? else { return Ok(false) };
+    // The author's clock can be ahead of this one.
+    let seconds = newest.at.unix_timestamp().unsigned_abs().abs_diff(author.time / 1_000);
+    Ok(now - newest.at >= Duration::from_secs(seconds))
 }
 
 /// If all files have a time in the future, a snapshot is due: the clock was corrected.
@@ -122,7 +202,7 @@ fn list(directory: &Path, now: OffsetDateTime) -> Result<Vec<SnapshotName>, File
 mod tests {
     use std::fs;
 
-    use appliance_storage::{Author, Command, Key, Op, Store, StoreOptions, inspect};
+    use appliance_storage::{Author, Command, Op, Store, StoreOptions, inspect};
     use time::macros::datetime;
 
     use super::*;
@@ -131,10 +211,15 @@ mod tests {
     const SCHEDULE: Schedule = Schedule { interval: Duration::from_secs(3600), keep: 2 };
 
     fn put(store: &mut Store) {
+        put_key(store, "k");
+    }
+
+    fn put_key(store: &mut Store, key: &str) {
+        let time = NOW.unix_timestamp().unsigned_abs() * 1_000;
         let index = store.applied_index() + 1;
         let author =
-            Author { name: "a".into(), source: String::new(), reason: String::new(), time: 0, request: None };
-        let then = vec![Op::Put { key: Key::from("k"), value: index.to_string().into_bytes() }];
+            Author { name: "a".into(), source: String::new(), reason: String::new(), time, request: None };
+        let then = vec![Op::Put { key: Key::from(key), value: index.to_string().into_bytes() }];
         let command = Command::Txn { author, compare: vec![], then, otherwise: vec![] };
         store.apply(&[(index, Some(command))]).expect("applied");
     }
@@ -155,7 +240,7 @@ mod tests {
         let (directory, reader) = (folder.path().join(layout::SNAPSHOTS), store.reader());
         let write = |hours: u32| {
             let now = NOW + Duration::from_secs(3600) * hours;
-            write_if_due(&directory, &reader, SCHEDULE, now).expect("written").is_some()
+            write_if_due(&directory, &reader, "h1", SCHEDULE, now).expect("written").is_some()
         };
         assert!(!write(0), "no data yet");
         put(&mut store);
@@ -169,6 +254,32 @@ mod tests {
         let names = names(&directory);
         assert_eq!(names, ["20261120T170000Z-r3.snap", "20261120T180000Z-r4.snap", "notes.txt"]);
         assert_eq!(inspect(&directory.join(&names[1])).expect("whole").revision.0, 4);
+    }
+
+    #[test]
+    fn early_snapshots_follow_a_protection_and_keep_the_last_backup() {
+        for protected in ["h1", "another"] {
+            let folder = tempfile::tempdir().expect("tempdir");
+            let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+            let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
+            let directory = folder.path().join(layout::SNAPSHOTS);
+            let mut is_saved = |key: &str, minute: u64| {
+                put_key(&mut store, key);
+                let now = NOW + Duration::from_secs(60 * minute);
+                write_if_due(&directory, &store.reader(), "h1", SCHEDULE, now).expect("written").is_some()
+            };
+            assert!(is_saved("k", 0));
+            assert!(!is_saved("k", 1));
+
+            assert!(is_saved(&protection::endpoint_key(protected).path(), 1));
+            let minutes: Vec<u64> = (2..100).filter(|minute| is_saved("k", *minute)).collect();
+            assert_eq!(minutes, [2, 4, 8, 16, 32, 64]);
+            assert_eq!(names(&directory), ["20261120T120000Z-r2.snap", "20261120T130400Z-r67.snap"]);
+
+            assert!(!is_saved(&protection::endpoint_key("a-later-host").path(), 100));
+            assert!(is_saved("k", 124), "the interval is over");
+            assert!(is_saved(&protection::endpoint_key("h1").path(), 125));
+        }
     }
 
     #[test]
@@ -186,7 +297,7 @@ mod tests {
         let (directory, reader) = (folder.path().join(layout::SNAPSHOTS), store.reader());
         let mut write = |at: OffsetDateTime| {
             put(&mut store);
-            write_if_due(&directory, &reader, SCHEDULE, at).expect("written").is_some()
+            write_if_due(&directory, &reader, "h1", SCHEDULE, at).expect("written").is_some()
         };
         let ahead = NOW + Duration::from_secs(365 * 24 * 3600);
         assert_eq!([write(ahead), write(ahead + SCHEDULE.interval)], [true, true]);

@@ -6,8 +6,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use appliance_storage::inspect as inspect_snapshot;
-use serde_json::{Value, json};
+use appliance_storage::{Key, Record};
+use serde_json::Value;
 
 use crate::address::parse_node_name;
 use crate::data_dir::files::{self, FileError, cannot};
@@ -18,6 +18,8 @@ use crate::records::MemberId;
 use crate::recovery::OperatorError;
 use crate::recovery::new_cluster::Plan;
 use crate::recovery::snapshot_ca::SEAL_KEY;
+use crate::recovery::snapshot_file;
+pub use crate::recovery::snapshot_file::describe as inspect;
 use crate::recovery::staging::{self, Staging};
 
 /// What a data directory may contain before its first node.
@@ -36,18 +38,9 @@ pub struct Options {
     pub revision_jump: u64,
 }
 
-/// Verifies a snapshot file and describes it.
-pub fn inspect(file: &Path) -> Result<Value, OperatorError> {
-    let info = inspect_snapshot(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok(json!({
-        "cluster": info.cluster.map(|cluster| cluster.to_string()),
-        "revision": info.revision.0,
-        "compacted": info.compacted.0,
-        "applied": info.applied,
-        "records": info.records,
-        "bytes": info.bytes,
-        "chain": info.history_hash.to_string(),
-    }))
+/// Verifies a snapshot file of any release, and returns the current records of the wanted keys.
+pub fn records(file: &Path, wanted: impl Fn(&Key) -> bool) -> Result<Vec<Record>, OperatorError> {
+    Ok(snapshot_file::read(file, wanted)?.records)
 }
 
 /// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.
@@ -60,7 +53,8 @@ pub fn restore(options: &Options) -> Result<Value, OperatorError> {
         )
         .into());
     }
-    inspect(&options.file)?;
+    // A damaged file is refused before the directory is created.
+    snapshot_file::read(&options.file, |_| false)?;
     accept_seal_key(&options.data_dir)?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let data_dir = data_dir.path();

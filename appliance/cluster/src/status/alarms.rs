@@ -35,6 +35,11 @@ impl Alarms {
         self.0.borrow().values().flatten().cloned().collect()
     }
 
+    /// The texts of the alarms with this name.
+    pub fn texts_of(&self, name: &str) -> Vec<String> {
+        self.0.borrow().get(name).cloned().unwrap_or_default()
+    }
+
     /// Whether there is an alarm with this name.
     pub fn is_raised(&self, name: &str) -> bool {
         self.0.borrow().get(name).is_some_and(|texts| !texts.is_empty())

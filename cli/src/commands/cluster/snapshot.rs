@@ -14,6 +14,11 @@ use crate::environment::offline::RestoreArgs;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
+use crate::views;
+use crate::views::page::Page;
+
+/// The fields that the text for a pipe omits, because scripts parse that text.
+const NOT_IN_TEXT: [&str; 5] = ["date", "hosts", "hostsWithoutEndpoint", "rules", "warnings"];
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -55,7 +60,17 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     let activity = progress.begin(format_args!("verifying {}", args.file.display()));
     let info = (env.offline.inspect)(&args.file)?;
     drop(activity);
-    env.console.out(&render(args.format.output, &info, |_| fields(&info)));
+
+    let screen = env.console.screen();
+    env.console.out(&render(args.format.output, &info, |is_wide| match screen {
+        Some(screen) => {
+            let mut page = Page::new(screen);
+            views::snapshot::write(&mut page, &info);
+            let summary = page.finish();
+            if is_wide { format!("{summary}\n{}", fields(&info)) } else { summary }
+        }
+        None => fields(&info),
+    }));
     Ok(ExitStatus::Success)
 }
 
@@ -67,6 +82,10 @@ fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, C
     let activity = progress.begin(format_args!("restoring {}", file.display()));
     let made = (env.offline.restore)(RestoreArgs { file, data_dir, node_name, revision_jump })?;
     drop(activity);
+
+    for warning in made["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        env.console.warn(warning);
+    }
     env.console.out(&render(output, &made, |_| {
         format!(
             "{}\nStart this host with --data-dir {directory}, then join the others, each after `appliance \
@@ -80,7 +99,9 @@ fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, C
 
 /// The fields of an object, one per line, without empty ones.
 fn fields(object: &Value) -> String {
-    let fields = object.as_object().into_iter().flatten().map(|(name, value)| (name, text(value, "")));
+    let fields =
+        object.as_object().into_iter().flatten().filter(|(name, _)| !NOT_IN_TEXT.contains(&name.as_str()));
+    let fields = fields.map(|(name, value)| (name, text(value, "")));
     let fields: Vec<(&String, String)> = fields.filter(|(_, text)| !text.is_empty()).collect();
     let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
     fields.iter().map(|(name, text)| format!("{:<width$}{text}\n", format!("{name}:"))).collect()

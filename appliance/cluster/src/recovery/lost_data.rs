@@ -1,0 +1,63 @@
+//! The alarm about a data directory that is deleted, moved or replaced while the node runs, with the steps that rescue the data.
+//!
+//! Raft notices the loss, and promises no write until the files return (`consensus/src/raft_core/lost_files.rs`).
+
+use std::path::Path;
+
+use appliance_planner::text::quoted;
+
+use crate::members::cluster_handle::ClusterHandle;
+
+/// The name of the alarm.
+pub const ALARM: &str = "lost data";
+
+/// Saves the data from the open files of the node, also without a quorum.
+const SAVE: &str = "appliance ctl snapshot save --stale rescue.snapshot";
+
+/// Runs until Raft stops.
+pub async fn run(cluster: ClusterHandle) {
+    let raft = cluster.records.raft();
+    let mut roles = raft.roles();
+    loop {
+        let lost_file = roles.borrow_and_update().lost_file.clone();
+        match &lost_file {
+            Some(file) => cluster.alarms.raise(ALARM, describe(&cluster, file, &raft.status().voters)),
+            None => cluster.alarms.clear(ALARM),
+        }
+        if roles.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> String {
+    format!(
+        "the data directory of {} has lost {}: the file was deleted, moved or replaced. The host enforces its rules, but cannot store \
+         changes. If you have moved the data, move it back. Otherwise {}",
+        cluster.node_name,
+        file.display(),
+        remedy(cluster, voters)
+    )
+}
+
+fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> String {
+    let name = &cluster.node_name;
+    let directory = quoted(&cluster.data_dir.to_string_lossy());
+    let is_voter = voters.contains(&cluster.member.0);
+    let join = format!(
+        "delete any remaining data on {name} with `appliance reset --data-dir {directory}`, and let it join again"
+    );
+    let remove = format!("stop its node, run `appliance ctl member remove {name}` on another member, {join}");
+
+    match voters.len() {
+        _ if !is_voter => remove,
+        1 => format!(
+            "run `{SAVE}` on {name} while its node still runs. Then stop the node, run `appliance ctl snapshot restore \
+             rescue.snapshot --data-dir {directory} --node-name {name}`, and start the node"
+        ),
+        2 => format!(
+            "make a backup with `{SAVE}` on {name}. Then stop its node, run `appliance ctl recover` on the other voter, {join}"
+        ),
+        _ => format!("make a backup with `{SAVE}` on {name}. Then {remove}"),
+    }
+}
