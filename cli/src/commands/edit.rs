@@ -143,6 +143,8 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
         return Err(format!("kind, name and namespace cannot be changed: this is {target}"));
     }
     warnings.iter().for_each(|warning| console.warn(&format!("{target}: {warning}")));
+    // The node finds the empty conditions too.
+    console.warnings().ignore(warnings.iter().map(|warning| format!("{target}: {warning}")));
     Ok(object)
 }
 

@@ -6,7 +6,7 @@
 use appliance_analysis::tracer::KINDS;
 use appliance_resources::patch as patches;
 use appliance_resources::yaml::{self, Node};
-use appliance_resources::{AnyResource, Unknown, manifest};
+use appliance_resources::{AnyResource, Unknown, empty_conditions, manifest};
 use serde_json::Value;
 
 use crate::args::{DryRun, Patch, PatchType};
@@ -34,7 +34,11 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     let patch = parse(&args.patch).map_err(|error| {
         format!("hit error: performing {} patch: invalid JSON document: {error}", patch_name(args.patch_type))
     })?;
+
+    // A null deletes its field, so only the patch itself shows it.
     let warnings = env.console.warnings();
+    warnings.add(empty_conditions::find(kind, &patch).iter().map(|warning| format!("{target}: {warning}")));
+
     let change = |stored: &Value| {
         let typed = patched(args.patch_type, stored, &patch)?;
         let mut node = Node::from_value(typed.clone(), 1);

@@ -4,7 +4,7 @@ metadata:
   name: shop
 spec:
   selector: role == 'gateway'
-  on: [eth0]
+  "on": [eth0]
   portForward:
     protocol: TCP
     port: 8080

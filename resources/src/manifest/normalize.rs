@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 
 use crate::{
+    empty_conditions,
     field_error::{FieldWarning, WARNINGS_MAX},
     meta::{kind::Kind, resource::AnyResource},
     rule::{cidr::parse_cidr, protocol::ProtocolName},
@@ -105,27 +106,21 @@ impl Normalizer {
     /// A condition without a value is always true, so the rule matches more than its author has in mind. Other fields get a
     /// warning only if nothing at all was written: programs write `null` and `[]` on purpose.
     fn warn_if_empty(&mut self, node: &Node, shape: &Shape, path: &str) {
-        let is_blank = node.tree == Tree::Empty;
-        let has_no_items = matches!(&node.tree, Tree::List(items) if items.is_empty());
-        if !(node.is_null() || has_no_items || node.text() == Some("")) || self.warnings.len() >= WARNINGS_MAX
-        {
+        let is_empty = node.is_null()
+            || matches!(&node.tree, Tree::List(items) if items.is_empty())
+            || node.text().is_some_and(|text| text.trim().is_empty());
+        if !is_empty || self.warnings.len() >= WARNINGS_MAX {
             return;
         }
-        let is_condition = self.kind != Kind::StagedKubernetesNetworkPolicy
-            && (path.starts_with("spec.ingress[") || path.starts_with("spec.egress["))
-            && !path.contains(".metadata");
-        let effect = match field_name(path) {
-            name if is_condition && name.starts_with("not") => "so it excludes nothing",
-            "nets" | "selector" | "source" | "destination" if is_condition => "so it matches every address",
-            "ports" if is_condition => "so it matches every port",
-            _ if is_condition => "so it matches every packet",
-            "selector" if path == "spec.selector" && node.is_null() => "so it matches every endpoint",
-            "spec" | "labels" if is_blank => "so it counts as omitted",
-            _ if is_blank && path.starts_with("spec.") => "so it counts as omitted",
-            _ => return,
+
+        let is_forgotten = node.tree == Tree::Empty
+            && (path.starts_with("spec.") || matches!(field_name(path), "spec" | "labels"));
+        let effect = match empty_conditions::effect(self.kind, path) {
+            Some(effect) => effect,
+            None if is_forgotten => "counts as omitted",
+            None => return,
         };
-        let what = if matches!(shape, Shape::List(_)) { "has no entries" } else { "has no value" };
-        self.warnings.push(FieldWarning::new(path, format!("{what}, {effect}")));
+        self.warnings.push(empty_conditions::warning(path, shape, effect));
     }
 }
 

@@ -6,10 +6,11 @@
 //!
 //! Fields are tracked only in objects to which a client has applied something. So other writes cost nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::kubectl;
 use crate::managed_fields::ManagedFields;
 use crate::meta::kind::Kind;
 use crate::meta::resource::AnyResource;
@@ -17,9 +18,6 @@ use crate::schema::field_path::{FieldPath, FieldTree, Leaves, leaves, remove, se
 
 /// The owner of the fields that an object had before the first apply, as in Kubernetes.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
-
-/// `kubectl apply` without `--server-side` writes here what it has applied.
-const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
 /// The manager name of `kubectl apply --server-side`.
 const KUBECTL: &str = "kubectl";
@@ -179,11 +177,8 @@ fn managed(owners: Owners) -> Vec<ManagedFields> {
 
 /// What kubectl has applied last without `--server-side`.
 fn last_applied(kind: Kind, object: &Value) -> Leaves {
-    let text = object.pointer(LAST_APPLIED).and_then(Value::as_str).unwrap_or_default();
-    match serde_json::from_str(text) {
-        Ok(applied) => leaves(AnyResource::fields(kind), &applied),
-        Err(_) => BTreeMap::new(),
-    }
+    let manifest = kubectl::last_applied(kind, object);
+    manifest.map(|manifest| leaves(AnyResource::fields(kind), &manifest)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -29,6 +29,43 @@ fn run_kubectl(testbed: &Testbed, path: &Path, arguments: &[&str]) -> CommandOut
 }
 
 #[test]
+fn kubectl_keeps_the_interface_of_a_nat_policy_with_or_without_quotes() {
+    let testbed = Testbed::enforcing(BARE);
+    let example = include_str!("../../../docs/reference/examples/natpolicy.yaml");
+
+    for path in kubectls() {
+        let send = |line: &str, input: &str| run(kubectl(&testbed, &path).args(line.split(' ')), input);
+        let stored = || send("get natpolicy shop -o jsonpath={.spec.on[*]}", "").success();
+
+        // Each step begins with the object that the step before it has left.
+        for (verb, field, expected) in [
+            ("apply", "on:", ""),
+            ("apply", "on: [eth1]", "eth1"),
+            ("apply", "'on': [eth1]", "eth1"),
+            ("apply", "on: [eth1]", "eth1"),
+            ("apply", "", ""),
+            ("apply", "on: [eth2]", "eth2"),
+            ("apply --server-side", "on: [eth3]", "eth3"),
+            ("replace", "on: [eth4]", "eth4"),
+        ] {
+            let output = send(&format!("{verb} -f -"), &example.replace("\"on\": [eth0]", field));
+            let warns = output.err.contains("so it matches every interface");
+            output.success();
+            assert_eq!((stored().as_str(), warns), (expected, expected.is_empty()), "{verb} {field}");
+        }
+
+        let printed = send("get natpolicy shop -o yaml", "").success();
+        send("apply -f -", &printed).success();
+        assert_eq!(stored(), "eth4");
+
+        send("delete natpolicy shop", "").success();
+        send("create -f -", example).success();
+        assert_eq!(stored(), "eth0");
+        send("delete natpolicy shop", "").success();
+    }
+}
+
+#[test]
 fn kubectl_gets_watches_and_deletes() {
     let testbed = Testbed::enforcing(&format!(
         "{BARE}{}",

@@ -2,7 +2,9 @@
 //!
 //! The body may omit what the URL contains (version, kind, namespace). Fields that only the server sets are dropped.
 
-use appliance_resources::{AnyResource, DecodeError, Kind, Status, Unknown, UnknownFields};
+use appliance_resources::{
+    AnyResource, DecodeError, FieldWarning, Kind, Status, Unknown, UnknownFields, empty_conditions, kubectl,
+};
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
@@ -13,6 +15,7 @@ use crate::options::FieldValidation;
 pub struct Incoming {
     pub resource: AnyResource,
     duplicates: Vec<String>,
+    empty_conditions: Vec<FieldWarning>,
     validation: FieldValidation,
 }
 
@@ -41,18 +44,36 @@ pub fn read(
     set_or_check(object, "kind", expected.kind.name(), "kind")?;
     set_or_check(object, "apiVersion", expected.kind.api_version(), "API version")?;
     check_metadata(object, expected)?;
+
+    kubectl::restore_on(expected.kind, &mut value);
+    let empty_conditions = empty_conditions::find(expected.kind, &value);
+
     let resource =
         AnyResource::from_value(value, Unknown::Keep).map_err(|error| decode_error(expected, &error))?;
-    Ok(Incoming { resource, duplicates, validation })
+    Ok(Incoming { resource, duplicates, empty_conditions, validation })
 }
 
 impl From<AnyResource> for Incoming {
     fn from(resource: AnyResource) -> Incoming {
-        Incoming { resource, duplicates: Vec::new(), validation: FieldValidation::Strict }
+        Incoming {
+            resource,
+            duplicates: Vec::new(),
+            empty_conditions: Vec::new(),
+            validation: FieldValidation::Strict,
+        }
     }
 }
 
 impl Incoming {
+    /// Adds the warnings about the manifest or the merge patch that the resource was made from, whose nulls the resource lacks.
+    pub fn check_source(&mut self, source: &Value) {
+        for warning in empty_conditions::find(self.resource.kind(), source) {
+            if !self.empty_conditions.contains(&warning) {
+                self.empty_conditions.push(warning);
+            }
+        }
+    }
+
     /// The resource as it may be written, and the warnings for its sender.
     ///
     /// A field that this version does not know is an error of the client, unless the `stored` object has it too: then a
@@ -77,6 +98,10 @@ impl Incoming {
             }
             FieldValidation::Warn | FieldValidation::Strict => {}
         }
+
+        warnings.extend(
+            self.empty_conditions.iter().map(|warning| format!("{}: {warning}", self.resource.key())),
+        );
         Ok((self.resource, warnings))
     }
 }

@@ -4,7 +4,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
 use appliance_registry::write::incoming::{self, Expected};
 use appliance_registry::write::{Written, write_request};
-use appliance_resources::{AnyResource, Status};
+use appliance_resources::{AnyResource, Status, kubectl};
 use appliance_storage::Author;
 use bytes::Bytes;
 use http::StatusCode;
@@ -18,7 +18,14 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
     let renderer = call.renderer()?;
     let expected = Expected { kind: scope.kind, namespace: scope.namespace.as_deref(), name: None };
     let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
-    let (resource, warnings) = incoming::read(expected, body, options.field_validation)?.accept(None)?;
+
+    let manifest = kubectl::last_applied(scope.kind, &body.value);
+    let mut incoming = incoming::read(expected, body, options.field_validation)?;
+    if let Some(manifest) = &manifest {
+        incoming.check_source(manifest);
+    }
+    let (resource, warnings) = incoming.accept(None)?;
+
     let name = Some(resource.meta().name.clone()).filter(|name| !name.is_empty());
     // The URL has no name, so the permission for this object could not be checked before.
     call.authorise(Verb::Create, &Scope { name, ..scope.clone() })?;

@@ -9,7 +9,7 @@ use appliance_registry::registry::Current;
 use appliance_registry::write::admission;
 use appliance_registry::write::incoming::{self, Decoded, Expected};
 use appliance_resources::patch::{self, PatchError};
-use appliance_resources::{Cause, FieldError, FieldErrors, ResourceKey, Status};
+use appliance_resources::{Cause, FieldError, FieldErrors, ResourceKey, Status, kubectl};
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::Value;
@@ -50,18 +50,25 @@ async fn change(
     api: &Api,
     call: &Call<'_>,
     scope: &Scope,
-    (patch, duplicates): (Patch, Vec<String>),
+    (mut patch, duplicates): (Patch, Vec<String>),
     update: admission::Update,
 ) -> Answer {
     let options = call.write_options("PatchOptions")?;
     let renderer = call.renderer()?;
     let key = scope.key();
+    if let Patch::Merge(changes) = &mut patch {
+        kubectl::restore_on_in_patch(key.kind, changes);
+    }
+
     let mut warnings = Vec::new();
     let plan = |current: &Current| {
         let body = Decoded { value: patched(&patch, &key, current)?, duplicates: duplicates.clone() };
         let expected =
             Expected { kind: key.kind, namespace: key.namespace.as_deref(), name: Some(&key.name) };
-        let incoming = incoming::read(expected, body, options.field_validation)?;
+        let mut incoming = incoming::read(expected, body, options.field_validation)?;
+        if let Patch::Merge(changes) = &patch {
+            incoming.check_source(changes);
+        }
         let (resource, new_warnings) = incoming.accept(Some(&current.resource))?;
         warnings = new_warnings;
         update(resource, &current.resource)

@@ -9,7 +9,7 @@ pub(crate) mod operations;
 pub(crate) mod protobuf;
 
 use appliance_cluster::VERSION;
-use appliance_resources::{Kind, definition};
+use appliance_resources::{Kind, definition, kubectl};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -33,8 +33,11 @@ const FOREVER: &str = "public, max-age=31536000, immutable";
 /// `GET /openapi/v2`
 pub(crate) fn v2(call: &Call<'_>) -> Answer {
     let kinds = || Kind::ALL.iter().copied();
+    let mut definitions = definitions(kinds());
+    definitions.values_mut().for_each(kubectl::declare_on_as_boolean);
+
     let mut document = json!({"swagger": "2.0", "info": info(), "paths": paths(Version::V2, kinds()),
-        "definitions": definitions(kinds())});
+        "definitions": definitions});
     command::add(Version::V2, &mut document);
     let wants_protobuf = call.accept().is_some_and(|accept| accept.contains(PROTOBUF_ACCEPT));
     Ok(match wants_protobuf {
