@@ -121,6 +121,14 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceDiskNearlyFull", instance="a"}', value: 1}]}
 
+  - name: one node has lost its data, and another cannot write snapshots
+    interval: 1m
+    input_series:
+      - {series: 'appliance_data_directory_lost{job="appliance", instance="a"}', values: 0x9 1}
+      - {series: 'appliance_snapshots_failing{job="appliance", instance="b"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceDataDirectoryLost", instance="a"}', value: 1}, {labels: '{alertname="ApplianceSnapshotsFailing", instance="b"}', value: 1}]}
+
   - name: one member reports about all hosts, and its own alert fires once
     interval: 1m
     input_series:

@@ -90,6 +90,21 @@ groups:
           summary: Another program keeps changing the rules of {{ $labels.instance }}.
           remedy: appliance ctl describe nodereport NAME
 
+      - alert: ApplianceDataDirectoryLost
+        expr: appliance_data_directory_lost == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The data of {{ $labels.instance }} was deleted, moved or replaced. Rescue it before you stop the node.
+          remedy: appliance ctl cluster check
+
+      - alert: ApplianceSnapshotsFailing
+        expr: appliance_snapshots_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its automatic snapshots."
+          remedy: appliance ctl cluster check
+
       - alert: ApplianceDiskNearlyFull
         expr: appliance_disk_free_bytes < appliance_disk_needed_bytes
         for: 5m

@@ -70,6 +70,12 @@ fn data_directories_and_kubeconfigs_of_each_release_work() {
 fn snapshot_of_each_release_is_restored() {
     for commit in releases() {
         let mut release = Release::unpack(commit);
+        let mut status = release.ctl_command(0);
+        status.args(["snapshot", "status", "-o", "json"]).arg(release.file("snapshot"));
+        let status: serde_json::Value = serde_json::from_str(&run(&mut status, "").success()).expect("JSON");
+        assert_eq!(status["hosts"][0], "h1");
+        assert!(status["date"].as_str() > Some("2026") && status["rules"].as_u64() > Some(0), "{status}");
+
         let mut restore = release.ctl_command(0);
         restore.args(["snapshot", "restore", "--node-name", "h1"]).arg(release.file("snapshot"));
         restore.arg("--data-dir").arg(release.cluster.nodes[0].data_dir());

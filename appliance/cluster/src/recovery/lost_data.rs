@@ -33,7 +33,7 @@ pub async fn run(cluster: ClusterHandle) {
 fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> String {
     format!(
         "the data directory of {} has lost {}: the file was deleted, moved or replaced. The host enforces its rules, but cannot store \
-         changes. If you have moved the data, move it back. Otherwise {}",
+         changes. If you have moved the data, move it back, in place of anything new at its path. Otherwise {}",
         cluster.node_name,
         file.display(),
         remedy(cluster, voters)

@@ -92,8 +92,9 @@ async fn attempt(
     schedule: Schedule,
 ) -> Result<(), OperatorError> {
     // A lost data directory has its own alarm. New files at its path would be in the way of the rescue.
-    let has_identity = files::exists(&cluster.data_dir.join(layout::IDENTITY))?;
-    if !has_identity || cluster.records.raft().status().lost_file.is_some() {
+    // Raft needs a second to notice the loss.
+    let has_log = files::exists(&cluster.data_dir.join(layout::WAL))?;
+    if !has_log || cluster.records.raft().status().lost_file.is_some() {
         return Ok(());
     }
 
