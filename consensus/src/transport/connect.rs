@@ -1,13 +1,13 @@
 //! Connects to a peer: tries its addresses in turn until the peer itself answers.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::select_ok;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::SockRef;
 use tokio::{
-    net::{TcpStream, lookup_host},
+    net::{TcpSocket, TcpStream, lookup_host},
     sync::watch,
     time::timeout,
 };
@@ -190,7 +190,7 @@ async fn entry_handshake(
 /// Whether the peer port of one of these members accepts TCP connections. All are tried at once.
 pub(crate) async fn reaches_any(shared: &Shared, members: &[u64]) -> bool {
     let addresses: Vec<String> = members.iter().flat_map(|member| shared.addresses_of(*member)).collect();
-    let attempts: Vec<_> = addresses.iter().map(|address| Box::pin(connect_tcp(address))).collect();
+    let attempts: Vec<_> = addresses.iter().map(|address| Box::pin(connect_tcp(shared, address))).collect();
     !attempts.is_empty() && select_ok(attempts).await.is_ok()
 }
 
@@ -224,7 +224,7 @@ async fn handshake(
     address: &str,
     purpose: Purpose,
 ) -> Result<(Connection, u64), HandshakeError> {
-    let stream = connect_tcp(address).await.map_err(HandshakeError::Tcp)?;
+    let stream = connect_tcp(shared, address).await.map_err(HandshakeError::Tcp)?;
     let config = shared.options.tls.borrow().client.clone();
     let (mut connection, server) = start_tls(stream, config, SERVER_NAME, purpose).await?;
     if let Err(rejection) = check_server(server, shared.local(), peer.member) {
@@ -279,18 +279,27 @@ async fn exchange_hellos(
     Ok(incarnation)
 }
 
-async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+async fn connect_tcp(shared: &Shared, address: &str) -> io::Result<TcpStream> {
     let resolved =
         timeout(CONNECT_TIMEOUT, lookup_host(address)).await.map_err(|_| io::ErrorKind::TimedOut)??;
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in resolved.take(RESOLVED_MAX) {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, connect_with_priority(address, shared.options.socket_priority)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last_error = error,
             Err(_) => last_error = io::ErrorKind::TimedOut.into(),
         }
     }
     Err(last_error)
+}
+
+/// Opens a TCP connection whose packets have this `SO_PRIORITY`.
+pub async fn connect_with_priority(address: SocketAddr, priority: u32) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+
+    // Only a node that enforces nothing lacks the capability for this.
+    let _ = SockRef::from(&socket).set_priority(priority);
+    socket.connect(address).await
 }
 
 fn tune(stream: &TcpStream, purpose: Purpose) -> io::Result<()> {

@@ -55,6 +55,7 @@ use tokio::{net::TcpListener, sync::watch};
 
 pub use backoff::random_fraction;
 pub use certificate::{RESTRICTED_GROUP, SERVER_NAME, member_cluster, member_uri};
+pub use connect::connect_with_priority;
 pub use connection_status::{OutboundState, PeerConnections, Source};
 pub use handshake::ALPN;
 pub use incidents::Incident;

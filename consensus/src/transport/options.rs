@@ -48,6 +48,8 @@ pub struct Options {
     pub questions: mpsc::Sender<NodeQuestion>,
     /// The oldest protocol version that peers must support. Others are rejected.
     pub oldest_protocol: watch::Receiver<u32>,
+    /// The `SO_PRIORITY` of outgoing connections, by which the firewall of this host can recognise them.
+    pub socket_priority: u32,
     /// The nodes that may only follow, and report about themselves.
     pub restrictions: Restrictions,
     /// The way of a replica that reaches no peer port.

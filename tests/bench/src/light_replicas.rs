@@ -118,6 +118,7 @@ impl LightReplicas {
                 incoming_dir: directory.path().to_owned(),
                 tls: watch::channel(tls).1,
                 oldest_protocol: watch::channel(PROTOCOL_OLDEST).1,
+                socket_priority: 0,
                 replica_keepalive: KEEPALIVE,
                 same_site: watch::channel(Removed::new()).1,
                 report: reported,

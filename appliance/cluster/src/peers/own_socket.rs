@@ -4,10 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use appliance_consensus::transport::connect_with_priority;
 use appliance_resources::packet::always_open::NODE_PRIORITY;
 use futures_util::future::select_ok;
-use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::sleep;
 
 /// Upper limit for the addresses that are tried for one name.
@@ -30,8 +30,5 @@ pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
 
 async fn connect_after(delay: Duration, address: SocketAddr) -> io::Result<TcpStream> {
     sleep(delay).await;
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Only a node that enforces nothing lacks the capability for this.
-    let _ = SockRef::from(&socket).set_priority(NODE_PRIORITY);
-    socket.connect(address).await
+    connect_with_priority(address, NODE_PRIORITY).await
 }

@@ -22,6 +22,7 @@ use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
 use appliance_resources::meta::ban_key;
+use appliance_resources::packet::always_open::NODE_PRIORITY;
 use appliance_storage::{OpenError, Reader, Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -212,6 +213,7 @@ impl Member {
                     incoming_dir: local.data_dir.join(layout::INCOMING),
                     tls: options.keyring.peer_tls(),
                     oldest_protocol: directory.published.oldest_protocol.subscribe(),
+                    socket_priority: NODE_PRIORITY,
                     replica_keepalive: options.replica_keepalive,
                     same_site: directory.published.same_site.subscribe(),
                     report: reports.sent(),
