@@ -3,13 +3,16 @@
 use std::error::Error;
 use std::path::Path;
 
+use appliance_agent::enforce::history_guard;
+use appliance_agent::keys::is_policy;
 use appliance_cli::{Offline, RestoreArgs, TriedModule};
-use appliance_cluster::data_dir::{DataDir, layout};
+use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::join::switch;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::recovery::{reseed, restore};
-use appliance_dataplane::{Feature, TABLE, filtered_endpoints, kernel_features, probe, saved_ruleset};
+use appliance_dataplane::{Feature, kernel_features, probe};
 use appliance_protocol::members::Switch;
+use serde_json::{Value, json};
 
 use crate::config::sources;
 
@@ -20,10 +23,38 @@ pub(crate) const FUNCTIONS: Offline = Offline {
     inspect: |file| restore::inspect(file).map_err(|error| error.to_string()),
     restore: |RestoreArgs { file, data_dir, node_name, revision_jump }| {
         let options = restore::Options { file, data_dir, node_name, revision_jump };
-        restore::restore(&options).map_err(|error| error.to_string())
+        restore_snapshot(&options).map_err(|error| error.to_string())
     },
     reseed: |data_dir| reseed::request_while_stopped(data_dir).map_err(|error| error.to_string()),
 };
+
+/// Restores a snapshot, and adds a warning to the result if the node will keep its last rules instead.
+fn restore_snapshot(options: &restore::Options) -> Result<Value, Box<dyn Error + Send + Sync>> {
+    // The restore can move the file aside with the old data.
+    let policy = restore::records(&options.file, is_policy)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut made = restore::restore(options)?;
+
+    let node = made["node"].as_str().unwrap_or_default();
+    let warning = match sources::load_for_command(Some(options.data_dir.display().to_string())) {
+        Err(error) => Some(format!("cannot check what the snapshot would open on this host: {error}")),
+        Ok(config) if config.no_enforce => None,
+        Ok(config) => {
+            let files = config.enforcer().guard_files();
+            runtime.block_on(history_guard::opened_by_snapshot(&files, node, policy)).map(|opens| {
+                format!(
+                    "the snapshot would open {opens}, so this host will keep its last rules. Start the node, repeat the changes \
+                     that you need, and then run: appliance ctl cluster resume"
+                )
+            })
+        }
+    };
+
+    if let Some(warning) = warning {
+        made["warnings"] = json!([warning]);
+    }
+    Ok(made)
+}
 
 /// Joins a cluster with the data directory of a node that does not run.
 fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Error>> {
@@ -39,14 +70,6 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         .into());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    // A disk image has the saved ruleset, but nothing has loaded it yet.
-    if !request.discard
-        && !config.no_enforce
-        && (saved_ruleset::filters_endpoints(&data_dir.join(layout::DATAPLANE))
-            || !runtime.block_on(filtered_endpoints::in_kernel(&config.nft, TABLE))?.is_empty())
-    {
-        return Err(switch::STILL_CLOSED.into());
-    }
     let addresses = OwnAddresses::choose(
         config.own_hosts(),
         Vec::new(),

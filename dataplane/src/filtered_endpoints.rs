@@ -9,10 +9,11 @@ use std::path::Path;
 use crate::nft::command::is_dormant;
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::{Kernel, Nft, NftError};
-use crate::rule_renderer::trial_rules;
+use crate::rule_renderer::{blocks, cluster_access, trial_rules};
 
 /// The label of a rule starts with this and the name of its endpoint.
 const ENDPOINT: &str = "hep/";
+const WORKLOAD: &str = "wep/";
 
 /// The endpoints whose packets `inet table` in the kernel filters. There are none if the table is missing or dormant.
 pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
@@ -20,26 +21,42 @@ pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftE
     Ok(listing.map(|listing| in_text(&listing)).unwrap_or_default())
 }
 
-/// The endpoints whose packets a listed table or a script filters. A trial does not count, because it ends by itself.
+/// The endpoints whose packets a listed table or a script filters.
 pub(crate) fn in_text(text: &str) -> BTreeSet<String> {
-    if is_dormant(text) {
-        return BTreeSet::new();
-    }
-    let mut in_trial = false;
-    let stored = text.lines().filter(|line| {
-        if let Some(chain) = line.trim_start().strip_prefix("chain ") {
-            in_trial = chain.starts_with(trial_rules::PREFIX);
-        }
-        !in_trial
-    });
-    stored.filter_map(endpoint).map(str::to_owned).collect()
+    lasting_lines(text).filter_map(|line| endpoint(line, ENDPOINT)).map(str::to_owned).collect()
 }
 
-/// The endpoint of a rule, if this program wrote the rule and it belongs to an endpoint.
-fn endpoint(line: &str) -> Option<&str> {
+/// Whether a listed table or a script filters an endpoint, blocks addresses, or limits the ports of the cluster.
+pub(crate) fn closes_anything(text: &str) -> bool {
+    lasting_lines(text).any(|line| match chain(line) {
+        Some(name) => [blocks::CHAIN, cluster_access::CHAIN].contains(&name),
+        None => endpoint(line, ENDPOINT).is_some() || endpoint(line, WORKLOAD).is_some(),
+    })
+}
+
+/// The lines that are in force. A trial does not count, because it ends by itself.
+fn lasting_lines(text: &str) -> impl Iterator<Item = &str> {
+    let active = if is_dormant(text) { "" } else { text };
+
+    let mut in_trial = false;
+    active.lines().filter(move |line| {
+        if let Some(name) = chain(line) {
+            in_trial = name.starts_with(trial_rules::PREFIX);
+        }
+        !in_trial
+    })
+}
+
+/// The name of the chain that begins in this line.
+fn chain(line: &str) -> Option<&str> {
+    line.trim_start().strip_prefix("chain ")?.split(' ').next()
+}
+
+/// The endpoint of a rule, if this program wrote the rule and its label has this prefix.
+fn endpoint<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
     let (_, comment) = line.rsplit_once(" comment \"")?;
     let fingerprint = comment.get(..comment.find(' ')?)?;
-    let label = comment.strip_prefix(fingerprint)?.trim_start().strip_prefix(ENDPOINT)?;
+    let label = comment.strip_prefix(fingerprint)?.trim_start().strip_prefix(prefix)?;
     Fingerprint::parse(fingerprint)?;
     label.split([' ', '"']).next()
 }

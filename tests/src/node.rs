@@ -450,7 +450,9 @@ impl Node {
         eventually("the store to open", open, Result::is_ok).expect("eventually accepts only a store")
     }
 
-    fn run_dir(&self) -> PathBuf {
+    /// The directory that a reboot empties.
+    #[must_use]
+    pub fn run_dir(&self) -> PathBuf {
         self.path().join("run")
     }
 

@@ -6,7 +6,7 @@ use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::Key;
 
 /// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
-pub(crate) fn is_policy(key: &Key) -> bool {
+pub fn is_policy(key: &Key) -> bool {
     is_enforced(key) || reported_addresses::node_of(key).is_some()
 }
 

@@ -11,7 +11,7 @@ pub mod disarm_reporter;
 pub mod dns_names;
 pub mod enforce;
 pub mod host_state;
-mod keys;
+pub mod keys;
 pub mod listeners;
 pub mod live_trace;
 pub mod own_network;

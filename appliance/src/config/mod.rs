@@ -76,7 +76,13 @@ impl Config {
             bytes: self.traffic_memory.unwrap_or_else(share) * 1_000_000,
             log_rate: self.log_drops,
         };
-        EnforcerSettings { enforce: !self.no_enforce, nft: &self.nft, data_dir: &self.data_dir, traffic }
+        EnforcerSettings {
+            enforce: !self.no_enforce,
+            nft: &self.nft,
+            data_dir: &self.data_dir,
+            run_dir: &self.run_dir,
+            traffic,
+        }
     }
 
     pub(crate) fn join_settings(&self, addresses: OwnAddresses) -> JoinSettings {

@@ -108,7 +108,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let (data_dir, mode) = open_data_dir(&config).await?;
     let mut listeners = Listeners::bind(&config, &data_dir).await?;
     // Now no other node enforces on this host, and changes by others in its table can be reverted.
-    let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir);
+    let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir).await;
     let addresses = listeners.addresses(&config, mode.recorded_hosts(data_dir.path()));
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
     listeners.close_unneeded(&data_dir);

@@ -77,7 +77,7 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         }
         false => {
             "The data of the node is deleted. This host keeps its last policy, also after a reboot. To join a cluster, create a \
-                  HostEndpoint for this host there, then run: appliance ctl join HOST:6443 --discard. Without the systemd units, run \
+                  HostEndpoint for this host there, then run: appliance ctl join HOST:6443. Without the systemd units, run \
                   instead: appliance run --join HOST:6443 --token TOKEN"
         }
     });

@@ -77,6 +77,11 @@ impl NftCommand {
         self.list_table(&["-j", "-n"], table).await
     }
 
+    /// Lists `inet table` as text that nft can load again; `None` if it does not exist.
+    pub(crate) async fn list_text(&self, table: &str) -> Result<Option<String>, NftError> {
+        self.list_table(&["-s"], table).await
+    }
+
     /// Lists `inet table` as text without set members; `None` if it does not exist.
     pub async fn list_terse(&self, table: &str) -> Result<Option<String>, NftError> {
         self.list_table(&["-t"], table).await

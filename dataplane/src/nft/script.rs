@@ -29,11 +29,14 @@ pub fn ruleset(ruleset: &Ruleset) -> String {
 
 /// A script for `nft -f` that replaces the table in the kernel by `wanted`.
 pub fn boot(wanted: &Ruleset) -> String {
-    let table = &wanted.table;
+    replacing(&wanted.table, &ruleset(wanted))
+}
+
+/// The same for a table that is already written as text.
+pub(crate) fn replacing(table: &str, text: &str) -> String {
     format!(
         "#!/usr/sbin/nft -f\n# The ruleset appliance enforced last on this host. Loaded at boot, before the network; rewritten by appliance.\n\
-         add table inet {table}\ndelete table inet {table}\n{}",
-        ruleset(wanted)
+         add table inet {table}\ndelete table inet {table}\n{text}"
     )
 }
 

@@ -8,7 +8,7 @@ use crate::nft::{Chain, Element, Expr, Family, Interim, Op, PortRange, Rule, Set
 use crate::rule_renderer::Table;
 use crate::rule_renderer::rule_matches::other_sources;
 
-const CHAIN: &str = "cluster_access";
+pub(crate) const CHAIN: &str = "cluster_access";
 
 /// The rule for `input`, if there is a ClusterAccess. Adds the chain that it jumps to.
 pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {

@@ -15,22 +15,24 @@
 //!
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `nat`, `severed`, `cluster_access`
-//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists`, `sections`, `index` and `keys`
-//! divide long lists, and `cache` keeps what a change does not touch.
+//! conditions of one rule, with `alternatives` for its lists and `shared_lookups` for selectors that match large network sets.
+//! `blocks`, `nat`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and `samples` those that
+//! report to the node. `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
 //! named sets, which `nft::plan` fills first.
 
+mod alternatives;
 mod base_chains;
 pub(crate) mod blocks;
 mod cache;
-mod cluster_access;
+pub(crate) mod cluster_access;
 pub(crate) mod disarm_rules;
 mod endpoint_chains;
 mod endpoint_stages;
 pub(crate) mod failsafe_chains;
+mod failsafe_groups;
 #[cfg(test)]
 mod golden;
 #[cfg(test)]

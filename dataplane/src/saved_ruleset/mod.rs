@@ -18,6 +18,7 @@
 
 mod block_changes;
 mod checksum;
+mod from_kernel;
 mod last_script;
 mod notes;
 mod restore;
@@ -27,8 +28,9 @@ mod script_files;
 mod tests;
 mod writer;
 
+pub use from_kernel::save_from_kernel;
 pub(crate) use notes::{DnsNotes, Notes};
-pub use restore::{RestoreError, Restored, filters_endpoints, restore};
+pub use restore::{RestoreError, Restored, closes_anything, restore};
 pub use revision_file::{REVISION_FILE, last_revision};
 pub use script_files::{PREVIOUS_FILE, RULESET_FILE, ScriptFileError};
 pub(crate) use script_files::{SavedScript, SavedScripts};

@@ -65,8 +65,13 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     Err(last_error)
 }
 
-/// Whether the last enforced ruleset filters an endpoint. One that cannot be read may do so.
-pub fn filters_endpoints(directory: &Path) -> bool {
-    let filters = |script: &script_files::SavedScript| !filtered_endpoints::in_text(&script.text).is_empty();
-    script_files::read(directory).map_or(true, |scripts| scripts.first().is_some_and(filters))
+/// Whether the table in the kernel or the last enforced ruleset closes anything. One that cannot be read may do so.
+pub async fn closes_anything(nft: &Path, directory: &Path, table: &str) -> bool {
+    let Ok(listing) = Kernel::open(nft, table).text().await else { return true };
+    if listing.is_some_and(|listing| filtered_endpoints::closes_anything(&listing)) {
+        return true;
+    }
+
+    let Ok(scripts) = script_files::read(directory) else { return true };
+    scripts.first().is_some_and(|script| filtered_endpoints::closes_anything(&script.text))
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::host::state::{Gap, GapKind, HostState, Protection, lost_changes_message};
+use appliance_resources::host::state::{Gap, GapKind, HostState, Protection, kept_rules_message};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
@@ -69,7 +69,7 @@ impl Coverage {
                     report
                         .lost_changes
                         .iter()
-                        .map(|_| gap(GapKind::LostChanges, &lost_changes_message("this host"))),
+                        .map(|lost| gap(GapKind::LostChanges, &kept_rules_message(&lost.opens))),
                 )
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .chain(report.dns_problems.iter().cloned())

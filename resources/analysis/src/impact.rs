@@ -182,7 +182,7 @@ pub(crate) fn numbers(first: u128, last: u128) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-fn protocols(first: u128, last: u128) -> String {
+pub(crate) fn protocols(first: u128, last: u128) -> String {
     let known = ProtocolName::ALL.iter().find(|known| first == last && u128::from(known.number()) == first);
     known.map_or_else(|| numbers(first, last), |known| known.as_str().to_lowercase())
 }

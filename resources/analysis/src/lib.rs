@@ -4,7 +4,7 @@
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
 //! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
 //! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
-//! * [`coverage`] decides how well a host is protected.
+//! * [`coverage`] decides how well a host is protected, and [`openings`] what the policy of another store would open on it.
 //! * [`exposure`] says which ports of a host are open, and [`traffic`] explains what hosts have seen.
 //! * [`words`] decides how a rule and the cause of a verdict are called for people.
 //!
@@ -17,6 +17,7 @@ pub mod effects;
 pub mod evaluator;
 pub mod exposure;
 pub mod impact;
+pub mod openings;
 pub mod policy_tests;
 mod stand_ins;
 pub mod tracer;

@@ -69,6 +69,8 @@ object! {
         "message" => message: String,
         /// Problems that need an operator. The status of the cluster shows them on every host.
         "alarms" => alarms: Vec<String>,
+        /// The ids of the members for which this node has recently seen two machines. The option --wait does not succeed for them.
+        "contestedMembers" => contested_members: Vec<String>,
         /// The endpoints of the host.
         "endpoints" => endpoints: Vec<EndpointReport>,
         /// On a host with endpoints: the interfaces that have an address and no endpoint. They accept all traffic.
@@ -91,17 +93,19 @@ object! {
         "settings" => settings: Vec<SettingReport>,
         /// The last trial on the host. It stays here until the next trial begins.
         "trial" => trial: Option<TrialReport>,
-        /// Present while the host keeps its last rules, because it has enforced changes that the cluster no longer has.
+        /// Present while the host keeps its last rules, because the cluster lacks changes that it has enforced, and would open it.
         "lostChanges" => lost_changes: Option<Box<LostChanges>>,
     }
 
-    /// What a host reports after its cluster has returned with older data, for example from a snapshot of a virtual machine.
+    /// What a host reports while it keeps its last rules, for example after a restore or a join.
     #[derive(Eq)]
     pub struct LostChanges {
         /// The time of the last change that the host has enforced, in milliseconds since 1970.
         "lastChange" => last_change: u64,
         /// The protection of the host, which the command cluster resume writes again if the cluster lacks it.
         "protection" => protection: Option<KeptProtection>,
+        /// What the rules of the cluster would open on the host.
+        "opens" => opens: String,
     }
 
     /// How a host is protected.

@@ -10,6 +10,7 @@ mod disaster;
 mod disks;
 mod divergence;
 mod enforcement;
+mod handover;
 mod host_addresses;
 mod join_and_leave;
 mod joining;

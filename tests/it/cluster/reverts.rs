@@ -28,6 +28,16 @@ fn copy(from: &Path, to: &Path) {
     let _ = program("cp", &["-a", &from.display().to_string(), &to.display().to_string()]).success();
 }
 
+/// A virtual machine that boots from an image has neither the table nor the run directory of its last run.
+fn revert_first_host(cluster: &mut Cluster, image: &Path) {
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    copy(image, &node.data_dir());
+    fs::remove_dir_all(node.run_dir()).expect("the directory exists");
+    assert_eq!(cluster.hosts[0].namespace.shell("nft delete table inet appliance"), "");
+    node.run();
+}
+
 fn wait_for_hold(cluster: &Cluster, server: usize) {
     let check = || ctl(cluster, server, "cluster check");
     let found = within(HOLD_TIMEOUT, "the host to keep its rules", check, |check| check.out.contains(RESUME));
@@ -54,9 +64,7 @@ fn device_that_joined_after_the_image_of_its_server_stays_closed() {
     assert_closed_during(&outsider, &[address], || {
         // The same image twice, which gives the leader the same term twice. No write follows a revert.
         for is_repetition in [false, true] {
-            cluster.nodes[0].kill();
-            copy(image.path(), &cluster.nodes[0].data_dir());
-            cluster.nodes[0].run();
+            revert_first_host(&mut cluster, image.path());
             wait_for_hold(&cluster, 0);
 
             for at in [0, device] {
@@ -107,9 +115,7 @@ fn resume_restores_what_the_image_lacks_of_a_protection() {
 
     // The second time, the image knows the hosts only by the member ids that they have given up after the first.
     for _ in 0..2 {
-        cluster.nodes[0].kill();
-        copy(image.path(), &cluster.nodes[0].data_dir());
-        cluster.nodes[0].run();
+        revert_first_host(&mut cluster, image.path());
         let status =
             || ctl(&cluster, 0, "cluster status").out.split_whitespace().collect::<Vec<_>>().join(" ");
         let _ = within(HOLD_TIMEOUT, "both hosts to keep their rules", status, |status| {

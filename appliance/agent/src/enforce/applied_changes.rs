@@ -6,8 +6,10 @@
 
 use std::collections::VecDeque;
 
+use appliance_cluster::records::MemberId;
 use appliance_registry::history::Class;
-use appliance_resources::{KeptProtection, LostChanges};
+use appliance_resources::KeptProtection;
+use appliance_resources::expiry::Time;
 use appliance_storage::{Fatal, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +26,9 @@ const MERGED_WITHIN_MS: u64 = 1_000;
 pub(super) struct AppliedChanges {
     /// The id of the cluster that has made the changes.
     pub(super) cluster: String,
+    /// The member that has enforced them, and its name. 0.5.0 does not record these.
+    pub(super) member: Option<MemberId>,
+    pub(super) node: String,
     /// Changes of policy, which the history keeps until it forgets all earlier ones too.
     edits: VecDeque<Change>,
     /// Changes of bans and of large lists, which the history can forget at any time.
@@ -56,6 +61,16 @@ pub(super) trait ClusterHistory {
 impl AppliedChanges {
     pub(super) fn new(cluster: &str) -> AppliedChanges {
         AppliedChanges { cluster: cluster.to_owned(), ..AppliedChanges::default() }
+    }
+
+    /// For rules in the kernel of which there is no record. `cluster resume` identifies them by the time.
+    pub(super) fn unknown(now: Time) -> AppliedChanges {
+        let change = Change { revision: 0, time: now.0 * 1_000 };
+        AppliedChanges { edits: [change].into(), ..AppliedChanges::default() }
+    }
+
+    pub(super) fn is_unknown(&self) -> bool {
+        self.cluster.is_empty()
     }
 
     /// Adds a change, if it concerns the rules and is newer than the last one.
@@ -118,10 +133,13 @@ impl AppliedChanges {
         self.last().map_or(0, |change| change.revision)
     }
 
-    /// What the host reports while it keeps its rules.
-    pub(super) fn as_lost(&self) -> LostChanges {
-        let last_change = self.last().map_or(0, |change| change.time);
-        LostChanges { last_change, protection: self.protection.clone() }
+    pub(super) fn last_time(&self) -> u64 {
+        self.last().map_or(0, |change| change.time)
+    }
+
+    /// Identifies the policy after the last change.
+    pub(super) fn version(&self) -> String {
+        format!("{} {} {}", self.cluster, self.last_revision(), self.last_time())
     }
 
     fn last(&self) -> Option<&Change> {

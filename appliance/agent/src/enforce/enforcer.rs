@@ -32,6 +32,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::connections::local::LocalConnections;
+use crate::enforce::guard_files::GuardFiles;
 use crate::enforce::history_guard::{HistoryGuard, OwnMember};
 use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::Syncer;
@@ -43,8 +44,8 @@ use crate::trials::in_force::{self, TrialInForce};
 /// Messages between the syncer and the reconciler. Each message is a batch, and can have a large network set.
 const INPUTS_MAX: usize = 8;
 
-/// How long a stop waits for the last record of the enforced changes.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stop waits for the last record of the enforced changes and policy.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Endpoints that an error message names.
 const LISTED_ENDPOINTS_MAX: usize = 8;
@@ -57,8 +58,8 @@ pub enum EnforcerError {
     #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
     Kernel(String),
     #[error(
-        "this host already enforces policy in table inet {TABLE} (host endpoints {endpoints}), and a new cluster without these \
-         endpoints would open it. If the data volume is not mounted, mount it. To join a cluster, run \"appliance ctl join\", or \
+        "this host already enforces policy in table inet {TABLE} (host endpoints {endpoints}), but its data directory is \
+         empty. If the data volume is not mounted, mount it. To join a cluster, run \"appliance ctl join\", or \
          start with --join and --token. To restore a backup, run \"appliance \
          ctl snapshot restore\". To start without the policy, run \"appliance reset --open\". Or \
          run only the store and the API with --no-enforce"
@@ -82,10 +83,15 @@ pub struct EnforcerSettings<'a> {
     /// The nft program.
     pub nft: &'a Path,
     pub data_dir: &'a Path,
+    pub run_dir: &'a Path,
     pub traffic: traffic::Settings,
 }
 
 impl EnforcerSettings<'_> {
+    pub fn guard_files(&self) -> GuardFiles {
+        GuardFiles::new(self.data_dir, self.run_dir, self.nft)
+    }
+
     /// The lifetime of a task that returns after the last report. Without enforcement, there is only one report.
     pub fn report_lifetime(&self) -> Lifetime {
         if self.enforce { Lifetime::Endless } else { Lifetime::Finite }
@@ -148,7 +154,7 @@ enum Enforcement {
         running: DropGuard,
         syncer: JoinHandle<Result<(), Fatal>>,
         reconciler: JoinHandle<Result<(), StartError>>,
-        /// Writes the file of the [`HistoryGuard`].
+        /// Writes the files of the [`HistoryGuard`].
         recorder: JoinHandle<()>,
     },
 }
@@ -201,8 +207,8 @@ impl Enforcer {
         matches!(restored, Ok(Restored::MissingTable | Restored::EmptyTable))
     }
 
-    /// Refuses to form a new cluster on a host that already enforces policy: the new cluster has no endpoints, so it
-    /// would open the host.
+    /// Refuses to form a new cluster on a host that already enforces policy, whose data volume is probably not mounted. The guard would
+    /// keep the host closed, but the node would write its changes below the mount point, where they are hidden later.
     pub async fn check_not_enforcing(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
         if !settings.enforce {
             return Ok(());
@@ -222,7 +228,13 @@ impl Enforcer {
 
     /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.
     /// Used while the node waits for other members or opens its store.
-    pub fn keep_last_ruleset(settings: EnforcerSettings<'_>, data_dir: &DataDir) -> LastRulesetGuard {
+    pub async fn keep_last_ruleset(settings: EnforcerSettings<'_>, data_dir: &DataDir) -> LastRulesetGuard {
+        // An older copy of the data directory has an older ruleset, which a repair would load.
+        let files = settings.guard_files();
+        if settings.enforce && files.has_ruleset() && files.is_disk_behind() {
+            files.save_ruleset_from_kernel().await;
+        }
+
         let options = Options {
             nft: settings.nft.to_owned(),
             state_dir: Some(data_dir.join(layout::DATAPLANE)),
@@ -330,10 +342,11 @@ fn start_tasks(
     let stop = shutdown.clone().cancelled_owned();
     // Read it before the reconciler writes a new one.
     let last_enforced = saved_ruleset::last_revision(&context.data_dir.join(layout::DATAPLANE));
-    let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
+    let files = context.settings.guard_files();
+    let data_dir = context.data_dir.path().to_owned();
+    let (guard, recorder) = HistoryGuard::open(files, data_dir, registry, context.member, shutdown.clone());
 
-    let file = context.data_dir.join(layout::DATAPLANE).join(layout::APPLIED);
-    let (guard, recorder) = HistoryGuard::open(file, registry, context.member, shutdown.clone());
+    let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
     let syncer = Syncer::new(registry, inputs, refusals, guard, last_enforced, context.removed);
     let syncer = if left_open::is_set(context.data_dir.path()) {
         tokio::spawn(syncer.run_without_policy())

@@ -1,34 +1,36 @@
-//! Keeps the policy of a cluster that has lost changes away from the kernel, until an operator runs `cluster resume`.
+//! Decides whether the policy in the store may replace the rules of this host.
 //!
-//! The syncer asks the guard before it passes anything on, and tells it what it has passed on. [`super::applied_changes`] has the
-//! comparison. This file connects it to the store and to its file in the data directory.
+//! A join, a restore, a recovery and an older disk all give the node another store. If that store does not continue the history that
+//! the host has enforced, the host keeps its rules, until the store closes at least as much or a person agrees. The syncer asks the
+//! guard before it passes anything on, and tells it what it has passed on.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use appliance_cluster::data_dir::files;
-use appliance_cluster::records::{self, MemberId, MemberRecord};
+use appliance_analysis::openings::Opening;
+use appliance_cluster::data_dir::consent;
+use appliance_cluster::host;
+use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord};
 use appliance_dataplane::Update;
-use appliance_registry::history::{Class, History};
+use appliance_registry::history::Class;
+use appliance_registry::parallel::off_runtime;
+use appliance_registry::policy_cache::prepared;
 use appliance_registry::registry::Registry;
-use appliance_resources::protection::{self, Ssh};
-use appliance_resources::{AnyResource, HostEndpoint, KeptProtection, Kind, LostChanges, ResourceKey};
-use appliance_storage::{Event, Fatal, Key, KeyChange, Reader, Revision};
+use appliance_resources::expiry::Time;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::protection::{self, FORWARD, OUTGOING, Ssh};
+use appliance_resources::{AnyResource, HostEndpoint, KeptProtection, Kind, LostChanges};
+use appliance_storage::{Event, Fatal, Key, Record, Revision};
+use time::OffsetDateTime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::applied_changes::{AppliedChanges, Change, ClusterHistory};
-
-/// The shortest time between two writes of the file.
-const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often a host that keeps its rules reads its record.
-const RESUME_INTERVAL: Duration = Duration::from_millis(250);
-
-/// After a list, so many revisions are searched for the last change of policy.
-const SEARCHED_REVISIONS_MAX: usize = 1_000;
+use super::applied_changes::{AppliedChanges, Change};
+use super::guard_files::GuardFiles;
+use super::guard_recorder::GuardRecorder;
+use super::policy_copy::PolicyCopy;
+use super::stored_history::StoredHistory;
 
 /// This node in its cluster.
 #[derive(Clone, Copy)]
@@ -41,6 +43,8 @@ pub struct OwnMember<'a> {
 /// Compares the store with what this host has enforced.
 pub(crate) struct HistoryGuard {
     store: StoredHistory,
+    files: GuardFiles,
+    data_dir: PathBuf,
     cluster_id: String,
     member: MemberId,
     node_name: String,
@@ -51,23 +55,33 @@ pub(crate) struct HistoryGuard {
 }
 
 impl HistoryGuard {
-    /// Also returns the task that writes the file. That task ends after the guard was dropped.
-    pub(crate) fn open(
-        file: PathBuf,
+    /// Also returns the task that writes the files. That task ends after the guard was dropped.
+    pub(super) fn open(
+        files: GuardFiles,
+        data_dir: PathBuf,
         registry: &Registry,
         member: OwnMember<'_>,
         shutdown: CancellationToken,
     ) -> (HistoryGuard, impl Future<Output = ()> + use<>) {
-        let stored = files::read_json(&file).unwrap_or_else(|error| {
-            tracing::warn!(
-                "{error}; this host cannot check that the cluster has the changes that it has enforced"
-            );
-            None
-        });
-        let (applied, changes) = watch::channel(stored.unwrap_or_default());
+        let recorded = match files.changes() {
+            Some(recorded) => recorded,
+            // Releases before 0.5.0 record only a revision, which a join and a reset delete.
+            None if files.has_revision() => AppliedChanges::new(member.cluster_id),
+            None => AppliedChanges::unknown(OffsetDateTime::now_utc().into()),
+        };
+        let (applied, changes) = watch::channel(recorded);
 
+        let store = StoredHistory { reader: registry.reader().clone(), history: registry.history().clone() };
+        let recorder = GuardRecorder {
+            files: files.clone(),
+            store: store.clone(),
+            bans: registry.bans().clone(),
+            node_name: member.name.to_owned(),
+        };
         let guard = HistoryGuard {
-            store: StoredHistory { reader: registry.reader().clone(), history: registry.history().clone() },
+            store,
+            files,
+            data_dir,
             cluster_id: member.cluster_id.to_owned(),
             member: member.id,
             node_name: member.name.to_owned(),
@@ -75,96 +89,156 @@ impl HistoryGuard {
             endpoints: BTreeMap::new(),
             ssh: Ssh::default(),
         };
-        (guard, write_changes(file, changes, shutdown))
+        (guard, recorder.run(changes, shutdown))
     }
 
-    /// Checks all changes, before a list is passed on. `is_current` says that a leader has confirmed the revision of the store.
-    pub(crate) fn check_list(&self, is_current: bool) -> Result<Option<LostChanges>, Fatal> {
+    /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or with `cluster resume`.
+    pub(crate) fn has_consent(&self) -> Result<bool, Fatal> {
         let applied = self.applied.borrow().clone();
-        let is_lost = if applied.is_lost {
-            true
-        } else if applied.cluster == self.cluster_id {
-            applied.are_missing(&self.store, is_current)?
-        } else {
-            // A host follows only a recovered cluster by itself. A person has moved it to any other one.
-            let recovered_at = self.read::<u64>(&records::origin_key(&applied.cluster))?;
-            recovered_at.is_some_and(|revision| revision < applied.last_revision())
-        };
-
-        if !is_lost && applied.cluster != self.cluster_id {
-            self.applied.send_replace(AppliedChanges::new(&self.cluster_id));
+        if applied.member != Some(self.member) && consent::is_given(&self.data_dir, self.member) {
+            return Ok(true);
         }
-        Ok(is_lost.then(|| self.set_lost()))
+
+        let record = self.store.read::<MemberRecord>(&records::member_key(self.member))?;
+        Ok(applied.is_lost && record.and_then(|record| record.resumed) == Some(applied.last_time()))
+    }
+
+    /// Forgets what this host has enforced, so that the next list begins a new history.
+    pub(crate) fn accept_store(&self) {
+        // The recorder is not told yet. After a crash, the files must still describe the rules in the kernel.
+        self.applied.send_if_modified(|applied| {
+            *applied = AppliedChanges::new(&self.cluster_id);
+            false
+        });
+    }
+
+    /// Checks a list before it is passed on. Returns what the host reports if it must keep its rules instead. `is_current` says that
+    /// a leader has confirmed the revision of the store.
+    pub(crate) async fn check_list(
+        &self,
+        records: &[Record],
+        bans: &[Update],
+        is_current: bool,
+    ) -> Result<Option<LostChanges>, Fatal> {
+        let applied = self.applied.borrow().clone();
+        if self.is_continued(&applied, is_current)? {
+            if applied.cluster != self.cluster_id {
+                self.accept_store();
+            }
+            return Ok(None);
+        }
+
+        let next = PolicyCopy::of_list(&self.node_name, records, bans);
+        let now = prepared::now(&self.store.reader);
+        match would_open(&self.files, &applied, &next, now).await {
+            Some(opens) => self.keep_rules(applied, opens).await.map(Some),
+            None => {
+                tracing::info!(
+                    "the store is new to this host, and closes at least as much as its last rules"
+                );
+                self.accept_store();
+                Ok(None)
+            }
+        }
     }
 
     /// Checks the last changes, before events are passed on. A snapshot from the leader can replace the history at any time.
-    pub(crate) fn check_events(&self) -> Result<Option<LostChanges>, Fatal> {
-        let is_lost = self.applied.borrow().contradict(&self.store, 1)?;
-        Ok(is_lost.then(|| self.set_lost()))
-    }
-
-    /// Waits until an operator has given up the lost changes, and forgets them.
-    pub(crate) async fn until_resumed(&self, lost: &LostChanges) -> Result<(), Fatal> {
-        let key = records::member_key(self.member);
-        while self.read::<MemberRecord>(&key)?.and_then(|record| record.resumed) != Some(lost.last_change) {
-            tokio::time::sleep(RESUME_INTERVAL).await;
-        }
-
-        self.applied.send_replace(AppliedChanges::new(&self.cluster_id));
-        Ok(())
+    pub(crate) fn is_history_replaced(&self) -> Result<bool, Fatal> {
+        self.applied.borrow().contradict(&self.store, 1)
     }
 
     /// The list of all objects at `revision` is passed on. It has the effect of changes for which no event arrives.
     pub(crate) fn on_list(&mut self, revision: Revision, updates: &[Update]) -> Result<(), Fatal> {
-        let mut changes = Vec::new();
-        for revision in (1..=revision.0).rev().take(SEARCHED_REVISIONS_MAX) {
-            let Some(outline) = self.store.reader.outline(Revision(revision))? else { break };
-            let Some(class) = Class::of(&outline.changes) else { continue };
-            changes.push((class, Change { revision, time: outline.author.time }));
-            if class == Class::Policy {
-                break;
-            }
-        }
-        changes.reverse();
-
-        // The author of a current record is always known, so this also works if the search has found nothing.
         self.follow_protection(updates);
-        for name in self.endpoints.keys() {
-            let Some(record) = self.store.reader.get(&endpoint_key(name))? else { continue };
-            if let Some(time) = self.store.time_of(record.mod_revision)? {
-                changes.insert(0, (Class::LargePolicy, Change { revision: record.mod_revision.0, time }));
-            }
-        }
-        self.add(changes);
+        let changes = self.store.changes_of_list(revision, self.endpoints.keys())?;
+
+        self.record(self.with_changes(changes));
         Ok(())
     }
 
     /// These events are passed on as `updates`.
     pub(crate) fn on_events(&mut self, events: &[Arc<Event>], updates: &[Update]) -> Result<(), Fatal> {
-        // Only the last revision of each class is read, because a stream of writes has thousands in one batch.
-        let mut changes: Vec<(Class, Change)> = Vec::new();
-        for events in events.chunk_by(|one, next| one.revision == next.revision).rev() {
-            let keys: Vec<KeyChange> = events.iter().map(|event| KeyChange::from(&**event)).collect();
-            let is_new = |class: &Class| changes.iter().all(|(known, _)| known != class);
-            let Some(class) = Class::of(&keys).filter(is_new) else { continue };
-            if let Some(time) = self.store.time_of(events[0].revision)? {
-                changes.insert(0, (class, Change { revision: events[0].revision.0, time }));
-            }
-        }
-
         self.follow_protection(updates);
-        self.add(changes);
+        let applied = self.with_changes(self.store.changes_of_events(events)?);
+
+        if *self.applied.borrow() != applied {
+            self.record(applied);
+        }
         Ok(())
     }
 
-    fn add(&self, changes: Vec<(Class, Change)>) {
+    /// Whether each difference between the store and the last rules is a change that somebody has made after them.
+    fn is_continued(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
+        let has_changes = if applied.is_lost {
+            false
+        } else if applied.cluster == self.cluster_id {
+            !applied.are_missing(&self.store, is_current)?
+        } else {
+            self.store.recovered_at(&applied.cluster)?.is_some_and(|last| last >= applied.last_revision())
+        };
+
+        let has_rejoined = applied.member.is_some_and(|earlier| earlier != self.member);
+        if !has_changes || !has_rejoined {
+            return Ok(has_changes);
+        }
+
+        // The cluster deletes the protection of a host that has left. Nobody has meant that as a change of its rules.
+        let has_same_endpoint = match &applied.protection {
+            Some(kept) => {
+                let endpoint = self.store.endpoint(&kept.endpoint)?;
+                endpoint.is_some_and(|record| record.create_revision.0 <= applied.last_revision())
+            }
+            None => true,
+        };
+        Ok(has_same_endpoint && applied.node == self.node_name)
+    }
+
+    /// Makes sure that the last rules also survive a reboot.
+    async fn keep_rules(&self, mut applied: AppliedChanges, opens: String) -> Result<LostChanges, Fatal> {
+        if !self.files.has_ruleset() {
+            self.files.save_ruleset_from_kernel().await;
+        }
+
+        if !applied.is_lost {
+            if applied.protection.is_none() && !self.files.is_complete(&applied) {
+                applied.protection = self.protection_in_kernel().await;
+            }
+            applied.is_lost = true;
+            self.applied.send_replace(applied.clone());
+        }
+
+        // In an unrelated cluster, the labels could give this host access to the ports of other hosts.
+        let keeps_labels = applied.cluster == self.cluster_id
+            || self.store.recovered_at(&applied.cluster)?.is_some()
+            || self.store.reader.count(&Key::from(MEMBERS), 2) < 2;
+        if !keeps_labels && let Some(kept) = &mut applied.protection {
+            kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
+        }
+
+        Ok(LostChanges { last_change: applied.last_time(), protection: applied.protection, opens })
+    }
+
+    /// Without a record, `cluster resume` can only give the host a plain protection.
+    async fn protection_in_kernel(&self) -> Option<KeptProtection> {
+        let endpoint = self.files.endpoint_in_kernel().await?;
+        let ssh_ports = Vec::from_iter(off_runtime(host::ssh_ports));
+
+        Some(KeptProtection { endpoint, ssh_ports, ..KeptProtection::default() })
+    }
+
+    fn with_changes(&self, changes: Vec<(Class, Change)>) -> AppliedChanges {
         let mut applied = self.applied.borrow().clone();
         changes.into_iter().for_each(|(class, change)| applied.add(class, change));
-        applied.protection = self.protection();
 
-        if *self.applied.borrow() != applied {
-            self.applied.send_replace(applied);
-        }
+        applied.member = Some(self.member);
+        applied.node.clone_from(&self.node_name);
+        applied.protection = self.protection();
+        applied
+    }
+
+    fn record(&self, applied: AppliedChanges) {
+        self.files.announce(&applied);
+        self.applied.send_replace(applied);
     }
 
     fn follow_protection(&mut self, updates: &[Update]) {
@@ -205,68 +279,30 @@ impl HistoryGuard {
             guests: endpoint.spec.guest_bridges.clone(),
         })
     }
-
-    fn set_lost(&self) -> LostChanges {
-        self.applied.send_modify(|applied| applied.is_lost = true);
-        self.applied.borrow().as_lost()
-    }
-
-    /// An unreadable record counts as missing.
-    fn read<T: serde::de::DeserializeOwned>(&self, key: &Key) -> Result<Option<T>, Fatal> {
-        Ok(self.store.reader.get(key)?.and_then(|record| records::decode(&record.value).ok()))
-    }
 }
 
-struct StoredHistory {
-    reader: Reader,
-    history: History,
+/// What the records of a snapshot would open on this host, whose node is stopped and has the name `node` in them.
+pub async fn opened_by_snapshot(files: &GuardFiles, node: &str, records: Vec<Record>) -> Option<String> {
+    let now = OffsetDateTime::now_utc().into();
+    let applied = files.changes().unwrap_or_else(|| AppliedChanges::unknown(now));
+
+    would_open(files, &applied, &PolicyCopy::of_records(node, records), now).await
 }
 
-impl ClusterHistory for StoredHistory {
-    fn newest(&self) -> Revision {
-        self.reader.revision()
+/// Names what `next` would open on this host. `None` if it closes at least as much as the last rules.
+async fn would_open(
+    files: &GuardFiles,
+    applied: &AppliedChanges,
+    next: &PolicyCopy,
+    now: Time,
+) -> Option<String> {
+    if !files.closes_anything().await {
+        return None;
     }
 
-    fn oldest(&self) -> Result<Revision, Fatal> {
-        self.history.oldest()
-    }
-
-    fn time_of(&self, revision: Revision) -> Result<Option<u64>, Fatal> {
-        Ok(self.history.author(revision)?.map(|author| author.time))
-    }
-
-    fn has_endpoint(&self, name: &str) -> bool {
-        self.reader.contains(&endpoint_key(name))
-    }
-}
-
-fn endpoint_key(name: &str) -> Key {
-    Key::from(ResourceKey::global(Kind::HostEndpoint, name).path())
-}
-
-async fn write_changes(
-    file: PathBuf,
-    mut applied: watch::Receiver<AppliedChanges>,
-    shutdown: CancellationToken,
-) {
-    let mut was_failing = false;
-    while applied.changed().await.is_ok() {
-        let content = applied.borrow_and_update().clone();
-        let file = file.clone();
-        let written = tokio::task::spawn_blocking(move || {
-            files::create_directory(file.parent().unwrap_or(Path::new("/")))?;
-            files::write_json(&file, &content)
-        });
-
-        let error = written.await.ok().and_then(Result::err);
-        if !was_failing && let Some(error) = &error {
-            tracing::warn!("cannot record the changes that this host has enforced, will try again: {error}");
-        }
-        was_failing = error.is_some();
-        if was_failing && !shutdown.is_cancelled() {
-            applied.mark_changed();
-        }
-
-        shutdown.run_until_cancelled(tokio::time::sleep(WRITE_INTERVAL)).await;
-    }
+    let openings = off_runtime(|| match files.policy(applied) {
+        Some(enforced) => enforced.openings(next, now),
+        None => BTreeSet::from([Opening::Unknown]),
+    });
+    (!openings.is_empty()).then(|| first_names(openings.iter().map(Opening::to_string), NAMED_MAX))
 }

@@ -2,26 +2,26 @@
 //!
 //! The syncer lists all resources, reports that the dataplane is in sync, and then watches for changes. A watch that
 //! was closed continues where it ended. If that history is compacted, the syncer lists again, and reports as deleted
-//! what no longer exists. If the cluster has lost changes that this host has enforced, the syncer passes nothing on.
+//! what no longer exists. While the [`HistoryGuard`] refuses the store, the syncer passes nothing on.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use appliance_cluster::records::{ADDRESSES, feature_level};
+use appliance_cluster::records::feature_level;
 use appliance_consensus::{Raft, ReadError};
 use appliance_dataplane::{Input, Update};
 use appliance_registry::bans::Bans;
 use appliance_registry::bans::records::has_owner;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::registry::Registry;
-use appliance_registry::stored;
-use appliance_resources::host::state::lost_changes_message;
+use appliance_resources::host::state::kept_rules_message;
 use appliance_resources::{Kind, LostChanges, Refusal, ResourceKey};
-use appliance_storage::{Fatal, Key, Reader, Record, Revision, WatchClosed, Watcher};
+use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::enforce::history_guard::HistoryGuard;
+use crate::enforce::policy_copy;
 use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
 use crate::keys::is_needed;
@@ -35,6 +35,15 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval of the error log while this node cannot use newer policy.
 const LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
+/// How often a host that keeps its rules looks for a consent or a change.
+const HOLD_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause after a refused list is so many times as long as its check, which limits the load in a cluster with many changes.
+const HOLD_PAUSE_FACTOR: u32 = 5;
+
+/// A host that keeps its rules also checks an unchanged store after this time, because timed rules end.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The state of the syncer.
 enum State {
     /// The next step lists all resources.
@@ -43,8 +52,8 @@ enum State {
     Listed { revision: Revision },
     /// Receives changes.
     Watching { watcher: Watcher },
-    /// The kernel keeps its rules until an operator gives up the changes that the cluster has lost.
-    Holding { lost: LostChanges },
+    /// The guard has refused the list at `revision`, so the kernel keeps its rules. The next list follows after at least `pause`.
+    Holding { revision: Revision, pause: Duration },
 }
 
 /// Passes the policy from the store to the dataplane.
@@ -61,6 +70,8 @@ pub(crate) struct Syncer {
     removed: bool,
     /// Whether a leader has confirmed at the start that the store has all changes.
     is_current: bool,
+    /// What this host reports while it keeps its rules.
+    held: Option<LostChanges>,
 }
 
 impl Syncer {
@@ -90,6 +101,7 @@ impl Syncer {
             last_enforced,
             removed,
             is_current: false,
+            held: None,
         }
     }
 
@@ -107,7 +119,7 @@ impl Syncer {
                     Err(_compacted) => State::Empty,
                 }),
                 State::Watching { watcher } => self.watch(watcher).await?,
-                State::Holding { lost } => self.hold(lost).await?,
+                State::Holding { revision, pause } => Some(self.hold(revision, pause).await?),
             };
             match next {
                 Some(next) => state = next,
@@ -180,40 +192,34 @@ impl Syncer {
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
-        let prefixes = stored::enforced_prefixes();
-        let (revision, records) = self.reader.list_again(&prefixes, |key| !has_owner(key), |_| None)?;
-        if let Some(lost) = self.guard.check_list(self.is_current)? {
-            return Ok(Some(State::Holding { lost }));
+        // A consent follows the writes that protect this host again, and the list must have them.
+        if self.guard.has_consent()? {
+            if self.wait_until_current().await.is_err() {
+                return Ok(None);
+            }
+            tracing::warn!("an operator has agreed that the rules of the cluster replace those of this host");
+            self.guard.accept_store();
         }
 
-        let updates = off_runtime(|| self.updates_of_list(revision, records))?;
+        // If the addresses or the bans are newer than the revision, the watch repeats their last changes.
+        let start = Instant::now();
+        let mut bans = Vec::new();
+        let on_ban = |name: &str, ban| bans.push(Update::Ban { name: name.to_owned(), ban });
+        let (revision, records) = off_runtime(|| policy_copy::list(&self.reader, &self.bans, on_ban))?;
+
+        if let Some(lost) = self.guard.check_list(&records, &bans, self.is_current).await? {
+            let holding = State::Holding { revision, pause: start.elapsed() * HOLD_PAUSE_FACTOR };
+            return Ok(self.report_hold(lost).await.then_some(holding));
+        }
+        self.held = None;
+
+        let updates = off_runtime(|| self.translator.on_list_with_bans(records, bans));
+        off_runtime(|| self.guard.on_list(revision, &updates))?;
 
         let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
         let listed =
             self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;
         Ok(listed.then_some(State::Listed { revision }))
-    }
-
-    /// Adds the addresses and the bans to a list. They can be newer than `revision`; then the watch repeats their last changes.
-    fn updates_of_list(
-        &mut self,
-        revision: Revision,
-        mut records: Vec<Record>,
-    ) -> Result<Vec<Update>, Fatal> {
-        records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
-
-        // Commands need the index of the bans too. Taking the bans from it avoids a second read of all their records.
-        let mut bans = Vec::new();
-        let other_blocks = self
-            .bans
-            .list(&self.reader, |name, ban| bans.push(Update::Ban { name: name.to_owned(), ban }))?;
-        for key in other_blocks.iter() {
-            records.extend(self.reader.get(key)?);
-        }
-
-        let updates = self.translator.on_list_with_bans(records, bans);
-        self.guard.on_list(revision, &updates)?;
-        Ok(updates)
     }
 
     async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, Fatal> {
@@ -230,8 +236,8 @@ impl Syncer {
                 Ok(Some(State::Watching { watcher }))
             }
             Ok(events) => {
-                if let Some(lost) = self.guard.check_events()? {
-                    return Ok(Some(State::Holding { lost }));
+                if self.guard.is_history_replaced()? {
+                    return Ok(Some(State::Empty));
                 }
                 let updates: Vec<_> =
                     events.iter().filter_map(|event| self.translator.on_event(event)).collect();
@@ -251,15 +257,28 @@ impl Syncer {
         }
     }
 
-    async fn hold(&mut self, lost: LostChanges) -> Result<Option<State>, Fatal> {
-        tracing::error!("{}", lost_changes_message("this host"));
-        if self.inputs.send(Input::Hold(Box::new(lost.clone()))).await.is_err() {
-            return Ok(None);
+    /// Returns false if the dataplane has stopped.
+    async fn report_hold(&mut self, lost: LostChanges) -> bool {
+        if self.held.as_ref() == Some(&lost) {
+            return true;
         }
 
-        self.guard.until_resumed(&lost).await?;
-        tracing::warn!("an operator has given up the lost changes, so this host follows the cluster again");
-        Ok(Some(State::Empty))
+        tracing::error!("{}", kept_rules_message(&lost.opens));
+        self.held = Some(lost.clone());
+        self.inputs.send(Input::Hold(Box::new(lost))).await.is_ok()
+    }
+
+    /// Waits until the guard may decide differently.
+    async fn hold(&mut self, refused: Revision, pause: Duration) -> Result<State, Fatal> {
+        let start = Instant::now();
+        loop {
+            tokio::time::sleep(HOLD_INTERVAL).await;
+
+            let may_differ = self.reader.revision() != refused || start.elapsed() >= RECHECK_INTERVAL;
+            if (may_differ && start.elapsed() >= pause) || self.guard.has_consent()? {
+                return Ok(State::Empty);
+            }
+        }
     }
 
     /// Sends a message, and waits while the queue is full. Returns false if the dataplane has stopped.

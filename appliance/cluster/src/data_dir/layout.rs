@@ -42,6 +42,12 @@ pub const TRAFFIC: &str = "traffic.json";
 /// In [`DATAPLANE`]: the last changes that this host has enforced, by which it notices a cluster that has lost them.
 pub const APPLIED: &str = "applied.json";
 
+/// In [`DATAPLANE`]: the policy that this host enforced when its node last stopped, which it compares with that of a new store.
+pub const ENFORCED_POLICY: &str = "enforced-policy";
+
+/// In [`DATAPLANE`]: the id of the member whose join may open this host.
+pub(crate) const CONSENT: &str = "consent.json";
+
 /// Addresses of all members.
 pub(crate) const PEERS: &str = "peers.json";
 

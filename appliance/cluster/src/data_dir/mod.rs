@@ -3,6 +3,7 @@
 //! [`layout`] lists what is in it. A directory with foreign files is refused and not changed: making `/` or a home
 //! directory private would break the host.
 
+pub mod consent;
 pub mod files;
 pub mod hardware;
 pub mod layout;
@@ -93,10 +94,8 @@ impl DataDir {
                 false => drop(files::remove(path)?),
             }
         }
-        // These files say nothing about the revisions of another cluster.
-        for name in [REVISION_FILE, layout::APPLIED] {
-            files::remove(&self.join(layout::DATAPLANE).join(name))?;
-        }
+        // This file says nothing about the revisions of another cluster.
+        files::remove(&self.join(layout::DATAPLANE).join(REVISION_FILE))?;
         files::sync(&self.path)?;
         files::remove(&identity).map(drop)
     }

@@ -201,7 +201,7 @@ fn encode_host_state(encoder: &mut DescriptorEncoder<'_>, state: &HostState) -> 
             .encode_family(&[("state", protection.as_str())])?
             .encode_gauge(&flag(state.protection == protection))?;
     }
-    let help = "1 if the protection of this host has a gap of this kind";
+    let help = "1 if the protection of this host has a gap of this kind. `appliance cluster resume` ends LostChanges";
     let mut family = encoder.encode_descriptor("host_gap", help, None, MetricType::Gauge)?;
     for kind in GapKind::ALL {
         family.encode_family(&[("kind", kind.as_str())])?.encode_gauge(&flag(state.has_gap(kind)))?;

@@ -24,7 +24,7 @@ pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitSta
     match verb {
         Snapshot::Save(args) => save(&args, env).await,
         Snapshot::Status(args) => status(&args, env),
-        Snapshot::Restore(args) => restore(args, env),
+        Snapshot::Restore(args) => restore(args, env).await,
     }
 }
 
@@ -74,13 +74,17 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     Ok(ExitStatus::Success)
 }
 
-fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let output = args.format.output;
     let directory = args.data_dir.display().to_string();
     let SnapshotRestore { file, data_dir, node_name, revision_jump, format: _ } = args;
     let progress = env.console.progress();
     let activity = progress.begin(format_args!("restoring {}", file.display()));
-    let made = (env.offline.restore)(RestoreArgs { file, data_dir, node_name, revision_jump })?;
+    let restore = env.offline.restore;
+    let restoring = tokio::task::spawn_blocking(move || {
+        restore(RestoreArgs { file, data_dir, node_name, revision_jump })
+    });
+    let made = restoring.await.map_err(|error| error.to_string())??;
     drop(activity);
 
     for warning in made["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {

@@ -45,6 +45,7 @@ mod visit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
 use appliance_resources::rule::verdict::Verdict;
@@ -112,6 +113,23 @@ impl Evaluator {
     #[must_use]
     pub fn over_limits(self) -> Evaluator {
         Evaluator { exceeds_limits: true, ..self }
+    }
+
+    /// The blocked addresses of one IP version.
+    pub(crate) fn blocked(&self, family: Family) -> impl Iterator<Item = Range> {
+        self.blocks
+            .all
+            .0
+            .iter()
+            .flat_map(move |set| (0..).map_while(move |position| set.range(family, position)))
+    }
+
+    /// The addresses that reach the ports of the cluster even if they belong to no member.
+    pub(crate) fn cluster_clients(&self, family: Family) -> Ranges {
+        match &self.cluster_access {
+            Some(nets) => Ranges::new(nets.iter().filter_map(|net| family.range(net))),
+            None => family.addresses(),
+        }
     }
 
     /// The same for one of many hosts, which share most of the preparation.

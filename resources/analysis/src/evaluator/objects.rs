@@ -102,7 +102,7 @@ impl Objects {
     }
 
     /// The times at which rules and blocks expire.
-    pub(super) fn expiries(&self) -> impl Iterator<Item = Time> {
+    pub(crate) fn expiries(&self) -> impl Iterator<Item = Time> {
         self.0.values().filter(|object| object.expires).flat_map(|object| object.resource.expiries())
     }
 

@@ -47,6 +47,7 @@ pub use self::{
     topology::Member,
 };
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::nat::Nat;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
@@ -168,6 +169,11 @@ impl Tracer {
     /// A network that a host has just described, together with the NAT that the policy gives to the host.
     pub fn with_own_nat<'a>(&self, node: &str, network: &'a HostNetwork) -> Cow<'a, HostNetwork> {
         self.topology.with_own_nat(node, network, &self.policy).map_or(Cow::Borrowed(network), Cow::Owned)
+    }
+
+    /// The port forwards and the masquerading that the policy gives to a host.
+    pub(crate) fn own_nat_of(&self, node: &str) -> Vec<Nat> {
+        self.policy.nat_of(node)
     }
 
     /// The policy of a host with this network.

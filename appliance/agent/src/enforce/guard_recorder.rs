@@ -1,0 +1,128 @@
+//! Keeps the [`GuardFiles`] up to date, without delaying enforcement.
+//!
+//! A copy of the policy for each change would wear out an SD card. So the disk gets a copy only when the node stops, which it does
+//! before each join, restore and reset. For a crash, the run directory has a copy of a small policy.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_registry::bans::Bans;
+use appliance_registry::stored;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::applied_changes::AppliedChanges;
+use super::guard_files::{Folder, GuardFiles};
+use super::policy_copy::PolicyCopy;
+use super::stored_history::StoredHistory;
+
+/// The shortest time between two writes of the files.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A policy up to this size is copied to the run directory after each change.
+const SMALL_POLICY_BYTES: u64 = 512 * 1024;
+const SMALL_POLICY_RECORDS: usize = 1_000;
+
+type WriteError = Box<dyn Error + Send + Sync>;
+
+pub(super) struct GuardRecorder {
+    pub(super) files: GuardFiles,
+    pub(super) store: StoredHistory,
+    pub(super) bans: Bans,
+    pub(super) node_name: String,
+}
+
+impl GuardRecorder {
+    /// Runs until the sender is dropped. The sender announces a value only after the guard has checked the store.
+    pub(super) async fn run(self, mut changes: watch::Receiver<AppliedChanges>, shutdown: CancellationToken) {
+        let recorder = Arc::new(self);
+        let mut last = None;
+        let mut was_failing = false;
+
+        while changes.changed().await.is_ok() {
+            let applied = last.insert(changes.borrow_and_update().clone());
+            let written = recorder.off_runtime(applied.clone(), GuardRecorder::after_change).await;
+
+            if !was_failing && let Err(error) = &written {
+                tracing::warn!(
+                    "cannot record the changes that this host has enforced, will try again: {error}"
+                );
+            }
+            was_failing = written.is_err();
+            if was_failing && !shutdown.is_cancelled() {
+                changes.mark_changed();
+            }
+
+            shutdown.run_until_cancelled(tokio::time::sleep(WRITE_INTERVAL)).await;
+        }
+
+        if let Some(applied) = last
+            && let Err(error) = recorder.off_runtime(applied, GuardRecorder::at_stop).await
+        {
+            tracing::warn!("cannot record the policy that this host has enforced: {error}");
+        }
+    }
+
+    async fn off_runtime(
+        self: &Arc<Self>,
+        applied: AppliedChanges,
+        write: fn(&GuardRecorder, &AppliedChanges) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let recorder = Arc::clone(self);
+        tokio::task::spawn_blocking(move || write(&recorder, &applied)).await?
+    }
+
+    fn after_change(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
+        let GuardFiles { on_disk, in_memory, .. } = &self.files;
+
+        // The disk comes first, so that a crash does not make it look like an older copy. If it fails, the rest is still written.
+        let saved = on_disk.write_changes(applied);
+        in_memory.write_changes(applied)?;
+
+        if applied.is_lost {
+            // The host may keep its rules for longer than the run directory lasts.
+            if !on_disk.has_policy(applied)
+                && let Some(policy) = self.files.policy(applied)
+            {
+                on_disk.write_policy(applied, policy)?;
+            }
+        } else if self.is_policy_small() {
+            self.copy_policy(applied, in_memory)?;
+        }
+        Ok(saved?)
+    }
+
+    fn at_stop(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
+        if applied.is_lost {
+            return Ok(());
+        }
+
+        // The addresses of other hosts can have changed since the last change of policy. They are not worth another large copy.
+        if self.is_policy_small() {
+            self.copy_policy(applied, &self.files.in_memory)?;
+        } else if self.files.on_disk.has_policy(applied) {
+            return Ok(());
+        }
+        self.copy_policy(applied, &self.files.on_disk)
+    }
+
+    fn is_policy_small(&self) -> bool {
+        let reader = &self.store.reader;
+        let prefixes = stored::enforced_prefixes();
+
+        // A count can end early, but a sum would visit each of many bans.
+        prefixes.iter().all(|prefix| reader.count(prefix, SMALL_POLICY_RECORDS) < SMALL_POLICY_RECORDS)
+            && prefixes.iter().map(|prefix| reader.bytes(prefix)).sum::<u64>() <= SMALL_POLICY_BYTES
+    }
+
+    fn copy_policy(&self, applied: &AppliedChanges, folder: &Folder) -> Result<(), WriteError> {
+        let policy = PolicyCopy::of_store(&self.node_name, &self.store.reader, &self.bans)?;
+
+        // A snapshot from the leader can have replaced the store since the guard has checked it.
+        if !applied.are_missing(&self.store, true)? {
+            folder.write_policy(applied, policy)?;
+        }
+        Ok(())
+    }
+}

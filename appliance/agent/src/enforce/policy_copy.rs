@@ -1,0 +1,143 @@
+//! A copy of the policy that outlasts its store, so that the host can compare it with the policy of the next store.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, Write};
+
+use appliance_analysis::openings::{Opening, PolicyOfHost, openings};
+use appliance_cluster::records::ADDRESSES;
+use appliance_dataplane::Update;
+use appliance_registry::bans::{self, Bans};
+use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::stored;
+use appliance_resources::blocks::ban::Ban;
+use appliance_resources::expiry::Time;
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// The records that decide about the packets of a host.
+#[derive(Default)]
+pub(super) struct PolicyCopy {
+    /// The name of the host in these records.
+    pub(super) node: String,
+    pub(super) records: Vec<Record>,
+    /// The bans are not among the records, which would need ten times the memory.
+    pub(super) bans: Vec<Ban>,
+}
+
+/// One line of a written copy.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Line {
+    Record(String, String),
+    Ban(IpNet, Option<u64>),
+    /// The name of the host comes last, and so shows that the copy is complete.
+    Node(String),
+}
+
+impl PolicyCopy {
+    /// The call blocks.
+    pub(super) fn of_store(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
+        let mut bans = Vec::new();
+        let (_, records) = list(reader, index, |_, ban| bans.push(ban))?;
+
+        Ok(PolicyCopy { node: node.to_owned(), records, bans })
+    }
+
+    pub(super) fn of_list(node: &str, records: &[Record], bans: &[Update]) -> PolicyCopy {
+        let bans = bans.iter().filter_map(|update| match update {
+            Update::Ban { ban, .. } => Some(*ban),
+            _ => None,
+        });
+        PolicyCopy { node: node.to_owned(), records: records.to_vec(), bans: bans.collect() }
+    }
+
+    /// For records that include those of the bans.
+    pub(super) fn of_records(node: &str, all: Vec<Record>) -> PolicyCopy {
+        let mut copy = PolicyCopy { node: node.to_owned(), ..PolicyCopy::default() };
+        for record in all {
+            match bans::records::decode(&record.key, &record.value) {
+                Some(ban) => copy.bans.push(ban),
+                None => copy.records.push(record),
+            }
+        }
+        copy
+    }
+
+    /// What this host would open if it enforced `next` instead. The call blocks.
+    pub(super) fn openings(&self, next: &PolicyCopy, now: Time) -> BTreeSet<Opening> {
+        let Ok(network) = appliance_host::network::read() else { return [Opening::Unknown].into() };
+        let prepare = |copy: &PolicyCopy| {
+            Prepared::new(Revision::ZERO, copy.records.clone(), &Prepared::default(), now).tracer
+        };
+
+        let before = PolicyOfHost { tracer: &prepare(self), bans: &self.bans, node: &self.node };
+        let after = PolicyOfHost { tracer: &prepare(next), bans: &next.bans, node: &next.node };
+        openings(before, after, &network, now)
+    }
+
+    pub(super) fn write(self, mut out: impl Write) -> io::Result<()> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let records = self
+            .records
+            .into_iter()
+            .map(|record| Line::Record(text(record.key.as_bytes()), text(&record.value)));
+        let bans = self.bans.into_iter().map(|ban| Line::Ban(ban.net, ban.end.map(|end| end.0)));
+
+        for line in records.chain(bans).chain([Line::Node(self.node)]) {
+            serde_json::to_writer(&mut out, &line)?;
+            writeln!(out)?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the copy is damaged or incomplete.
+    pub(super) fn read(input: impl BufRead) -> Option<PolicyCopy> {
+        let mut copy = PolicyCopy::default();
+        for line in input.lines() {
+            match serde_json::from_str(&line.ok()?).ok()? {
+                Line::Record(key, value) => copy.records.push(Record {
+                    key: Key::from(key),
+                    value: value.into_bytes().into(),
+                    create_revision: Revision::FIRST,
+                    mod_revision: Revision::FIRST,
+                    version: 1,
+                }),
+                Line::Ban(net, end) => copy.bans.push(Ban { net, end: end.map(Time) }),
+                Line::Node(node) => return Some(PolicyCopy { node, ..copy }),
+            }
+        }
+        None
+    }
+}
+
+/// Lists the policy in the store. Each ban goes to `on_ban` with its name. The addresses and the bans can be newer than the revision.
+pub(super) fn list(
+    reader: &Reader,
+    index: &Bans,
+    on_ban: impl FnMut(&str, Ban),
+) -> Result<(Revision, Vec<Record>), Fatal> {
+    let prefixes = stored::enforced_prefixes();
+    let (revision, mut records) =
+        reader.list_again(&prefixes, |key| !bans::records::has_owner(key), |_| None)?;
+    records.extend(reader.list(&Key::from(ADDRESSES))?.1);
+
+    // Commands need the index of the bans too. Taking the bans from it avoids a second read of all their records.
+    for key in index.list(reader, on_ban)?.iter() {
+        records.extend(reader.get(key)?);
+    }
+    Ok((revision, records))
+}
+
+#[test]
+fn copy_is_read_completely_or_not_at_all() {
+    let written = "{\"record\":[\"/key\",\"{}\"]}\n{\"ban\":[\"192.0.2.1/32\",7]}\n{\"node\":\"h1\"}\n";
+
+    let mut again = Vec::new();
+    PolicyCopy::read(written.as_bytes()).unwrap().write(&mut again).unwrap();
+    assert_eq!(again, written.as_bytes());
+
+    for length in 0..written.trim_end().len() {
+        assert!(PolicyCopy::read(&written.as_bytes()[..length]).is_none(), "{length} bytes");
+    }
+}

@@ -1,0 +1,24 @@
+//! Remembers that a person has agreed that a join replaces the rules of this host, even if that opens something.
+//!
+//! The file names the new member. So it has no effect if the join is cancelled, or after the next join.
+
+use std::path::{Path, PathBuf};
+
+use super::files::{self, FileError};
+use super::layout;
+use crate::records::MemberId;
+
+/// Lets the host enforce the rules of the cluster that it has joined as `member`.
+pub fn give(data_dir: &Path, member: MemberId) -> Result<(), FileError> {
+    files::create_directory(&data_dir.join(layout::DATAPLANE))?;
+    files::write_json(&path(data_dir), &member)
+}
+
+/// An unreadable file is no consent.
+pub fn is_given(data_dir: &Path, member: MemberId) -> bool {
+    files::read_json(&path(data_dir)).is_ok_and(|named| named == Some(member))
+}
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join(layout::DATAPLANE).join(layout::CONSENT)
+}
