@@ -112,9 +112,9 @@ fn voter_replaces_an_older_copy_after_a_power_failure_when_the_quorum_allows_it(
     cluster.nodes[2].spawn();
 
     let check = || cluster.ctl(0, &["cluster", "check"]).out;
-    let problems = cluster
-        .eventually("the alarm", check, |problems| problems.contains("the real h3 receives no policy"));
-    assert!(!problems.contains("appliance reset"), "{problems}");
+    cluster.eventually("advice that keeps the quorum", check, |problems| {
+        problems.contains("the real h3 receives no policy") && !problems.contains("appliance reset")
+    });
     check_wait_fails_for(&cluster, 2);
 
     cluster.nodes[1].spawn();

@@ -74,8 +74,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
 fn contested_members(incidents: &[Incident], own: MemberId) -> BTreeSet<MemberId> {
     let contested = |incident: &Incident| match incident {
         Incident::Copy { member, .. } | Incident::Displaced(member) => Some(MemberId(*member)),
-        Incident::Rival(_) | Incident::Superseded => Some(own),
-        Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
+        Incident::Rival(_) => Some(own),
+        Incident::Superseded | Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
     };
     incidents.iter().filter_map(contested).collect()
 }
@@ -127,6 +127,8 @@ impl Observer<'_> {
                 "two machines run as {own}, and one of them has the address {}: find out which is the copy, {COPY_REMEDY}",
                 addresses.join(", ")
             )),
+            // The other members have accepted this process again.
+            Incident::Superseded if self.has_quorum => None,
             Incident::Superseded => Some(format!(
                 "this host runs with a copy of the data directory of {own}, and receives no policy: {COPY_REMEDY}"
             )),
