@@ -9,7 +9,7 @@ use appliance_cli::{Offline, RestoreArgs, TriedModule};
 use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::join::switch;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
-use appliance_cluster::recovery::{reseed, restore};
+use appliance_cluster::recovery::{reseed, restore, snapshot_file};
 use appliance_dataplane::{Feature, kernel_features, probe};
 use appliance_protocol::members::Switch;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub(crate) const FUNCTIONS: Offline = Offline {
     try_modules,
     network: appliance_host::network::read,
     join: |data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
-    inspect: |file| restore::inspect(file).map_err(|error| error.to_string()),
+    inspect: |file| snapshot_file::describe(file).map_err(|error| error.to_string()),
     restore: |RestoreArgs { file, data_dir, node_name, revision_jump }| {
         let options = restore::Options { file, data_dir, node_name, revision_jump };
         restore_snapshot(&options).map_err(|error| error.to_string())

@@ -19,7 +19,6 @@ use crate::recovery::OperatorError;
 use crate::recovery::new_cluster::Plan;
 use crate::recovery::snapshot_ca::SEAL_KEY;
 use crate::recovery::snapshot_file;
-pub use crate::recovery::snapshot_file::describe as inspect;
 use crate::recovery::staging::{self, Staging};
 
 /// What a data directory may contain before its first node.

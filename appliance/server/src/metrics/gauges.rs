@@ -8,6 +8,7 @@ use appliance_agent::dns_names::Names;
 use appliance_agent::host_state::LocalHost;
 use appliance_agent::traffic::PolicyPackets;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::recovery::{lost_data, periodic_snapshots};
 use appliance_cluster::status::disk_space::DiskSpace;
 use appliance_consensus::{PeerStatus, Status};
 use appliance_registry::failing_tests;
@@ -100,6 +101,16 @@ impl NodeGauges {
                 "policy_tests_failing",
                 "1 on the leader if a stored PolicyTest fails",
                 flag(self.cluster.alarms.is_raised(failing_tests::ALARM)),
+            ),
+            (
+                "data_directory_lost",
+                "1 if the store or the log was deleted, moved or replaced while the node runs",
+                flag(self.cluster.alarms.is_raised(lost_data::ALARM)),
+            ),
+            (
+                "snapshots_failing",
+                "1 if the node cannot write its automatic snapshots",
+                flag(self.cluster.alarms.is_raised(periodic_snapshots::ALARM)),
             ),
             ("api_watches", "Open watches", number(self.load.watches())),
             (
