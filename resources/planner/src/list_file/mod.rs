@@ -1,12 +1,13 @@
 //! Reads a file with addresses exactly, or not at all. `ctl` uses it for `-f`, and the node for downloads.
 //!
-//! `table`, `json` and `ipset` divide a file into records. `role` says what the name of a column or field means, and `record` turns
-//! the values of one record into networks.
+//! `table`, `json` and `ipset` divide a file into records, and `rows` finds the ends of a table's rows.
+//! `role` says what the name of a column or field means, and `record` turns the values of one record into networks.
 
 mod ipset;
 mod json;
 mod record;
 mod role;
+mod rows;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -103,8 +104,7 @@ fn read_without_bad_lines(
 
     for count in 1..=SKIPPED_LINES_MAX {
         skipped.push(bad_line.to_string());
-        let lines = (1..).zip(text.split_inclusive('\n'));
-        text = lines.map(|(number, line)| if number == bad_line { "\n" } else { line }).collect();
+        text = without_row(&text, bad_line);
 
         match read(&text, bytes_max) {
             Ok(file) if file.nets.len() >= (count - 1) * NETS_PER_SKIPPED_LINE => {
@@ -130,6 +130,14 @@ fn read_without_bad_lines(
         first_line,
         format!("{}; too much of the file is bad, because --skip-bad-lines skips {limit}", first.why),
     ))
+}
+
+/// Empties all lines of the row that begins in line `first`, because the rest of a quoted cell could pass as entries.
+fn without_row(text: &str, first: usize) -> String {
+    let last = rows::rows(text).find(|row| row.line == first).map_or(first, |row| row.last_line);
+
+    let lines = (1..).zip(text.split_inclusive('\n'));
+    lines.map(|(number, line)| if (first..=last).contains(&number) { "\n" } else { line }).collect()
 }
 
 fn unpack(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, FileError> {

@@ -1,12 +1,11 @@
-//! Text with one entry in each line, and optionally further columns, a header and comments.
+//! Text with one entry in each row, and optionally further columns, a header and comments.
 
 use super::record::{Collector, Field, FileError, is_dotted, is_length, no_entry};
 use super::role::Role;
+use super::rows::{Row, SEPARATORS, rows};
 use crate::nets::entry;
 
-const SEPARATORS: [char; 4] = ['\t', ',', ';', '|'];
-
-/// Upper limit for a line, because its cells need more memory than its text.
+/// Upper limit for a row, because its cells need more memory than its text.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The lines of a title and a header together.
@@ -16,13 +15,14 @@ const HEAD_LINES_MAX: usize = 8;
 const DASHES: [&str; 4] = [" - ", " \u{2013} ", "\u{2013}", " to "];
 
 pub(super) fn read(text: &str, collector: &mut Collector) -> Result<(), FileError> {
-    if let Some(index) = text.lines().position(|line| line.len() > LINE_BYTES_MAX) {
-        return Err(FileError::at(index + 1, format!("has more than {LINE_BYTES_MAX} bytes in one line")));
+    if let Some(row) = rows(text).find(|row| row.text.len() > LINE_BYTES_MAX) {
+        return Err(FileError::at(row.line, format!("has more than {LINE_BYTES_MAX} bytes in one line")));
     }
-    let (header, head_lines) = find_header(text);
-    for (index, line) in text.lines().enumerate().skip(head_lines) {
-        collector.line = index + 1;
-        read_line(line, header.as_ref(), collector).map_err(|why| FileError::at(index + 1, why))?;
+
+    let (header, header_line) = find_header(text);
+    for row in rows(text).skip_while(|row| row.line <= header_line) {
+        collector.line = row.line;
+        read_line(row.text, header.as_ref(), collector).map_err(|why| FileError::at(row.line, why))?;
     }
     Ok(())
 }
@@ -58,6 +58,26 @@ impl<'a> Header<'a> {
         self.roles.iter().any(|role| role.begins_entry())
     }
 
+    fn has_plain_names(&self) -> bool {
+        self.separator.is_some() && !self.line.contains(['.', ':', '<', '='])
+    }
+
+    /// Whether each cell of a row has a name. A title has fewer cells, or empty ones.
+    fn covers(&self, row: &str) -> bool {
+        let names = self.cells(self.line);
+        self.separator.is_some()
+            && names.len() == self.cells(row).len()
+            && names.iter().all(|name| words(name).next().is_some())
+    }
+
+    /// Whether a row has its entry in a column that is named for entries.
+    fn locates_entry(&self, row: &str) -> bool {
+        self.roles
+            .iter()
+            .zip(self.cells(row))
+            .any(|(role, cell)| role.begins_entry() && words(cell).any(may_be_entry))
+    }
+
     /// Whether an entry has a second column.
     fn joins_columns(&self) -> bool {
         let mut later = self.roles.iter().skip_while(|role| !role.begins_entry()).skip(1);
@@ -65,10 +85,13 @@ impl<'a> Header<'a> {
     }
 }
 
-/// The header, and the number of lines up to it. Other text before the first entry is an error, unless a clear header follows it.
+/// The header, and the number of its line. Other text before the first entry is an error, unless a clear header follows it.
 fn find_header(text: &str) -> (Option<Header<'_>>, usize) {
-    let (mut head, mut comment, mut first_entry) = (Vec::new(), None, "");
-    for (index, line) in text.lines().enumerate() {
+    let mut head = Vec::new();
+    let mut comment = None;
+    let mut first_entry = "";
+
+    for Row { line: number, text: line, .. } in rows(text) {
         let content = before(line, '#');
         let is_empty_first_cell =
             line.starts_with(';') && !line.starts_with("; ") && line.matches(';').count() > 1;
@@ -80,20 +103,33 @@ fn find_header(text: &str) -> (Option<Header<'_>>, usize) {
             first_entry = content;
             break;
         } else {
-            head.push((index, content));
+            head.push((Header::new(content), number));
         }
     }
-    if let Some((index, line)) = head.last() {
-        let header = Header::new(line);
-        let has_plain_names = header.separator.is_some() && !line.contains(['.', ':', '<', '=']);
-        let is_comment = line.starts_with(';') && !first_entry.starts_with(';');
-        if !is_comment && (header.names_entries() || (head.len() == 1 && has_plain_names)) {
-            return (Some(header), index + 1);
-        }
+
+    if let Some(index) = choose_header(&head, first_entry) {
+        let (header, number) = head.swap_remove(index);
+        return (Some(header), number);
     }
     let fits =
         |header: &Header<'_>| header.joins_columns() && header.cells(first_entry).len() == header.roles.len();
     (comment.map(Header::new).filter(fits), 0)
+}
+
+/// Finds the header among the rows before the first entry. The rows above it are a title, and those below it are bad rows.
+fn choose_header(head: &[(Header<'_>, usize)], first_entry: &str) -> Option<usize> {
+    let is_comment = |header: &Header<'_>| header.line.starts_with(';') && !first_entry.starts_with(';');
+    let candidates = head.iter().map(|(header, _)| header).enumerate().filter(|(index, header)| {
+        let has_names = header.names_entries() || (*index == 0 && header.has_plain_names());
+        has_names && !is_comment(header)
+    });
+
+    // A bad row can contain a word such as `host`, so a header that fits the first entry wins over a later row.
+    let best = candidates.max_by_key(|(index, header)| {
+        let may_be_title = index + 1 < head.len() && !header.covers(first_entry);
+        (header.locates_entry(first_entry) && !may_be_title, *index)
+    });
+    best.map(|(index, _)| index)
 }
 
 /// A damaged first entry must not pass as a title.
@@ -116,9 +152,11 @@ fn read_line(line: &str, header: Option<&Header<'_>>, collector: &mut Collector)
         Some(header) => (header.cells(&joined), &header.roles[..]),
         None => (split(&joined, &SEPARATORS), &[][..]),
     };
-    // The next line would be the rest of this cell, and no entry.
     if cells.last().is_some_and(|cell| cell.starts_with('"') && cell.matches('"').count() % 2 == 1) {
-        return Err("has a quoted cell that does not end in this line".to_owned());
+        return Err(
+            "has a quoted cell that does not end; close it with a quote, and double each quote inside it"
+                .to_owned(),
+        );
     }
     let (mut fields, mut length) = (Vec::new(), None);
     for index in 0..cells.len().max(roles.len()) {

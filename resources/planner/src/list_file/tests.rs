@@ -63,7 +63,19 @@ fn error_names_the_line() {
         ("192.0.2.4,192.0.2.5\n45.1.2.3,198.51.100.9", "2: has two addresses"),
         (r#"{"start": {"ip": "192.0.2.0"}, "end": {"ip": "192.0.2.9"}}"#, "1: has the end of a range inside"),
         ("ip,mask\n192.0.2.0,n/a", "2: \"192.0.2.0/n/a\" is no address"),
-        ("ip,x\n192.0.2.1,\"see\n192.0.2.2\"", "2: has a quoted cell"),
+        ("ip,x\n192.0.2.1,\"see\n192.0.2.2", "2: has a quoted cell"),
+        ("ip,x\n192.0.2.1,\"a\n192.0.2.2,b\n192.0.2.3,\"c\"", "2: has a quoted cell"),
+        ("ip,x\n192.0.2.1,\"a\nb\"\noops,\"c\nd\"", "4: \"oops,"),
+        ("ip,x\n\"192.0.2.1\n192.0.2.9\",a", "2: has two addresses"),
+        ("ip,comment\noops,a\n192.0.2.1,b", "2: \"oops,a\" is no address"),
+        ("ip,comment\noops,a", "2: \"oops,a\" is no address"),
+        ("ip,comment,\noops,a,\n192.0.2.1,b,", "2: \"oops,a,\" is no address"),
+        (",ip\n0,oops\n1,192.0.2.1", "2: \"0,oops\" is no address"),
+        ("ip\n192.0.2\n192.0.2.1", "2: \"192.0.2\" is no address"),
+        ("IP Address\noops\n192.0.2.1", "2: \"oops\" is no address"),
+        ("ip score\noops 1\n192.0.2.1 2", "2: \"oops 1\" is no address"),
+        ("who,why\noops,a\n192.0.2.1,b", "2: \"oops,a\" is no address"),
+        ("IP list;\nname;ip\nhost;\nweb;192.0.2.1", "3: \"host;\" is no address"),
         ("test|*|ipv4|*|1\ntest|XX|ipv4|192.0.2.0|256", "2: has its address after the first column"),
         ("198.51.100.0/24\n203.0.113.0/2", "2: \"203.0.113.0/2\" has host bits"),
         ("2001:db8::/3", "1: \"2001:db8::/3\" has host bits"),
@@ -120,6 +132,23 @@ fn each_form_of_a_network_is_read() {
 }
 
 #[test]
+fn only_a_quoted_cell_continues_in_the_next_line() {
+    for file in [
+        "ip,comment\n192.0.2.1,\"see\n198.51.100.1\"\n192.0.2.2,b",
+        "note;ip\r\n\"a \"\"b\"\";\r\n\r\n# c\";192.0.2.1\r\n\"\r\n\";192.0.2.2\r\n",
+        "\"IP\naddress\"\t\"seen\nby\"\n192.0.2.1\t\"a\nb\"\n192.0.2.2\tc",
+        "192.0.2.1, \"a\nb\",\"c\nd\"\n192.0.2.2",
+        "192.0.2.1,rack 19\"\n192.0.2.2,rack 19\"",
+        "192.0.2.1 # a,\"b\n192.0.2.2 # c\"",
+        "192.0.2.1 ; \"a\n192.0.2.2 ; b\"",
+        "192.0.2.1; \"a\n192.0.2.2; b\"",
+        "; \"a\n192.0.2.1\n; b\"\n192.0.2.2",
+    ] {
+        assert_eq!(read(file), "192.0.2.1 192.0.2.2", "{file}");
+    }
+}
+
+#[test]
 fn number_without_a_name_is_no_length() {
     for file in ["192.0.2.0\t24", "ip,count\n192.0.2.0,24", r#"{"ip": "192.0.2.0", "score": 24}"#] {
         assert_eq!(read(file), "192.0.2.0", "{file}");
@@ -170,6 +199,10 @@ fn few_bad_lines_are_skipped_on_request_and_reported() {
         (
             "{\"ip\": \"192.0.2.1\"}\n{\"ip\": 192.0.2.2}\n{\"ip\": \"192.0.2.3\"}\n".to_owned(),
             "2 has a bad line",
+        ),
+        (
+            "ip,note\noops,\"see\n192.0.2.9\n\"\n192.0.2.1,a\n".to_owned(),
+            "1 has a bad line, which the list leaves out; line 2:",
         ),
         ("<html>\n192.0.2.1\n</html>\n".to_owned(), "too much of the file is bad"),
         (format!("{ten}{}", "oops\n".repeat(11)), "f:11: \"oops\" is no address, network or range; too much"),
