@@ -108,7 +108,10 @@ impl Site {
 
     /// The standard input has the address for the list.
     fn ctl(&self, line: &str) -> CommandOutput {
-        self.net.node.ctl_with(&Vec::from_iter(line.split(' ')), &format!("{}\n", self.net.p1.ipv6))
+        let words = Vec::from_iter(line.split(' '));
+        let input = format!("{}\n", self.net.p1.ipv6);
+
+        self.net.r1.namespace.inside(|| self.net.node.ctl_with(&words, &input))
     }
 
     fn succeed(&self, line: &str) {
@@ -337,7 +340,7 @@ fn host_that_rejoins_with_an_empty_directory_gets_the_changes_that_it_has_missed
     eventually_true("the block", || !site.connects(&BLOCK));
 
     site.lose_data_directory();
-    for line in ["member remove h1", BLOCK.open] {
+    for line in ["member remove h1 --yes", BLOCK.open] {
         let _ = site.other.ctl(&Vec::from_iter(line.split(' '))).success();
     }
     site.start_with_join_flag();
@@ -370,7 +373,7 @@ fn unprotected_host_keeps_its_blocks_and_says_so_until_a_person_agrees() {
 fn host_without_any_record_keeps_the_rules_in_its_kernel() {
     let mut site = Site::new();
     site.write_rules(&KINDS);
-    site.succeed("allow 443/tcp --out --to example.org");
+    site.succeed("allow 443/tcp --out --to example.org --no-lookup");
     site.succeed("port-forward 8080/tcp --to 198.51.100.2:443");
     site.succeed("block 192.0.2.99 --for 1h");
     site.succeed("allow 8060/tcp --limit 6/minute --for 1h --wait");
