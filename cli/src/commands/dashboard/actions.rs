@@ -1,7 +1,8 @@
 //! The commands behind the buttons of the page.
 //!
 //! Each command is a `ctl` process of its own. So it has the checks of the terminal, and a confirmation has a new connection. The page
-//! sends the words of a command, and only those in [`COMMANDS`] and [`FLAGS`] pass.
+//! sends the words of a command, and only those in [`COMMANDS`] and [`FLAGS`] pass. Text that a user has typed follows the `=` of
+//! its flag or the word `--`, so `ctl` never reads it as a flag.
 
 use std::ffi::OsString;
 use std::io;
@@ -78,7 +79,7 @@ impl Actions {
 
     /// What `--impact --json` prints, with the reasons for a trial in `needsTrial`.
     async fn preview(&self, command: &[&str]) -> io::Result<Value> {
-        let mut result = self.json(&[command, &["--impact"]].concat()).await?;
+        let mut result = self.json(command, &["--impact"]).await?;
         let output = result["output"].as_str().unwrap_or_default();
         let messages = output.split(START_OF_IMPACT).next().unwrap_or_default().lines();
         let messages = Vec::from_iter(messages.map(|line| as_preview(line.trim_end_matches(" (dry run)"))));
@@ -93,14 +94,14 @@ impl Actions {
         let (_, direct) = COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
         let yes: &[&str] = if command[0] == "protect" { &["--yes"] } else { &[] };
         if on_trial {
-            return self.json(&[command, yes, &ON_TRIAL].concat()).await;
+            return self.json(command, &[yes, &ON_TRIAL].concat()).await;
         }
 
         let preview = self.preview(command).await?;
         if !preview["error"].is_null() || preview["needsTrial"] != json!([]) {
             return Ok(preview);
         }
-        self.json(&[command, yes, direct].concat()).await
+        self.json(command, &[yes, direct].concat()).await
     }
 
     async fn enforce(
@@ -128,8 +129,9 @@ impl Actions {
     }
 
     /// A mistake in the arguments ends `ctl` before it prints JSON.
-    async fn json(&self, arguments: &[&str]) -> io::Result<Value> {
-        let output = self.ctl(&[arguments, &["--json"]].concat(), "").await?;
+    async fn json(&self, command: &[&str], flags: &[&str]) -> io::Result<Value> {
+        let (start, operands) = split_operands(command);
+        let output = self.ctl(&[start, flags, &["--json"], operands].concat(), "").await?;
 
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!({"error": text(&output.stderr)})))
     }
@@ -163,8 +165,9 @@ fn command(body: &Value) -> Option<Vec<&str>> {
     let is_known = COMMANDS.iter().any(|(name, _)| words.first() == Some(name));
 
     // With a kind as its first word, `label` would change any object.
-    let names_kind =
-        words.first() == Some(&"label") && words.iter().filter(|word| !word.starts_with('-')).count() > 3;
+    let (start, operands) = split_operands(&words);
+    let plain_words = start.iter().filter(|word| !word.starts_with('-')).chain(operands.iter().skip(1));
+    let names_kind = words.first() == Some(&"label") && plain_words.count() > 3;
     (is_known && !names_kind).then_some(words)
 }
 
@@ -175,7 +178,13 @@ fn words(body: &Value) -> Option<Vec<&str>> {
         !word.starts_with('-') || FLAGS.split(' ').any(|flag| word.split_inclusive('=').next() == Some(flag))
     };
 
-    words.iter().all(is_known).then_some(words)
+    let (start, _) = split_operands(&words);
+    start.iter().all(is_known).then_some(words)
+}
+
+/// Divides the words before `--`. Only the first part can have flags.
+fn split_operands<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
+    words.split_at(words.iter().position(|word| *word == "--").unwrap_or(words.len()))
 }
 
 /// The node names the risks for everybody, and the warnings those for the user of the page.
@@ -209,7 +218,9 @@ mod tests {
 
     #[test]
     fn page_can_run_only_its_own_commands() {
-        for line in ["allow 80/tcp --from=role=web --comment=-f", "label db1 role --remove", "undo 7"] {
+        for line in
+            ["allow 80/tcp --from=role=web --comment=-f", "label db1 role --remove", "undo 7", "allow -- -f"]
+        {
             assert!(passes(line), "{line}");
         }
         for line in [
@@ -223,7 +234,8 @@ mod tests {
             "allow 80 --comment",
             "label gnp mine --remove role",
             "protect --now",
-            "allow -- 80",
+            "allow -f x -- 80",
+            "label -- gnp mine role=db",
         ] {
             assert!(!passes(line), "{line}");
         }

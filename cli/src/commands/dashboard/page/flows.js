@@ -5,7 +5,7 @@
 import { proposeButton } from './commands.js';
 import { code, h, link, row, svg, table } from './dom.js';
 import { CHECK, ago, commandWords, decisionText, many, number, some } from './format.js';
-import { field, showForm, textFlag } from './forms.js';
+import { field, listValues, showForm, textFlag } from './forms.js';
 import { state, writingButton } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
 
@@ -96,7 +96,7 @@ export const blockAddress = address =>
       field(values, 'address', 'Address or network', { hint: '203.0.113.7', required: true }),
       h('.halves', field(values, 'reason', 'Reason'), field(values, 'for', 'Ends after', { hint: 'never, or 2h' })),
     ],
-    words: values => ['block', ...values.address.split(/[\s,]+/).filter(Boolean), ...textFlag(values, 'for'), ...textFlag(values, 'reason')],
+    words: values => ['block', ...textFlag(values, 'for'), ...textFlag(values, 'reason'), '--', ...listValues(values.address)],
   });
 
 /**

@@ -119,10 +119,18 @@ export const shellWord = (text) => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text
 export const commandWords = command => (command.match(/(?:'[^']*'|\\.|[^\s'\\])+/g) ?? []).map(word => word.replace(/'([^']*)'|\\(.)/g, '$1$2'));
 
 /**
- * A command of the page as one would type it. The page joins each flag and its value with `=`.
+ * A command of the page as one would type it. The page joins each flag and its value with `=`, and puts the operands after `--`.
  * @param {string[]} words
  */
-export const commandLine = words => ['appliance', ...words.flatMap(word => /^(--[a-z-]+)=([^]*)$/.exec(word)?.slice(1) ?? [word]).map(shellWord)].join(' ');
+export function commandLine([command, ...words]) {
+  const end = words.includes('--') ? words.indexOf('--') : words.length;
+  const flags = words.slice(0, end).flatMap(word => /^(--[a-z-]+)=(?!-)([^]*)$/.exec(word)?.slice(1) ?? [word]);
+  const operands = words.slice(end + 1);
+
+  // A text with a leading dash must not become a flag in a shell either.
+  const typed = operands.some(word => word.startsWith('-')) ? [...flags, '--', ...operands] : [...operands, ...flags];
+  return ['appliance', command, ...typed].map(shellWord).join(' ');
+}
 
 /** @type {[seconds: string, label: string][]} The hosts keep their flows for an hour. */
 export const PERIODS = [['300', '5 minutes'], ['900', '15 minutes'], ['1800', '30 minutes'], ['3600', 'hour']];

@@ -10,6 +10,7 @@ import { showDialog, state } from './frame.js';
 /** @typedef {Record<string, string>} Values The text of each field by its name. A checked box has `on`. */
 
 /**
+ * In `words`, the text of a field follows the `=` of its flag or the word `--`, so that it cannot become a flag.
  * @typedef {{title: string, values?: Values, fields: (values: Values) => Content, words: (values: Values) => string[],
  *   undo?: (values: Values) => string[], redrawnBy?: string}} Form
  */
@@ -41,14 +42,17 @@ export const menu = (values, name, label, choices) =>
   h('label', label, h('select', { name }, choices.map(([value, text]) => h('option', { value, selected: value === values[name] }, text))));
 
 /**
- * The flags for a field with a list. Blanks separate the values of a repeated flag, unless they stand beside a comma.
- * @param {Values} values
- * @param {string} name
+ * The values in a field with a list. Blanks separate them, unless they stand beside a comma. A field with only blanks hides its hint, so
+ * it does not count as omitted: it has one empty value, which the command refuses.
+ * @param {string} [text]
  */
-export const listFlags = (values, name) => (values[name] ?? '').replace(/\s*,\s*/g, ',').split(/\s+/).filter(Boolean).map(value => `--${name}=${value}`);
+export const listValues = text => (text ? text.trim().replace(/\s*,\s*/g, ',').split(/\s+/) : []);
 
 /** @type {(values: Values, name: string) => string[]} */
-export const textFlag = (values, name) => (values[name]?.trim() ? [`--${name}=${values[name].trim()}`] : []);
+export const listFlags = (values, name) => listValues(values[name]).map(value => `--${name}=${value}`);
+
+/** @type {(values: Values, name: string) => string[]} */
+export const textFlag = (values, name) => (values[name] ? [`--${name}=${values[name].trim()}`] : []);
 
 /** @type {(values: Values, name: string) => string[]} */
 export const switchFlag = (values, name) => (name in values ? [`--${name}`] : []);

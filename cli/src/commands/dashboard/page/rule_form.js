@@ -29,7 +29,7 @@ export function changeRule(command, expires) {
   const values = parse(command);
   if (expires) values.for = `${Math.max(1, Math.round((Date.parse(expires) - Date.now()) / 60000))}m`;
 
-  showForm({ title: 'Change a rule', values, fields, words: typed => [...words(typed), ...clearedComment(values, typed), `--instead-of=${command}`], redrawnBy: 'kind' });
+  showForm({ title: 'Change a rule', values, fields, words: typed => words(typed, [...clearedComment(values, typed), `--instead-of=${command}`]), redrawnBy: 'kind' });
 }
 
 /**
@@ -40,7 +40,7 @@ export function removal(command) {
   const values = parse(command);
   for (const option of ['comment', 'limit', 'reject', 'masquerade']) delete values[option];
 
-  return [...words(values), '--remove'];
+  return words(values, ['--remove']);
 }
 
 /**
@@ -63,18 +63,22 @@ export function parse(command) {
   return values;
 }
 
-/** @param {Values} values */
-function words(values) {
+/**
+ * @param {Values} values
+ * @param {string[]} [moreFlags]
+ */
+function words(values, moreFlags = []) {
   const { kind, ports = '', direction } = values;
   const port = ports.trim().replace(/\s*,\s*/g, ',');
 
   return [
     kind,
-    ...(port && kind !== 'masquerade' ? [port] : []),
     ...(direction && ['allow', 'deny'].includes(kind) ? [`--${direction}`] : []),
     ...LISTS.flatMap(name => listFlags(values, name)),
     ...['limit', 'comment', 'for'].flatMap(name => textFlag(values, name)),
     ...['reject', 'masquerade'].flatMap(name => switchFlag(values, name)),
+    ...moreFlags,
+    ...(ports && kind !== 'masquerade' ? ['--', port] : []),
   ];
 }
 
@@ -83,7 +87,7 @@ function words(values) {
  * @param {Values} before
  * @param {Values} after
  */
-const clearedComment = (before, after) => (before.comment && !after.comment?.trim() ? ['--comment='] : []);
+const clearedComment = (before, after) => (before.comment && !after.comment ? ['--comment='] : []);
 
 /** @param {Values} values */
 function fields(values) {

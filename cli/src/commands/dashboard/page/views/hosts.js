@@ -165,7 +165,7 @@ function label({ name }) {
   showForm({
     title,
     fields: values => [present.size > 0 && h('ul.form', [...present].map(item)), field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true })],
-    words: ({ label = '' }) => ['label', name, label.trim()].filter(Boolean),
+    words: ({ label = '' }) => ['label', '--', name, label.trim()].filter(Boolean),
     undo: ({ label }) => restore(label.trim().split('=')[0]),
   });
 }
