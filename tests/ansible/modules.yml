@@ -72,6 +72,17 @@
           register: result
           failed_when: result is not failed or "empty list" not in result.msg
 
+        - name: Refuse a variable whose entries are all commented out
+          appliance.firewall.rule: {port: 5432, from: "{{ office }}"}
+          vars:
+            office:
+          register: result
+          failed_when: result is not failed or "is null" not in result.msg
+
+        - name: Accept null for the options of the other action
+          appliance.firewall.nat: {action: masquerade, port: null, to: null, interface: wg0, out_interface: eth0}
+          check_mode: true
+
         - name: Name a bad line
           appliance.firewall.rules_file:
             content: "protect web1\nallow htps --to web1\n"

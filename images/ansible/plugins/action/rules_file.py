@@ -17,10 +17,15 @@ class ActionModule(ActionBase):
         src, content = options.pop("src", None), options.pop("content", None)
         if (src is None) == (content is None):
             raise AnsibleActionFail("give either `src` or `content`")
+        if not isinstance(content if src is None else src, str) or src == "":
+            raise AnsibleActionFail("`src` must be the name of a file, or `content` its text")
+
         path = None if src is None else self._find(src)
         name = "content" if path is None else path.name
         files = {name: content if path is None else read(path)}
         for listed in check_type_list(options.pop("lists", None) or []):
+            if not isinstance(listed, str) or not listed.strip():
+                raise AnsibleActionFail(f"`lists` has the entry {listed!r}; name a file, or remove the entry")
             # The module writes each file below its temporary folder.
             if Path(listed).is_absolute() or ".." in Path(listed).parts:
                 raise AnsibleActionFail(f"the list {listed} must be in or below the folder of the rules file")

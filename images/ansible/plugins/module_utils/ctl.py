@@ -8,6 +8,8 @@ from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
+from .options import warn_of_lost_values
+
 # The sudo of some distributions leaves this folder out of PATH.
 INSTALL_FOLDER = "/usr/local/bin"
 
@@ -88,6 +90,8 @@ class Ctl:
 
     def change(self, command: str, arguments: list[str], folder: str | None = None) -> dict[str, Any]:
         """Runs a command that changes policy, in the way that check mode and CHANGE_OPTIONS ask for."""
+        warn_of_lost_values(self.module)
+
         options = self.module.params
         flags = flag("reason", options["reason"])
         if self.module.check_mode:

@@ -7,6 +7,7 @@ from typing import Any
 from ansible.module_utils.basic import AnsibleModule
 
 from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag
+from ..module_utils.options import read_lists
 
 DOCUMENTATION = """
 module: nat
@@ -14,6 +15,8 @@ short_description: Forward a port, or masquerade connections
 description:
   - Adds or removes a rule, as C(appliance ctl port-forward) and C(appliance ctl masquerade) do.
   - An existing rule loses a comment that the task does not have.
+  - A text means the same as on the command line, so C(role=db,env=test) selects the hosts with both labels. A list repeats the flag.
+  - The task fails if an option that takes a list is null or empty.
   - M(appliance.firewall.rules_file) removes each rule that its file lacks, so use only one of the two modules in a cluster.
 author: The appliance project
 extends_documentation_fragment: appliance.firewall.change
@@ -109,12 +112,12 @@ ACTIONS = {"port": "port-forward", "to": "port-forward", "masquerade": "port-for
 
 
 def arguments(options: dict[str, Any]) -> list[str]:
-    words = [f"--{name}={value}" for option, name in LISTS.items() for value in options[option] or []]
+    words = [f"--{name}={value}" for option, name in LISTS.items() for value in options[option]]
     if options["masquerade"]:
         words += ["--masquerade"]
 
     words += ["--remove"] if options["state"] == "absent" else flag("comment", options["comment"])
-    return [*words, "--", *(options["port"] or [])]
+    return [*words, "--", *options["port"]]
 
 
 def main() -> None:
@@ -129,12 +132,11 @@ def main() -> None:
         },
         supports_check_mode=True,
     )
-    options = module.params
+    unused = [option for option, action in ACTIONS.items() if action != module.params["action"]]
+    if module.params["state"] == "absent":
+        unused.append("to")
+    options = {**module.params, **read_lists(module, unused)}
 
-    for option in ("port", *LISTS):
-        # An empty group of clients must not open the port for everyone.
-        if options[option] == []:
-            module.fail_json(msg=f"`{option}` is an empty list; nothing was changed")
     for option, action in ACTIONS.items():
         if options[option] and options["action"] != action:
             module.fail_json(msg=f"`{option}` needs the action {action}")

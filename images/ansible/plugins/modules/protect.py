@@ -5,6 +5,7 @@ from __future__ import annotations
 from ansible.module_utils.basic import AnsibleModule
 
 from ..module_utils.ctl import CHANGE_OPTIONS, Ctl
+from ..module_utils.options import read_lists
 
 DOCUMENTATION = """
 module: protect
@@ -62,10 +63,8 @@ def main() -> None:
         argument_spec={"hosts": {"type": "list", "elements": "str", "required": True}, **CHANGE_OPTIONS},
         supports_check_mode=True,
     )
-    options = module.params
-    # Without a name, the command would protect the host on which it runs.
-    if not options["hosts"]:
-        module.fail_json(msg="`hosts` is an empty list; nothing was changed")
+    options = {**module.params, **read_lists(module)}
+
     # In an SSH session, the command would start a trial that nobody confirms.
     now = ["--now"] if options["confirm"] is None else []
     module.exit_json(**Ctl(module).change("protect", ["--yes", *now, "--", *options["hosts"]]))

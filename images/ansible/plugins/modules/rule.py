@@ -7,6 +7,7 @@ from typing import Any
 from ansible.module_utils.basic import AnsibleModule
 
 from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag
+from ..module_utils.options import read_lists
 
 DOCUMENTATION = """
 module: rule
@@ -14,6 +15,8 @@ short_description: Allow or deny a port
 description:
   - Adds or removes a rule, as C(appliance ctl allow) and C(appliance ctl deny) do.
   - An existing rule loses a comment, limit or reject option that the task does not have.
+  - A text means the same as on the command line, so C(role=db,env=test) selects the hosts with both labels. A list repeats the flag.
+  - The task fails if an option that takes a list is null or empty.
   - M(appliance.firewall.rules_file) removes each rule that its file lacks, so use only one of the two modules in a cluster.
 author: The appliance project
 extends_documentation_fragment: appliance.firewall.change
@@ -120,7 +123,7 @@ LISTS = {"from": "from", "to": "to", "interface": "on", "out_interface": "out-on
 
 def arguments(options: dict[str, Any]) -> list[str]:
     words = [f"--{name}" for name in ("out", "forward") if options[name]]
-    words += [f"--{name}={value}" for option, name in LISTS.items() for value in options[option] or []]
+    words += [f"--{name}={value}" for option, name in LISTS.items() for value in options[option]]
     if options["state"] == "absent":
         words += ["--remove"]
     else:
@@ -148,11 +151,9 @@ def main() -> None:
         },
         supports_check_mode=True,
     )
-    options = module.params
-    for option in ("port", *LISTS):
-        # An empty group of clients must not open the port for everyone.
-        if options[option] == []:
-            module.fail_json(msg=f"`{option}` is an empty list; nothing was changed")
+    unused = [] if module.params["forward"] else ["out_interface", "at"]
+    options = {**module.params, **read_lists(module, unused)}
+
     if options["action"] == "deny" and options["limit"] is not None:
         module.fail_json(msg="`limit` needs the action allow")
     if options["action"] == "allow" and options["reject"]:

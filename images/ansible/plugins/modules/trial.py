@@ -107,6 +107,8 @@ def main() -> None:
         if not module.check_mode:
             module.fail_json(msg="`name` is empty; a task that changes nothing starts no trial, so skip this task if its `trial` is null")
         module.exit_json(changed=state != "in_force", phase=PHASES[state])
+    if name.startswith("-"):
+        module.fail_json(msg=f"`name` is {name}, which is not the name of a trial; use the `trial` that an earlier task has returned")
 
     ctl = Ctl(module)
     if state == "in_force":

@@ -6,7 +6,7 @@
 
 # The name and the address of a node must be set before its first start.
 - name: Write the settings
-  when: appliance_settings != {}
+  when: appliance_settings not in [{}, none]
   block:
     - name: Create the folder of the settings
       ansible.builtin.file:

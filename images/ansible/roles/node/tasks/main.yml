@@ -1,7 +1,25 @@
 ---
+# Ansible's check of the variables accepts these values. Its filters then read null, `y` and `t` as false or 0, which would join a host
+# without its restriction, leave it open, or skip the trial.
+- name: Refuse variables without a clear value
+  ansible.builtin.fail:
+    msg: >-
+      Nothing was changed on this host, because these variables are null or abbreviated: {{ appliance_unclear | join(', ') }}.
+      Remove them, or give each a value, such as true or false for a switch.
+  vars:
+    appliance_is_unclear:
+      appliance_package: "{{ appliance_package is none }}"
+      appliance_binary: "{{ appliance_binary is none }}"
+      appliance_rules_file: "{{ appliance_rules_file is none }}"
+      appliance_trial_seconds: "{{ appliance_trial_seconds is none }}"
+      appliance_restricted: "{{ appliance_restricted is none or appliance_restricted | lower in ['y', 't'] }}"
+      appliance_protect: "{{ appliance_rules_file == '' and appliance_protect | lower in ['y', 't'] }}"
+    appliance_unclear: "{{ appliance_is_unclear | dict2items | selectattr('value') | map(attribute='key') | list }}"
+  when: appliance_unclear != []
+
 - name: Install the node
   ansible.builtin.include_tasks: install.yml
-  when: appliance_package != "" or appliance_binary != "" or appliance_settings != {}
+  when: appliance_package != "" or appliance_binary != "" or appliance_settings not in [{}, none]
 
 # A node that has just started needs a moment to find its leader. Before ansible-core 2.16, `retries` needs `until`.
 - name: Read the state of the node
@@ -54,4 +72,4 @@
     - appliance_rules_file == ""
     - not appliance_node.has_endpoint | default(false)
     # Only the default of appliance_protect is false in the earlier tasks and true in this one.
-    - not appliance_wants_protection and appliance_protect | bool
+    - appliance_protect is none or (not appliance_wants_protection and appliance_protect | bool)

@@ -12,8 +12,10 @@
 - name: Start the change
   run_once: true
   vars:
+    appliance_unchecked: >-
+      {{ appliance_unchecked_hosts.replace(',', ' ').split() if appliance_unchecked_hosts is string else appliance_unchecked_hosts or [] }}
     appliance_absent: >-
-      {{ appliance_node.members | difference(appliance_nodes | map(attribute='name')) | difference(appliance_unchecked_hosts) | sort }}
+      {{ appliance_node.members | difference(appliance_nodes | map(attribute='name')) | difference(appliance_unchecked) | sort }}
     appliance_open: >-
       {{ appliance_nodes | map(attribute='name') | zip(ansible_play_hosts | map('extract', hostvars, 'appliance_needs_protection'))
          | selectattr(1) | map('first') | list }}
