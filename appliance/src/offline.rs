@@ -43,7 +43,7 @@ fn restore_snapshot(options: &restore::Options) -> Result<Value, Box<dyn Error +
             let files = config.enforcer().guard_files();
             runtime.block_on(history_guard::opened_by_snapshot(&files, node, policy)).map(|opens| {
                 format!(
-                    "the snapshot would open {opens}, so this host will keep its last rules. Start the node, repeat the changes \
+                    "this host will keep its last rules, because the snapshot would open: {opens}. Start the node, repeat the changes \
                      that you need, and then run: appliance ctl cluster resume"
                 )
             })

@@ -48,7 +48,7 @@ fn lasting_lines(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The name of the chain that begins in this line.
-fn chain(line: &str) -> Option<&str> {
+pub(crate) fn chain(line: &str) -> Option<&str> {
     line.trim_start().strip_prefix("chain ")?.split(' ').next()
 }
 

@@ -7,7 +7,9 @@ use std::{fs, io};
 
 use crate::filtered_endpoints;
 use crate::nft::command::NftCommand;
+use crate::nft::ruleset::DNS;
 use crate::nft::script;
+use crate::rule_renderer::samples;
 use crate::saved_ruleset::{REVISION_FILE, script_files};
 
 /// Does nothing unless the table closes something, so that an emptied table never replaces a saved ruleset.
@@ -22,38 +24,44 @@ pub async fn save_from_kernel(nft: &Path, directory: &Path, table: &str) -> io::
     if revision.exists() {
         fs::remove_file(revision)?;
     }
-    script_files::write(directory, &script::replacing(table, &without_timed_members(&listing))).map(drop)
+    script_files::write(directory, &script::replacing(table, &lasting_part(&listing))).map(drop)
 }
 
-/// Empties the sets whose members expire. Otherwise each boot would disarm the host again, or start a trial again.
-fn without_timed_members(listing: &str) -> String {
+/// Empties the sets whose members expire, so that a boot does not disarm the host or start a trial again. Like each saved ruleset, the
+/// result also lacks the rules that log or queue packets, because the next kernel may lack their modules.
+fn lasting_part(listing: &str) -> String {
     let mut kept = String::new();
     let mut is_timed_set = false;
-    let mut is_member = false;
+    let mut omits_rest_of_block = false;
 
     for line in listing.split_inclusive('\n') {
         let text = line.trim();
         if text == "}" {
             is_timed_set = false;
-            is_member = false;
+            omits_rest_of_block = false;
         }
         is_timed_set |= text.starts_with("flags ") && text.contains("timeout");
-        is_member |= is_timed_set && text.starts_with("elements = ");
+        omits_rest_of_block |= is_timed_set && text.starts_with("elements = ");
 
-        if !is_member {
+        if !omits_rest_of_block {
             kept.push_str(line);
         }
+        omits_rest_of_block |=
+            filtered_endpoints::chain(line).is_some_and(|name| name.starts_with(DNS) || samples::logs(name));
     }
     kept
 }
 
 #[test]
-fn only_the_members_that_expire_are_left_out() {
+fn members_that_expire_and_rules_that_queue_are_left_out() {
     let timed_members = "\t\telements = { ipv4 timeout 5m,\n\t\t\t     ipv6 timeout 5m }\n";
+    let queue = "\t\tqueue num 1 bypass\n";
     let listing = format!(
         "\tset disarmed {{\n\t\tflags timeout\n{timed_members}\t}}\n\
-         \tset blocked {{\n\t\tflags interval\n\t\telements = {{ 192.0.2.0/24 }}\n\t}}\n"
+         \tset blocked {{\n\t\tflags interval\n\t\telements = {{ 192.0.2.0/24 }}\n\t}}\n\
+         \tchain dns/hold {{\n{queue}\t}}\n\
+         \tchain blocks {{\n\t\tip saddr @blocked drop\n\t}}\n"
     );
 
-    assert_eq!(without_timed_members(&listing), listing.replace(timed_members, ""));
+    assert_eq!(lasting_part(&listing), listing.replace(timed_members, "").replace(queue, ""));
 }

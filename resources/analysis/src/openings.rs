@@ -210,11 +210,11 @@ fn few_ports(packets: &Area) -> Option<String> {
     Some(format!("{}/{}", ports.join(","), protocols(protocol, protocol)))
 }
 
-/// The text continues "The rules would open".
+/// The text is an item of a list that follows "would open".
 impl fmt::Display for Opening {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Opening::Protection => formatter.write_str("all ports (the host is not protected there)"),
+            Opening::Protection => formatter.write_str("all ports (no protection)"),
             Opening::Connections { way, ports } => {
                 let way = match way {
                     Way::Incoming => "incoming",
@@ -226,8 +226,8 @@ impl fmt::Display for Opening {
                     None => write!(formatter, "more {way} traffic"),
                 }
             }
-            Opening::RateLimit => formatter.write_str("ports to clients that exceed a rate limit"),
-            Opening::Blocks => formatter.write_str("the host to blocked addresses"),
+            Opening::RateLimit => formatter.write_str("access beyond a rate limit"),
+            Opening::Blocks => formatter.write_str("access for blocked addresses"),
             Opening::Nat => formatter.write_str("another port forward or masquerading"),
             Opening::ClusterPorts => formatter.write_str("the cluster's ports to more networks"),
             Opening::Unknown => formatter.write_str("unknown ports (the rules cannot be compared)"),
@@ -284,17 +284,17 @@ mod tests {
         let annotated = |annotation: &str| web(&format!("metadata: {{annotations: {{{annotation}}}}}"));
         let more_clients = "more incoming traffic to 80/tcp";
 
-        check("PROTECT", "", "all ports (the host is not protected there)");
+        check("PROTECT", "", "all ports (no protection)");
         check("PROTECT", &web(""), more_clients);
         check(&web("source: {nets: ['fd00::/64']}"), &web("source: {nets: ['fd00::/48']}"), more_clients);
         check(&annotated("appliance/expires: '2027-02-01T00:00:00Z'"), &web(""), more_clients);
-        check(&annotated("appliance/limit: 6/minute"), &web(""), "ports to clients that exceed a rate limit");
+        check(&annotated("appliance/limit: 6/minute"), &web(""), "access beyond a rate limit");
         check("PROTECT", &allow("egress", "destination: {domains: [example.org]}"), "more outgoing traffic");
     }
 
     #[test]
     fn what_applies_without_an_endpoint_counts_too() {
-        let unblocked = "the host to blocked addresses";
+        let unblocked = "access for blocked addresses";
         let until = |day: &str| block(&format!("appliance/expires: '{day}T00:00:00Z'"), "192.0.2.1");
 
         check(&block("", "192.0.2.1, 'fd00::1'"), &block("", "192.0.2.1"), unblocked);
@@ -312,6 +312,6 @@ mod tests {
         let bans = [Ban { net: "192.0.2.1/32".parse().unwrap(), end: None }];
 
         assert_eq!(opened("", &block("", "192.0.2.0/24"), [&bans, &[]]), "");
-        assert_eq!(opened("", &block("", "192.0.2.2"), [&bans, &[]]), "the host to blocked addresses");
+        assert_eq!(opened("", &block("", "192.0.2.2"), [&bans, &[]]), "access for blocked addresses");
     }
 }

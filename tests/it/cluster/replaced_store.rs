@@ -23,7 +23,7 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 const PROTECT: &str = "protect h1 --ssh-port 22 --yes --now";
 const RESUME: &str = "cluster resume";
 const ALL_PORTS: &str = "all ports";
-const BLOCKED: &str = "the host to blocked addresses";
+const BLOCKED: &str = "access for blocked addresses";
 
 /// A kind of closed thing on a protected router.
 struct Closed {
@@ -362,6 +362,7 @@ fn unprotected_host_keeps_its_blocks_and_says_so_until_a_person_agrees() {
     for command in ["status", "cluster check"] {
         eventually(command, || site.ctl(command).out, |text| text.contains(RESUME));
     }
+    assert_has(&site.ctl("block 192.0.2.99").err, &[RESUME]);
     let gap = site.net.node.api().metric("appliance_host_gap{kind=\"LostChanges\"}");
     assert_eq!(gap.expect("a response"), Some(1.0));
 

@@ -131,6 +131,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
             if let Some(baseline) = baseline {
                 Box::pin(baseline.check(&mut plan)).await;
             }
+            warn_of_kept_rules(api, &mut plan);
             if plan.is_change() {
                 warn_of_objects(api, call, &request, &mut plan, revision, &unstored);
             }
@@ -153,6 +154,19 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         status.trial = Some(trial.name);
     }
     respond(status, warning)
+}
+
+fn warn_of_kept_rules(api: &Api, plan: &mut Plan) {
+    if api.options.report.borrow().lost_changes.is_none() {
+        return;
+    }
+
+    let message = format!(
+        "{} keeps its last rules. It enforces this command when the cluster closes at least as much as they do, or after: \
+         appliance ctl cluster resume",
+        api.options.node_name
+    );
+    plan.warn(WarningReason::NotEnforced, message);
 }
 
 /// A program that bans runs its commands one after the other, so retries without a quorum would delay its local bans. The node has
