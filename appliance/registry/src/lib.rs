@@ -19,6 +19,7 @@ pub mod default_content;
 pub mod error;
 pub mod expired_protection;
 pub mod failing_tests;
+pub mod handover;
 pub mod history;
 pub mod local_rules;
 pub mod open_trial;

@@ -40,6 +40,8 @@ pub struct Registry {
     pub(crate) set_budget: SetBudget,
     /// Held during each tested write, because only one of two concurrent ones could succeed.
     pub(crate) tested_writes: Arc<tokio::sync::Mutex<()>>,
+    /// Held while this host writes the objects that it has brought along.
+    pub(crate) handover: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// An object and its record.
@@ -73,6 +75,7 @@ impl Registry {
             local_rules: LocalRules::default(),
             test_runs: TestRuns::default(),
             tested_writes: Arc::default(),
+            handover: Arc::default(),
         }
     }
 

@@ -15,10 +15,10 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::recovery::{lost_data, periodic_snapshots, successor};
 use appliance_cluster::tasks::{Lifetime, Tasks};
-use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
+use appliance_registry::{failing_tests, handover};
 use appliance_server::listen::unix_listener::SOCKET;
 
 use super::{boot_copy, queued_bans};
@@ -82,6 +82,7 @@ pub(super) fn of_policy(
     if !cluster.restricted {
         tasks.spawn("list downloads", appliance_lists::task::run(cluster.clone(), registry.clone()));
     }
+    tasks.spawn_with("handover", Lifetime::Finite, handover::run(cluster.clone(), registry.clone()));
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
     tasks.spawn("local rules", registry.local_rules().clone().remove_expired());

@@ -85,8 +85,9 @@ pub(crate) struct TokenCreate {
     # Asks for the token, which then is not in the history of the shell\n  appliance join 10.0.0.1\n\n  \
     ssh root@10.0.0.1 appliance token create --uses 1 | appliance join 10.0.0.1:6443\n\n\
     The node keeps running until the cluster has accepted it, and the token is not stored. Then the rules of the cluster\n\
-    replace those of this host, and the node deletes its own history and snapshots. The command fails if this node has\n\
-    other members, or rules that would be lost.")]
+    apply, and the node deletes its own history and snapshots. If this host has rules of its own, the command shows them and\n\
+    asks whether to bring them along; a script needs --keep-rules or --discard. The command fails if this node has other\n\
+    members, or if the host keeps its last rules because the cluster would open it.")]
 pub(crate) struct Join {
     /// Address of a member; the default port is 6443
     #[arg(value_name = "HOST:PORT")]
@@ -105,6 +106,9 @@ pub(crate) struct Join {
     #[allow(rustdoc::bare_urls, reason = "this is a help text")]
     #[arg(help_heading = MORE)]
     pub(crate) proxy: Option<String>,
+    /// Bring the protection, rules, NAT, blocks and lists of this host along, each limited to this host
+    #[arg(long, conflicts_with = "discard")]
+    pub(crate) keep_rules: bool,
     /// Give up the rules and the protection of this host
     #[arg(long)]
     pub(crate) discard: bool,

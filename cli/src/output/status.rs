@@ -227,7 +227,8 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
         let left = |end: Time| {
             format!(" until {end} ({} left)", humanize(end.0.saturating_sub(now.0).max(1) * 1_000))
         };
-        what + &end.map(left).unwrap_or_default()
+        let place = block.host.as_ref().map(|host| format!(" only on {host}")).unwrap_or_default();
+        what + &place + &end.map(left).unwrap_or_default()
     };
     let mut blocks: Vec<String> = status.blocks.iter().take(blocks_max).map(describe).collect();
     match status.blocks.len() - blocks.len() + status.more_blocks {

@@ -270,6 +270,7 @@ fn block(block: &Block, age: Option<String>, now: Time) -> String {
     let end = block.expires.as_ref().and_then(|end| end.parse::<Time>().ok());
 
     let mut details = Vec::from_iter(block.list.then(|| many(block.entries, "network", "networks")));
+    details.extend(block.host.as_ref().map(|host| format!("only on {host}")));
     details.extend(age);
     details
         .extend(end.map(|end| left(end, now).map_or(format!("until {end}"), |left| format!("{left} left"))));

@@ -53,6 +53,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::blocks::applies_to;
 use appliance_resources::nat::admission::{self, Keys};
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
@@ -393,7 +394,8 @@ impl Calculator {
     fn on_network_set(&mut self, change: &ResourceChange) {
         let versions =
             [&change.before, &change.now].map(|version| version.as_ref().map(StoredResource::resource));
-        let [before, now] = versions.map(|version| version?.block());
+        let [before, now] =
+            versions.map(|version| version?.block().filter(|block| applies_to(&block.metadata, &self.node)));
         self.blocks.on_change(before, now);
         let [before, now] = versions.map(|version| version.filter(|set| set.block().is_none()));
         if before.or(now).is_some() {

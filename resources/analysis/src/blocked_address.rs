@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use appliance_resources::blocks::LIST;
 use appliance_resources::blocks::ban;
+use appliance_resources::blocks::{LIST, only_host};
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::origin::Change;
 use appliance_resources::rule::cidr::net_text;
@@ -44,6 +44,9 @@ pub struct Cause {
     /// The program that owns it, as its name has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The host to which it is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// When it ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
@@ -71,6 +74,7 @@ impl BlockedAddress {
                     net: net_text(&net),
                     list: set.metadata.labels.get(LIST).cloned(),
                     owner: owner.map(str::to_owned),
+                    host: only_host(&set.metadata).cloned(),
                     expires: end.map(|end| end.to_string()),
                     change: None,
                 });

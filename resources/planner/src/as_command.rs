@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::blocks::LIST;
 use appliance_resources::blocks::ban;
+use appliance_resources::blocks::{LIST, only_host};
 use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
@@ -412,7 +412,8 @@ pub fn is_shared(object: &AnyResource) -> bool {
 
 fn block_arguments(set: &AnyResource) -> Option<Vec<String>> {
     let (net, name) = (single_net(set)?, &set.meta().name);
-    if set.key() == block::key(net, None) {
+    let is_handed_over = only_host(set.meta()).is_some() && ban::owner_in_name(name).is_none();
+    if is_handed_over || set.key() == block::key(net, None) {
         return Some(vec![net_text(&net)]);
     }
     // The name has a hash of the owner, and then its words.

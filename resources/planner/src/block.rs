@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::blocks::ban;
-use appliance_resources::blocks::{BLOCK, LIST};
+use appliance_resources::blocks::{BLOCK, LIST, ONLY_ON, only_host};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
@@ -70,7 +70,7 @@ pub(crate) fn block(
     plan: &mut Plan,
     net: IpNet,
     by: Option<&str>,
-    end: Option<Time>,
+    mut end: Option<Time>,
 ) -> Result<(), PlanError> {
     let (key, text) = (key(net, by), net_text(&net));
     if net.addr().is_loopback() {
@@ -86,7 +86,9 @@ pub(crate) fn block(
             return Err(format!("{key} exists, and is no block of {text}; rename or delete it").into());
         };
         let earlier_end = Time::of(&earlier.metadata.annotations);
-        if lasts(earlier_end, end) {
+        if lasts(earlier_end, end) && only_host(&earlier.metadata).is_some() {
+            end = earlier_end;
+        } else if lasts(earlier_end, end) {
             let duration = if end.is_some() && earlier_end.is_none() {
                 " without an end".to_owned()
             } else {
@@ -99,6 +101,7 @@ pub(crate) fn block(
         spec = earlier.spec.clone();
     }
     let mut metadata = metadata(&key.name, stored.as_ref());
+    metadata.annotations.remove(ONLY_ON);
     Purpose::Block { end }.mark(&mut metadata);
     plan.put(GlobalNetworkSet { metadata, spec }.into(), stored.as_ref());
     plan.say(format!("Blocked{}: {text}", until(end)));

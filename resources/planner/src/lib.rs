@@ -16,6 +16,7 @@
 //! | [`never_block`] | the SafetySettings |
 //! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
 //! | `suggest --enforce` ([`suggested_policy`]) | those of `allow`, the observed endpoints, and a policy with the other rules |
+//! | `join --keep-rules` ([`handover`]) | those of a single host, limited to that host |
 //! | [`rollback`] | all kinds of policy |
 //! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny` and `block` |
 //!
@@ -43,6 +44,7 @@ pub mod as_command;
 mod batch;
 pub mod block;
 mod fleet;
+pub mod handover;
 mod interfaces;
 pub mod list;
 pub mod list_file;

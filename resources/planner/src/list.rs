@@ -3,7 +3,7 @@
 //! An object has a limited size, so a list is divided into parts by a hash of each entry. An entry keeps its part, and the node
 //! replicates only the difference of each.
 
-use appliance_resources::blocks::{BLOCK, LIST};
+use appliance_resources::blocks::{BLOCK, LIST, ONLY_ON, only_host};
 use appliance_resources::command::{DownloadSpec, WarningReason};
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::rule::cidr::net_text;
@@ -23,7 +23,7 @@ use crate::source::{PlanError, Source};
 use crate::text::{command_line, until};
 
 /// The average number of entries in a part is at most this. With the longest entries, it has about half of the limit for objects.
-const PART_ENTRIES: usize = 40_000;
+pub(crate) const PART_ENTRIES: usize = 40_000;
 
 /// Entries that a message names.
 const EXAMPLE_ENTRIES_MAX: usize = 3;
@@ -211,6 +211,13 @@ impl List {
             contents[hash(net) % count].push(net_text(net));
         }
         let keys: Vec<ResourceKey> = (0..count).map(|index| part_key(name, index)).collect();
+
+        // A new part must not extend the block of one host to all hosts.
+        let followed = list_source::find(source, name)?;
+        let earlier =
+            stored.first().map(AnyResource::meta).or(followed.as_ref().map(|followed| &followed.metadata));
+        let host = earlier.and_then(only_host);
+
         // An older cluster needs several revisions, so an entry must be in its new part before it leaves the old one.
         for (key, nets) in keys.iter().zip(contents).rev() {
             let old = stored.iter().find(|old| old.key() == *key);
@@ -222,6 +229,7 @@ impl List {
             }
             let mut metadata = metadata(&key.name, old);
             metadata.labels.insert(LIST.to_owned(), name.clone());
+            metadata.annotations.extend(host.map(|host| (ONLY_ON.to_owned(), host.clone())));
             purpose.mark(&mut metadata);
             plan.put(GlobalNetworkSet { metadata, spec: GlobalNetworkSetSpec { nets } }.into(), old);
         }
@@ -293,7 +301,7 @@ fn parts(source: &dyn Source, name: &str, purpose: Purpose) -> Result<Vec<AnyRes
     }
 }
 
-fn part_key(list: &str, index: usize) -> ResourceKey {
+pub(crate) fn part_key(list: &str, index: usize) -> ResourceKey {
     ResourceKey::global(Kind::GlobalNetworkSet, format!("{}{}", part_prefix(list), index + 1))
 }
 

@@ -113,7 +113,7 @@ pub struct Recovery {
 }
 
 /// The request that this node joins another cluster.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Switch {
     /// `host:port` of the API of a member.
@@ -127,6 +127,27 @@ pub struct Switch {
     pub proxy: Option<String>,
     /// Join although the objects of this node are lost.
     pub discard: bool,
+    /// Bring the objects of this node along. Older nodes do not know this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_rules: bool,
+    /// Only return the summary. Older nodes do not know this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+/// The response to a [`Switch`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Switched {
+    /// This node in the other cluster.
+    #[serde(flatten)]
+    pub member: MemberName,
+    /// What happens to the objects of this node. Empty if it has none.
+    pub summary: String,
+    /// Why the cluster lacks some of the objects that this node has brought along.
+    pub refusal: Option<String>,
+    /// Whether the host will follow the cluster even if that opens something.
+    pub has_consent: bool,
 }
 
 /// The response of `POST /cluster/open`.

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv6Net};
 
-use crate::blocks::{BLOCK, LIST};
+use crate::blocks::{BLOCK, LIST, ONLY_ON};
 use crate::expiry::Time;
 use crate::object_meta::ObjectMeta;
 use crate::rule::cidr::{net_text, parse_net};
@@ -35,7 +35,8 @@ impl Ban {
     /// The ban that a GlobalNetworkSet is. `None` if the set is no plain block of the address in its name.
     pub fn new(metadata: &ObjectMeta, nets: &[String]) -> Option<Ban> {
         let ObjectMeta { name, labels, annotations, finalizers, .. } = metadata;
-        if !labels.contains_key(BLOCK) || labels.contains_key(LIST) || !finalizers.is_empty() {
+        let is_special = labels.contains_key(LIST) || annotations.contains_key(ONLY_ON);
+        if !labels.contains_key(BLOCK) || is_special || !finalizers.is_empty() {
             return None;
         }
         let ([only], Some(net)) = (nets, net_in_name(name)) else { return None };

@@ -1,4 +1,4 @@
-//! Blocks: GlobalNetworkSets whose addresses can open no connection to any host.
+//! Blocks: GlobalNetworkSets whose addresses can open no connection to any host, or to the one host in [`ONLY_ON`].
 //!
 //! Each `ctl block` writes a small object of its own, so that concurrent blocks do not conflict. No selector matches a block:
 //! otherwise a rule that allows `all()` would admit its addresses as soon as it has expired.
@@ -16,6 +16,18 @@ use crate::validate::Checker;
 pub const BLOCK: &str = "appliance/block";
 /// The label of the sets that are the parts of a list, with its name.
 pub const LIST: &str = "appliance/list";
+/// The annotation that limits a block, or the ListSource of one, to a single host. Its value is the name of that host.
+pub const ONLY_ON: &str = "appliance/only-on";
+
+/// The host to which a block is limited.
+pub fn only_host(block: &ObjectMeta) -> Option<&String> {
+    block.annotations.get(ONLY_ON)
+}
+
+/// Whether this host enforces a block.
+pub fn applies_to(block: &ObjectMeta, node: &str) -> bool {
+    only_host(block).is_none_or(|host| host == node)
+}
 
 /// Checks the metadata of a GlobalNetworkSet.
 pub(crate) fn check(checker: &mut Checker, metadata: &ObjectMeta) {

@@ -15,26 +15,26 @@ use appliance_tests::rng::seed;
 use appliance_tests::testbed::{BARE, Testbed, object};
 
 /// `h1` is the host of the tests. The cluster is at `h2`.
-struct TwoClusters {
-    testbed: Testbed,
-    other: Node,
+pub(super) struct TwoClusters {
+    pub(super) testbed: Testbed,
+    pub(super) other: Node,
 }
 
-const OTHER: &str = "172.17.0.3:6443";
+pub(super) const OTHER: &str = "172.17.0.3:6443";
 
 impl TwoClusters {
-    fn start() -> TwoClusters {
+    pub(super) fn start() -> TwoClusters {
         let testbed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
         let other = Node::start_with(&testbed.h2, "h2", &["--advertise-address", "172.17.0.3"]);
         TwoClusters { testbed, other }
     }
 
     /// All output of `token create`.
-    fn token(&self) -> String {
+    pub(super) fn token(&self) -> String {
         self.other.ctl(&["token", "create"]).success()
     }
 
-    fn join(&self, flags: &[&str]) -> CommandOutput {
+    pub(super) fn join(&self, flags: &[&str]) -> CommandOutput {
         self.testbed.node.ctl_with(&[&["join", OTHER], flags].concat(), &self.token())
     }
 
@@ -169,16 +169,9 @@ fn join_that_would_lose_objects_is_refused_and_its_advice_keeps_the_host_closed(
         let _ = node.ctl_with(&["apply", "-f", "-", "--wait"], manifest).success();
     }
     let refusal = two.join(&[]).failure();
-    assert!(
-        refusal.contains("this node: FelixConfiguration(default), HostEndpoint(h1-eth0). To keep"),
-        "{refusal}"
-    );
-    assert!(refusal.contains("FelixConfiguration default to one named node.h1"), "{refusal}");
-    let _ = node.ctl(&["datastore", "migrate", "lock"]).success();
-    let exported = node.ctl(&["datastore", "migrate", "export"]).success();
-    let _ = two.other.ctl_with(&["create", "--skip-exists", "-f", "-"], &exported).success();
+    assert!(refusal.contains("HostEndpoint(h1-eth0") && refusal.contains("--keep-rules"), "{refusal}");
     assert_closed_during(&two.testbed.x, &[IpAddr::V4(two.testbed.h1.ipv4)], || {
-        let joined = two.join(&["--discard"]).success();
+        let joined = two.join(&["--keep-rules"]).success();
         assert!(!joined.contains("accepts all traffic"), "{joined}");
     });
 }
@@ -197,8 +190,10 @@ fn host_that_leaves_closed_stays_closed_and_can_join_again() {
         eventually("its own copy to be enforced", state, |status| status.contains(": Protected"));
     });
     two.assert_nothing_is_left_of_h1();
-    assert!(two.join(&[]).failure().contains("After the join it accepts all traffic"));
+    assert!(two.join(&[]).failure().contains("keeps its last rules"));
+    assert!(!two.testbed.reaches(8055));
     let _ = two.join(&["--discard"]).success();
+    assert!(two.testbed.reaches(8055));
     two.promote();
 }
 
@@ -320,11 +315,8 @@ fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
     assert!(assert_start_fails(&mut two.testbed.node).contains("appliance join"));
 
     let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
-    for step in ["true", "nft delete table inet appliance"] {
-        assert_eq!(two.testbed.h1.namespace.shell(step), "");
-        assert!(two.offline(&["ctl", "join", OTHER], &two.token()).failure().contains("--discard"), "{step}");
-    }
-    let _ = two.offline(&["ctl", "join", OTHER, "--discard"], &two.token()).success();
+    let joined = two.offline(&["ctl", "join", OTHER], &two.token());
+    assert!(joined.code == 0 && joined.err.contains("keeps its last rules"), "{joined:?}");
     assert_eq!(data_dir.join("pki").metadata().expect("keys").permissions().mode() & 0o777, 0o700);
     two.testbed.node.run();
     two.promote();

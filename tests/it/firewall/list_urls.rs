@@ -57,6 +57,28 @@ fn blocked_list_follows_its_urls_without_a_trial_or_a_clock() {
 }
 
 #[test]
+fn list_that_a_host_brings_along_follows_its_url_and_stays_limited_to_that_host() {
+    let mut testbed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
+    let server = ListServer::start(&testbed.h2);
+    let mut other = Node::start_with(&testbed.x, "x", &["--advertise-address", "172.17.0.9"]);
+    restart_with(&mut testbed.node, &server.environment());
+    restart_with(&mut other, &server.environment());
+
+    change(&testbed.node, &format!("block --list feed --url {}", server.publish("/a", THREE)));
+    let token = ctl(&other, "token create").success();
+    let _ = testbed.node.ctl_with(&["join", "172.17.0.9", "--keep-rules"], &token).success();
+    let sources = ctl(&other, "get listsources").success();
+    let name = sources.split_whitespace().find(|word| word.starts_with("feed-h1-")).expect("the list");
+
+    // The download must create a new part.
+    other.delete("gns", &format!("list-{name}.1"));
+    server.publish("/a", &format!("{THREE}192.0.2.7\n"));
+    change(&other, &format!("refresh {name} --accept"));
+    assert_has(&ctl(&other, "status 192.0.2.7").out, &["only on h1"]);
+    assert!(!ctl(&other, "export").success().contains("--url"));
+}
+
+#[test]
 fn bad_download_keeps_the_list_until_it_is_accepted() {
     let (testbed, server) = with_server();
     let node = &testbed.node;

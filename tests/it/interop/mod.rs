@@ -5,6 +5,7 @@
 
 mod clients;
 mod everyday;
+mod handover;
 mod installation;
 mod kubectl;
 mod mixed_ctl;

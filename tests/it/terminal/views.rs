@@ -4,6 +4,7 @@ use std::net::{IpAddr, UdpSocket};
 
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Host;
+use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::testbed::Testbed;
 
@@ -21,6 +22,22 @@ const RULES: [&str; 7] = [
     "allow 443/tcp --out --to 192.0.2.0/24",
     "allow any --forward --on wg0 --out-on eth0",
 ];
+
+#[test]
+fn join_shows_the_rules_of_the_host_and_asks() {
+    let bed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
+    let other = Node::start_with(&bed.h2, "h2", &["--advertise-address", "172.17.0.3"]);
+    change(&bed.node, "protect --yes --ssh-port 22 --ssh-from 172.17.0.3");
+    let printed = ctl(&other, "token create").success();
+    let join = format!("appliance join 172.17.0.3 {}", printed.split_whitespace().last().expect("a token"));
+
+    for (answer, code) in [("no\n", 1), ("yes\n", 0)] {
+        let shown = Terminal::new(&bed.h1, &bed.node).answer(&join, &[("Type yes:", answer)]);
+        assert!(shown.code == code && shown.raw.contains("--ssh-from 172.17.0.3"), "{shown:?}");
+        assert_eq!(ctl(&other, "export").success().contains("protect h1"), code == 0);
+        assert!(!bed.reaches(22));
+    }
+}
 
 #[test]
 fn node_explains_each_rule_in_the_words_of_the_user() {

@@ -10,6 +10,7 @@ use appliance_host::interfaces::Monitor;
 use appliance_host::sockets::connections::established;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::stored;
+use appliance_resources::blocks::applies_to;
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, parse_net};
@@ -69,6 +70,7 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
     for set in sets.iter().filter_map(|key| stored::with_block_label(key, &reader.get(key).ok()??.value)) {
         let block =
             set.block().filter(|block| Time::of(&block.metadata.annotations).is_none_or(|end| now < end));
+        let block = block.filter(|block| applies_to(&block.metadata, &local.node_name));
         nets.extend(block.into_iter().flat_map(|block| &block.spec.nets).filter_map(|net| parse_net(net)));
     }
     if nets.is_empty() {

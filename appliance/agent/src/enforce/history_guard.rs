@@ -13,6 +13,7 @@ use appliance_cluster::data_dir::consent;
 use appliance_cluster::host;
 use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord};
 use appliance_dataplane::Update;
+use appliance_registry::handover;
 use appliance_registry::history::Class;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::policy_cache::prepared;
@@ -90,6 +91,11 @@ impl HistoryGuard {
             ssh: Ssh::default(),
         };
         (guard, recorder.run(changes, shutdown))
+    }
+
+    /// Whether the node still writes the rules that this host has brought along. A part of them could cut off its clients.
+    pub(crate) fn awaits_handover(&self) -> bool {
+        handover::is_running(&self.data_dir)
     }
 
     /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or with `cluster resume`.

@@ -110,6 +110,10 @@ impl Syncer {
         if self.wait_until_current().await.is_err() {
             return Ok(());
         }
+        while !self.removed && self.guard.awaits_handover() {
+            tokio::time::sleep(HOLD_INTERVAL).await;
+        }
+
         let mut state = State::Empty;
         loop {
             let next = match state {

@@ -61,7 +61,16 @@ pub(crate) const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 pub(crate) const JOIN: &str = "join.json";
 
 /// The identity and the keys from `ctl join`. They replace the content of this directory at the next start.
-pub(crate) const JOINING: &str = "joining";
+pub const JOINING: &str = "joining";
+
+/// The objects that this host has brought along to its cluster, until they are written there.
+pub const HANDOVER: &str = "handover.json";
+
+/// For the operator: the objects of this host that its join has not written. They are limited to this host.
+pub const OWN_RULES: &str = "own-rules.yaml";
+
+/// For the operator: the objects that a join could not limit to this host, as they were stored.
+pub const LEFT_BEHIND: &str = "left-behind.yaml";
 
 /// Asks the next start to replace this member's data by a copy from the other members; contains the reason.
 pub(crate) const RESEED_REQUEST: &str = "reseed";

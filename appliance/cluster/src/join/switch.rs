@@ -14,7 +14,7 @@ use crate::access::token::{JoinToken, TokenText};
 use crate::address::{JoinTarget, parse_member_address, parse_node_name};
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::node_identity::NodeIdentity;
-use crate::data_dir::{DataDir, layout};
+use crate::data_dir::{DataDir, consent, layout};
 use crate::host;
 use crate::join::client::JoiningNode;
 use crate::peers::entry::{Entry, ProxySetting};
@@ -22,10 +22,6 @@ use crate::peers::own_addresses::OwnAddresses;
 
 /// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
 const TIME_LIMIT: Duration = Duration::from_secs(18);
-
-/// The refusal for a host that is closed by the policy of a cluster that it has left.
-pub const STILL_CLOSED: &str = "this host is closed by the rules of its last cluster. After the join it accepts all traffic, unless \
-                                the new cluster protects it. For that, create the token with --label, then repeat the join with --discard";
 
 /// The settings of this node that concern a join.
 #[derive(Clone, Debug)]
@@ -43,7 +39,7 @@ pub struct JoinSettings {
 impl JoinSettings {
     /// Joins the cluster of the member at the address. Without a name here or in the settings, the host name counts.
     pub async fn join(&self, data_dir: &Path, request: &Switch) -> Result<NodeIdentity, String> {
-        let Switch { address, token, node_name, proxy, discard: _ } = request;
+        let Switch { address, token, node_name, proxy, discard, .. } = request;
         let proxy = match (proxy, &self.proxy) {
             (Some(_), Some(_)) => {
                 return Err(
@@ -80,7 +76,12 @@ impl JoinSettings {
         )
         .await
         {
-            Ok(Ok(identity)) => Ok(identity),
+            Ok(Ok(identity)) => {
+                if *discard {
+                    consent::give(data_dir, identity.member_id).map_err(|error| error.to_string())?;
+                }
+                Ok(identity)
+            }
             Ok(Err(error)) => {
                 if error.is_refusal() {
                     cancel(data_dir).map_err(|error| error.to_string())?;
@@ -97,7 +98,8 @@ impl JoinSettings {
         }
     }
 
-    fn name(&self, wanted: Option<&str>) -> Result<String, String> {
+    /// The name of this node after a join.
+    pub fn name(&self, wanted: Option<&str>) -> Result<String, String> {
         let name = match (wanted, &self.node_name) {
             (Some(wanted), Some(set)) if wanted != set => {
                 return Err(format!(
@@ -129,7 +131,7 @@ pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
     if files::exists(&old)? {
         data_dir.delete_member()?;
     }
-    for name in [layout::PKI, layout::PEERS] {
+    for name in [layout::PKI, layout::PEERS, layout::HANDOVER, layout::OWN_RULES, layout::LEFT_BEHIND] {
         if files::exists(&directory.join(name))? {
             files::rename(&directory.join(name), &data_dir.join(name))?;
         }

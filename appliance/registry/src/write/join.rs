@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use appliance_cluster::join::protection::{JoiningHost, Protection, Protector};
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
+use appliance_planner::handover::merge;
 use appliance_planner::plan::Plan as Planned;
 use appliance_planner::protect;
 use appliance_resources::protection::configuration_key;
-use appliance_resources::{KeptProtection, StatusCause};
+use appliance_resources::{AnyResource, KeptProtection, StatusCause};
 use appliance_storage::{Author, Revision};
 
 use super::guard::Guard;
@@ -18,6 +19,7 @@ use super::test_check::{TestCheck, Warnings};
 use super::{ClientAddresses, Outcome, Write, command};
 use crate::error::ApiError;
 use crate::options::WriteOptions;
+use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
 use crate::registry::Registry;
 
@@ -40,6 +42,24 @@ impl Protector for Registry {
 }
 
 impl Registry {
+    /// Writes objects that a host has brought along, with the guards of a join.
+    pub(crate) async fn hand_over(
+        &self,
+        member: &MemberRecord,
+        objects: &[AnyResource],
+    ) -> Result<(), ApiError> {
+        let tests = TestCheck::new(false, Warnings::default());
+        let author = author::node(&member.name, "brings its rules along");
+        let write = Write::by_client(self, author, &tests, ClientAddresses::default());
+        let plan = || {
+            let source = StoreSource::new(self)?;
+            let planned = merge::plan(&source, &member.name, objects).map_err(ApiError::from)?;
+            Ok((write.plan_join(member, &planned, &source)?, ()))
+        };
+
+        write.run(None, false, || off_runtime(plan)).await.map(drop).map_err(Refused::into_first)
+    }
+
     /// Adds SSH ports that a host has found after its join, up to `limit` in all, with the guards of a join. Writes nothing unless the
     /// settings of the host still have the revision `expected`. Returns the revision of the write.
     pub async fn add_ssh_ports(
@@ -122,13 +142,17 @@ impl Write<'_> {
     }
 }
 
-/// A join cannot skip the tests, so their usual advice does not fit.
 fn refusal(error: &ApiError) -> JoinRefusal {
     if error.is_temporary() {
         return JoinRefusal::ProtectionDelayed(error.to_string());
     }
+    JoinRefusal::ProtectionRefused(reason(error))
+}
+
+/// A join cannot skip the tests, so their usual advice does not fit.
+pub(crate) fn reason(error: &ApiError) -> String {
     let mut causes = error.status().details.iter().flat_map(|details| &details.causes);
-    JoinRefusal::ProtectionRefused(match causes.find(|cause| cause.reason == StatusCause::TEST_FAILED) {
+    match causes.find(|cause| cause.reason == StatusCause::TEST_FAILED) {
         Some(StatusCause { field, message, .. }) => {
             format!(
                 "that breaks {field}: {}. Correct the rules for its labels, or the test",
@@ -136,5 +160,5 @@ fn refusal(error: &ApiError) -> JoinRefusal {
             )
         }
         None => error.to_string(),
-    })
+    }
 }

@@ -26,7 +26,7 @@ pub mod guard;
 mod host_labels;
 mod if_unchanged;
 pub mod incoming;
-mod join;
+pub(crate) mod join;
 pub mod local;
 pub(crate) mod object;
 mod own_blocks;

@@ -1,19 +1,19 @@
 //! `POST /cluster/switch`: this node joins another cluster, and restarts as its member. The data of its own cluster is deleted,
-//! so the request is refused if that would lose members or objects.
+//! so the request is refused if that would lose members, or objects that it neither brings along nor discards.
 
 use appliance_cluster::access::token::JoinToken;
+use appliance_cluster::data_dir::{consent, layout};
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records;
-use appliance_planner::as_command::Line;
-use appliance_protocol::members::{MemberName, Switch};
+use appliance_planner::handover::Handover;
+use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
-use appliance_registry::{default_content, stored};
-use appliance_resources::EnforcementState::{Disabled, Enforcing};
-use appliance_resources::name_list::NAMED_MAX;
-use appliance_resources::{Kind, ResourceKey, Status};
-use appliance_storage::Key;
+use appliance_registry::parallel::off_runtime;
+use appliance_registry::policy_cache::prepared;
+use appliance_registry::{default_content, handover};
+use appliance_resources::Status;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -30,45 +30,87 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         );
     }
     let mut request: Switch = decode(body)?;
-    let (address, discard) = (request.address.clone(), request.discard);
+    if request.discard && request.keep_rules {
+        return Err(Status::bad_request("discard and keepRules exclude each other".to_owned()).into());
+    }
+
     let cluster = api.cluster();
     let mut has_joined =
         api.has_switched.try_lock().map_err(|_| conflict("another join of this node is running"))?;
     if *has_joined {
         return Err(conflict("this node has joined a cluster, and restarts now"));
     }
-    if is_own_token(cluster, &request.token) {
-        if cluster.records.members_local()?.len() == 1 {
-            return Err(conflict(
-                "this token is from this node; create one on a member of the other cluster",
-            ));
-        }
-        // A script may run again.
-        let member = MemberName { id: cluster.member.to_string(), name: cluster.node_name.clone() };
-        return Ok(response::json(StatusCode::OK, &member));
+
+    // This member may not have received a new token yet. Without a quorum, its own copy decides.
+    if !cluster.removed && !is_own_token(cluster, &request.token) {
+        let _ = api.registry.wait_until_fresh(Freshness::Latest).await;
     }
-    check_nothing_is_lost(api, discard).await?;
+    if is_own_token(cluster, &request.token) {
+        return Box::pin(repeat(api, &request)).await;
+    }
+
     // Endpoints name their node. Without any, the host name counts, which may have changed since the first start.
     let keeps_name = cluster.removed || !api.options.report.borrow().endpoints.is_empty();
     if keeps_name {
         request.node_name.get_or_insert_with(|| cluster.node_name.clone());
     }
-    let joined = api.options.join.join(&cluster.data_dir, &request).await;
-    let identity = joined.map_err(conflict)?;
-    // This node has accepted writes and members meanwhile.
-    if let Err(refusal) = check_nothing_is_lost(api, discard).await {
-        switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
-        let id = identity.member_id;
-        return Err(conflict(format!(
-            "this node changed during the join. At {address}, run \"appliance ctl member remove {id}\"; {refusal}"
-        )));
+    let name = api.options.join.name(request.node_name.as_deref()).map_err(conflict)?;
+
+    let mut own = off_runtime(|| own_objects(api, &request, &name))?;
+    if request.dry_run {
+        let preview = Switched { summary: summary(api, &request, &own), ..Switched::default() };
+        return Ok(response::json(StatusCode::OK, &preview));
     }
+
+    // This copy counts after a crash during the join, and then lacks the writes that this node has accepted meanwhile.
+    own.can_open = true;
+    let save = |own: Handover| {
+        handover::save(&cluster.data_dir, &api.registry, &own, request.keep_rules)
+            .map(|()| summary(api, &request, &own))
+    };
+    off_runtime(|| save(own))?;
+    let identity = api.options.join.join(&cluster.data_dir, &request).await.map_err(conflict)?;
+
+    // Nothing below awaits, so a client that disconnects cannot prevent the restart.
+    let address = &request.address;
+    let id = identity.member_id;
+    let summary = match off_runtime(|| own_objects(api, &request, &name).and_then(save)) {
+        Ok(summary) => summary,
+        Err(refusal) => {
+            switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
+            return Err(conflict(format!(
+                "this node changed during the join. At {address}, run \"appliance ctl member remove {id}\"; {refusal}"
+            )));
+        }
+    };
+
     *has_joined = true;
     cluster
         .restart
         .request(format!("{} has joined this node to the cluster of {address}", call.caller.name()));
-    let member = MemberName { id: identity.member_id.to_string(), name: identity.node_name };
-    Ok(response::json(StatusCode::ACCEPTED, &member))
+    let member = MemberName { id: id.to_string(), name: identity.node_name };
+    let switched = Switched { member, summary, refusal: None, has_consent: request.discard };
+    Ok(response::json(StatusCode::ACCEPTED, &switched))
+}
+
+/// The node is in the cluster of the token already. The request only completes or gives up the handover of its rules.
+async fn repeat(api: &Api, request: &Switch) -> Answer {
+    let cluster = api.cluster();
+    if cluster.records.members_local()?.len() == 1 {
+        return Err(conflict("this token is from this node; create one on a member of the other cluster"));
+    }
+
+    let member = MemberName { id: cluster.member.to_string(), name: cluster.node_name.clone() };
+    let mut switched = Switched { member, ..Switched::default() };
+    if request.keep_rules && !request.dry_run {
+        switched.refusal = handover::complete(cluster, &api.registry).await?;
+    } else if request.discard && !request.dry_run {
+        switched.summary = summary(api, request, &Handover::default());
+        handover::discard(cluster, &api.registry).await.map_err(Status::internal)?;
+    }
+
+    switched.has_consent = consent::is_given(&cluster.data_dir, cluster.member);
+    Ok(response::json(StatusCode::OK, &switched))
 }
 
 /// Whether the cluster of this node has issued the token.
@@ -77,14 +119,40 @@ fn is_own_token(cluster: &ClusterHandle, token: &str) -> bool {
     !cluster.removed && token.parse().is_ok_and(is_stored)
 }
 
-async fn check_nothing_is_lost(api: &Api, discard: bool) -> Result<(), ApiError> {
+/// Reads the objects that users have written on this node. Refuses a request that would lose them, or other members.
+fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, ApiError> {
     let cluster = api.cluster();
     // The cluster that has removed this node still has its objects.
     if cluster.removed {
-        let report = api.options.report.borrow();
-        let is_open = report.state == Disabled || (report.state == Enforcing && report.endpoints.is_empty());
-        return if is_open || discard { Ok(()) } else { Err(conflict(switch::STILL_CLOSED)) };
+        return Ok(Handover::default());
     }
+
+    check_is_alone(cluster)?;
+    if request.keep_rules
+        && let Some(trial) = api.registry.open_trial_name()?
+    {
+        return Err(conflict(format!("the trial {trial} is open; confirm or abort it, and repeat the join")));
+    }
+
+    let reader = api.registry.reader();
+    let revision = reader.revision();
+    let keys = default_content::differences(reader, &api.options.default_objects)?;
+    let mut own = handover::read(cluster, &api.registry, &keys, new_name)?;
+    // In both cases, the host enforces something else than these objects.
+    own.can_open |= reader.revision() != revision || keeps_last_rules(api);
+
+    if keys.is_empty() || request.keep_rules || request.discard {
+        return Ok(own);
+    }
+    Err(conflict(format!(
+        "the join would delete the protection and the rules of this host:\n{}{}\
+         To bring them along, each limited to this host, repeat the join with --keep-rules",
+        own.describe_objects(prepared::now(reader)),
+        own.describe_left()
+    )))
+}
+
+fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
     let others = cluster.records.members_local()?.iter().filter(|member| member.id != cluster.member).count();
     // A node that has just joined has no records yet.
     if others > 0 || cluster.records.raft().status().voters != [cluster.member.0] {
@@ -94,43 +162,43 @@ async fn check_nothing_is_lost(api: &Api, discard: bool) -> Result<(), ApiError>
             cluster.node_name, cluster.cluster_id
         )));
     }
-    if discard {
-        return Ok(());
-    }
-    api.registry.wait_until_fresh(Freshness::Latest).await?;
-    let lost = default_content::differences(api.registry.reader(), &api.options.default_objects)?;
-    if lost.is_empty() {
-        return Ok(());
-    }
-    if lost.iter().all(|key| is_of_commands(api, key)) {
-        let host = &cluster.node_name;
-        return Err(conflict(format!(
-            "the join would delete the protection and the rules of this host. To keep them, save them here:\n  \
-             appliance ctl export > {host}.rules\n\
-             Create the token with --label, so that the host stays protected, and repeat the join with --discard. Then run the \
-             lines of the file as commands"
-        )));
-    }
-
-    let mut names: Vec<String> = lost.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    names.extend((lost.len() > NAMED_MAX).then(|| format!("{} more", lost.len() - NAMED_MAX)));
-    Err(conflict(format!(
-        "the join would delete the objects of this node: {}. To keep them, run here:\n  \
-         appliance ctl datastore migrate lock && appliance ctl datastore migrate export > objects.yaml\n\
-         Copy the file to a member and run there, so that this host stays protected:\n  \
-         appliance ctl create --skip-exists -f objects.yaml\n\
-         Read the file first. Its policies apply to each member that their selectors match. Objects whose names exist there are \
-         skipped, so move your own failsafe ports from the FelixConfiguration default to one named node.{}.\n\
-         Then repeat the join with --discard",
-        names.join(", "),
-        cluster.node_name
-    )))
+    Ok(())
 }
 
-/// Whether `export` has all that an object says.
-fn is_of_commands(api: &Api, key: &ResourceKey) -> bool {
-    let record = api.registry.reader().get(&Key::from(key.path())).ok().flatten();
-    let object = record.and_then(|record| stored::decode(key, &record.value).ok());
+fn keeps_last_rules(api: &Api) -> bool {
+    api.options.report.borrow().lost_changes.is_some()
+}
 
-    key.kind == Kind::Node || object.is_some_and(|object| Line::of(&object).is_some())
+/// Says what happens to the objects of this node.
+fn summary(api: &Api, request: &Switch, own: &Handover) -> String {
+    let cluster = api.cluster();
+    let objects = own.describe_objects(prepared::now(api.registry.reader()));
+
+    let mut text = String::new();
+    if request.discard && (cluster.removed || keeps_last_rules(api)) {
+        text += "This host gives up its last rules, with any SSH limits, blocks and lists in them.\n";
+    }
+    if !objects.is_empty() {
+        text += &if request.discard {
+            let file = cluster.data_dir.join(layout::OWN_RULES);
+            format!("This host gives up these rules, and saves them in {}:\n{objects}", file.display())
+        } else {
+            format!(
+                "This host brings these rules along, each limited to this host:\n{objects}\
+                 The rules of the cluster apply too, and their `all` includes each protected host.\n"
+            )
+        };
+    }
+
+    if !own.left.is_empty() {
+        text += &format!(
+            "The following cannot come along, and is saved in {}:\n{}",
+            cluster.data_dir.join(layout::LEFT_BEHIND).display(),
+            own.describe_left()
+        );
+    }
+    if own.left.iter().any(|left| left.key.is_some()) {
+        text += "These objects would affect the whole cluster. Adapt the ones that you need, and write them with `appliance ctl apply -f FILE`.\n";
+    }
+    text
 }

@@ -18,6 +18,7 @@ use appliance_registry::registry::Registry;
 use appliance_resources::Kind;
 use appliance_resources::command::CommandWarning;
 use appliance_resources::expiry::Time;
+use appliance_resources::protection::endpoint_key;
 use tokio::time::{Instant, timeout};
 
 use crate::queries;
@@ -76,7 +77,12 @@ impl Baseline {
 /// The warnings about the join of a host, which is stored already. There are none if the history no longer has it.
 pub(crate) async fn of_join(registry: &Registry, host: &str) -> Result<Vec<CommandWarning>, ApiError> {
     let Some(member) = registry.reader().get(&records::name_key(host))? else { return Ok(Vec::new()) };
-    let Some(join) = registry.history().change(member.mod_revision)? else { return Ok(Vec::new()) };
+
+    // A host that brings its protection along writes it after the join.
+    let endpoint = registry.reader().get(&endpoint_key(host).path().into())?;
+    let revision =
+        endpoint.map_or(member.mod_revision, |endpoint| endpoint.create_revision.max(member.mod_revision));
+    let Some(join) = registry.history().change(revision)? else { return Ok(Vec::new()) };
 
     // The Node stays in both states, because it has the addresses of a host that has not reported any yet.
     let (mut before, mut after) = changes::of_past(&join);

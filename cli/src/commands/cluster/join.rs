@@ -4,17 +4,17 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_analysis::exposure::{ExposureStatus, HostExposure};
-use appliance_protocol::members::{MemberName, Switch};
+use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::command::WarningReason;
 use appliance_resources::host::state::Protection;
 use appliance_resources::{EnforcementState, Kind, ResourceKey};
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::args::Join;
-use super::{cluster_error, local_client, post, wait_for_status};
+use super::{cluster_error, confirm, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::login_check;
@@ -29,6 +29,9 @@ use crate::views::words::many;
 
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// A host compares each change of the cluster with its last rules, so it gets this time to follow by itself.
+const COMPARISON_TIME: Duration = Duration::from_secs(5);
 
 const EXPOSURES: &str = "/apis/appliance/v1/exposures";
 
@@ -65,8 +68,12 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     };
     let address = with_port(&address);
     let token = token_in(&text)?;
-    let request =
-        Switch { address, token, node_name: args.node_name, proxy: args.proxy, discard: args.discard };
+    let Join { node_name, proxy, discard, keep_rules, .. } = args;
+    let mut request = Switch { address, token, node_name, proxy, discard, keep_rules, dry_run: false };
+    if env.interactive && !is_stopped && !discard && !keep_rules {
+        request.keep_rules = ask_for_handover(env, &client, &request).await?;
+    }
+
     env.console.err(&format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
     if is_stopped {
@@ -76,16 +83,38 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         env.console.outcome().record().changed = true;
         env.console
             .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
+        if !discard {
+            env.console
+                .err("If this host is closed, it keeps its last rules until the cluster closes as much.\n");
+        }
         return Ok(ExitStatus::Success);
     }
 
     let before = own_exposure(&client).await.ok();
-    let member: MemberName = decode(&post(&client, path::SWITCH, &request).await?)?;
+    let mut switched: Switched = decode(&post(&client, path::SWITCH, &request).await?)?;
+    if keep_rules || discard {
+        env.console.err(&switched.summary);
+    }
+
+    let member = switched.member.clone();
     let is_new_member = earlier.as_ref() != Some(&member.id);
     env.console.outcome().record().changed = is_new_member;
     env.console.err(&format!("Accepted as {}; waiting for the rules\n", member.name));
     activity.update("copying the rules of the cluster");
-    let status = wait_until_following(&client, &member).await?;
+    if request.keep_rules && is_new_member {
+        // The new member writes the rules by itself. The repeated request waits for the result.
+        wait_until_member(&client, &member).await?;
+        switched = decode(&post(&client, path::SWITCH, &request).await?)?;
+    }
+    if let Some(refusal) = &switched.refusal {
+        return Err(format!(
+            "{} has joined, but {refusal}.\nThe host keeps its last rules while the cluster would open it. To give up the missing \
+             rules, repeat the join with --discard",
+            member.name
+        )
+        .into());
+    }
+    let status = wait_until_following(&client, &switched).await?;
     drop(activity);
 
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
@@ -120,6 +149,25 @@ fn address_and_token(args: &Join) -> Result<(String, Option<String>), String> {
     }
 }
 
+/// Shows the rules of this host, and fails unless the user agrees to bring them along. Returns whether it has any.
+async fn ask_for_handover(
+    env: &mut Environment,
+    client: &Client,
+    request: &Switch,
+) -> Result<bool, CommandError> {
+    // An older node has no dry run. The join itself reports any other error.
+    let dry_run = Switch { keep_rules: true, dry_run: true, ..request.clone() };
+    let Ok(response) = post(client, path::SWITCH, &dry_run).await else { return Ok(false) };
+    let Switched { summary, .. } = decode(&response)?;
+    if summary.is_empty() {
+        return Ok(false);
+    }
+
+    (env.discard_typed)();
+    confirm(env, false, summary.trim_end())?;
+    Ok(true)
+}
+
 /// The host has joined, so a failure of the query is only a warning.
 async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Option<&HostExposure>) {
     match own_exposure(client).await {
@@ -145,21 +193,49 @@ async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
     host.ok_or_else(|| "the node has not listed its ports".into())
 }
 
-async fn wait_until_following(client: &Client, member: &MemberName) -> Result<ClusterStatus, String> {
-    let follows = |status: &ClusterStatus| {
+/// Fails early if the host keeps its last rules.
+async fn wait_until_following(client: &Client, switched: &Switched) -> Result<ClusterStatus, String> {
+    let Switched { member, has_consent, .. } = switched;
+    let report_path = object_path(&ResourceKey::global(Kind::NodeReport, &member.name));
+    let started = Instant::now();
+    let mut held_since = None;
+
+    while started.elapsed() < WAIT_MAX {
+        let status = wait_until_member(client, member).await?;
         let state = status.member(&member.id).and_then(|own| own.enforcement.as_ref());
-        status.quorum
-            && status.node == member.id
-            && state.is_some_and(|state| *state != EnforcementState::WaitingForSync)
+        if state.is_some_and(|state| *state != EnforcementState::WaitingForSync) {
+            return Ok(status);
+        }
+
+        let report = client.get(&report_path).await.unwrap_or_default();
+        let Some(opens) = report["status"]["lostChanges"]["opens"].as_str() else { continue };
+        if !has_consent && held_since.get_or_insert_with(Instant::now).elapsed() >= COMPARISON_TIME {
+            return Err(format!(
+                "{} has joined, but keeps its last rules, because those of the cluster would open {opens}. It follows the cluster when that \
+                 closes as much: run `appliance ctl protect` for it, and add its rules again. To give up its last rules, run \
+                 `appliance ctl cluster resume`, or repeat the join with --discard",
+                member.name
+            ));
+        }
+    }
+    Err(not_following(member, "it is not ready yet"))
+}
+
+async fn wait_until_member(client: &Client, member: &MemberName) -> Result<ClusterStatus, String> {
+    let is_member = |status: &ClusterStatus| {
+        status.quorum && status.node == member.id && status.member(&member.id).is_some()
     };
-    wait_for_status(client, WAIT_MAX, follows).await.map_err(|last| {
-        format!(
-            "{} has joined, but does not follow the cluster after {} s ({last}). It keeps trying; members of an older \
-             version need port 2380 too. Read `journalctl -u appliance`",
-            member.name,
-            WAIT_MAX.as_secs()
-        )
-    })
+
+    wait_for_status(client, WAIT_MAX, is_member).await.map_err(|last| not_following(member, &last))
+}
+
+fn not_following(member: &MemberName, state: &str) -> String {
+    format!(
+        "{} has joined, but does not follow the cluster after {} s ({state}). It keeps trying; members of an older version need port \
+         2380 too. Read `journalctl -u appliance`",
+        member.name,
+        WAIT_MAX.as_secs()
+    )
 }
 
 /// Also accepts a host alone, and the URL in a kubeconfig.

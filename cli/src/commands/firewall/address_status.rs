@@ -79,11 +79,13 @@ fn describe(status: &BlockedAddress) -> String {
     lines.iter().map(|line| format!("{}\n", printable(line))).collect()
 }
 
-fn what(Cause { net, list, owner, .. }: &Cause) -> String {
+fn what(Cause { net, list, owner, host, .. }: &Cause) -> String {
+    let place = host.as_ref().map(|host| format!(", only on {host}")).unwrap_or_default();
+
     match (list, owner) {
-        (Some(list), _) => format!("{net} is in the list {list}"),
-        (None, Some(owner)) => format!("{net} is banned by {owner}"),
-        (None, None) => format!("{net} has a block"),
+        (Some(list), _) => format!("{net} is in the list {list}{place}"),
+        (None, Some(owner)) => format!("{net} is banned by {owner}{place}"),
+        (None, None) => format!("{net} has a block{place}"),
     }
 }
 

@@ -13,7 +13,7 @@ module: join
 short_description: Make this host a member of a cluster
 description:
   - Runs C(appliance ctl join) for the role C(appliance.firewall.node).
-  - The join is refused if the node has other members or rules of its own.
+  - The join is refused if the node has other members, or if it has rules of its own and O(keep_rules) is false.
   - The token decides whether the host is restricted.
 author: The appliance project
 options:
@@ -27,9 +27,15 @@ options:
       - In check mode, the token can be empty, because the task that creates it does not run.
     type: str
     required: true
+  keep_rules:
+    description:
+      - Whether the host brings its protection, rules, NAT, blocks and lists along, each limited to this host.
+      - If the cluster does not take all of them, the host joins, and the task fails with the name of the file that has the rest.
+    type: bool
+    default: false
 attributes:
   check_mode:
-    description: Reports whether the host would join, and fails if the node has rules of its own or belongs to another cluster.
+    description: Reports whether the host would join, and fails if the node would lose its rules or belongs to another cluster.
     support: partial
     details:
       - The module does not contact the address, and does not look for objects in YAML.
@@ -80,10 +86,10 @@ def would_join(module: AnsibleModule) -> bool:
 
     own = own_member(status)
     if all(member is own or member["role"] == "removed" for member in status["members"]):
-        if ctl.has_rules():
+        if not module.params["keep_rules"] and ctl.has_rules():
             module.fail_json(
-                msg="the join would delete the protection and the rules of this host; save them with `appliance ctl export`, "
-                "and join with `appliance ctl join --discard`"
+                msg="the join would delete the protection and the rules of this host; to bring them along, "
+                "set `keep_rules`, or `appliance_keep_rules` in the role"
             )
         return True
 
@@ -101,12 +107,15 @@ def main() -> None:
         argument_spec={
             "address": {"type": "str", "required": True},
             "token": {"type": "str", "required": True, "no_log": True},
+            "keep_rules": {"type": "bool", "default": False},
         },
         supports_check_mode=True,
     )
     if module.check_mode:
         module.exit_json(changed=would_join(module))
-    module.exit_json(**Ctl(module).write(["join", "--", module.params["address"]], stdin=module.params["token"]))
+
+    flags = ["--keep-rules"] if module.params["keep_rules"] else []
+    module.exit_json(**Ctl(module).write(["join", *flags, "--", module.params["address"]], stdin=module.params["token"]))
 
 
 if __name__ == "__main__":

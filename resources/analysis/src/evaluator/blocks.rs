@@ -1,10 +1,12 @@
-//! The blocked addresses, which no host accepts a connection from.
+//! The blocked addresses, from which a host accepts no connection.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_resources::blocks::only_host;
 use appliance_resources::expiry::Time;
-use appliance_resources::{AnyResource, Kind, ResourceKey};
+use appliance_resources::{Kind, ResourceKey};
 
 use super::address_set::{AddressSet, Addresses};
 use super::objects::Objects;
@@ -12,20 +14,53 @@ use super::objects::Objects;
 /// Smaller blocks are joined, so that a packet needs few lookups.
 const LARGE: usize = 256;
 
-/// The blocks that have not expired.
+/// The blocks of all hosts.
+pub(super) struct ClusterBlocks {
+    common: Arc<Blocks>,
+    /// The blocks that are limited to one host, by its name.
+    limited: BTreeMap<String, Vec<Block>>,
+}
+
+type Block = (ResourceKey, Arc<AddressSet>);
+
+/// The blocks of one host that have not expired.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Blocks {
-    each: Vec<(ResourceKey, Arc<AddressSet>)>,
+    each: Vec<Block>,
     pub(super) all: Addresses,
 }
 
+impl ClusterBlocks {
+    pub(super) fn new(objects: &Objects, now: Option<Time>) -> ClusterBlocks {
+        let mut common = Vec::new();
+        let mut limited = BTreeMap::<String, Vec<Block>>::new();
+        for (key, object) in objects.of_kind(Kind::GlobalNetworkSet) {
+            let Some(block) = object.block() else { continue };
+            let Some(addresses) = objects.addresses(key) else { continue };
+
+            let end = Time::of(&block.metadata.annotations);
+            if end.is_none() || now < end {
+                let blocks = match only_host(&block.metadata) {
+                    Some(host) => limited.entry(host.clone()).or_default(),
+                    None => &mut common,
+                };
+                blocks.push((key.clone(), Arc::clone(addresses)));
+            }
+        }
+
+        ClusterBlocks { common: Arc::new(Blocks::new(common)), limited }
+    }
+
+    pub(super) fn of_host(&self, node: &str) -> Arc<Blocks> {
+        match self.limited.get(node) {
+            Some(own) => Arc::new(Blocks::new([&self.common.each[..], own].concat())),
+            None => Arc::clone(&self.common),
+        }
+    }
+}
+
 impl Blocks {
-    pub(super) fn new(objects: &Objects, now: Option<Time>) -> Blocks {
-        let in_force = |(key, object): (&ResourceKey, &AnyResource)| {
-            let end = Time::of(&object.block()?.metadata.annotations);
-            Some((key.clone(), Arc::clone(objects.addresses(key)?))).filter(|_| end.is_none() || now < end)
-        };
-        let each: Vec<_> = objects.of_kind(Kind::GlobalNetworkSet).filter_map(in_force).collect();
+    fn new(each: Vec<Block>) -> Blocks {
         let sets = || each.iter().map(|(_, set)| set);
         let small = Arc::new(AddressSet::union(sets().filter(|set| set.len() < LARGE).map(|set| &**set)));
         let all = Addresses(sets().filter(|set| set.len() >= LARGE).cloned().chain([small]).collect());

@@ -14,7 +14,7 @@ use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
 use super::address_set::Addresses;
-use super::blocks::Blocks;
+use super::blocks::{Blocks, ClusterBlocks};
 use super::host::Settings;
 use super::members::Members;
 use super::objects::{AllLabels, Changes, Objects};
@@ -33,7 +33,7 @@ pub(crate) struct ClusterPolicy {
     pub(super) now: Option<Time>,
     /// The times at which rules and blocks expire.
     expiries: OnceLock<BTreeSet<Time>>,
-    blocks: OnceLock<Arc<Blocks>>,
+    blocks: OnceLock<ClusterBlocks>,
     nat: OnceLock<NatPolicies>,
     /// All policies in the order of their evaluation.
     policies: Vec<Arc<TieredPolicy>>,
@@ -136,8 +136,8 @@ impl ClusterPolicy {
         })
     }
 
-    pub(super) fn blocks(&self) -> Arc<Blocks> {
-        Arc::clone(self.blocks.get_or_init(|| Arc::new(Blocks::new(&self.objects, self.now))))
+    pub(super) fn blocks(&self, node: &str) -> Arc<Blocks> {
+        self.blocks.get_or_init(|| ClusterBlocks::new(&self.objects, self.now)).of_host(node)
     }
 
     /// The members of sets after a change, and the unchanged policies that stay prepared with them.

@@ -147,13 +147,13 @@ impl Evaluator {
                 _ => None,
             });
         Evaluator {
+            blocks: cluster.blocks(&host.name),
             host,
             settings,
             interfaces,
             endpoints,
             has_untracked_policy,
             cluster_access,
-            blocks: cluster.blocks(),
             exceeds_limits: false,
         }
     }

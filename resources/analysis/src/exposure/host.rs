@@ -178,6 +178,9 @@ pub struct Block {
     pub list: bool,
     /// The number of its addresses and networks.
     pub entries: usize,
+    /// The host to which it is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// When it ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
@@ -413,17 +416,18 @@ pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
         }
 
         let entries = set.spec.nets.len();
+        let host = blocks::only_host(&set.metadata).cloned();
         let expires = end.map(|end| end.to_string());
         match (set.metadata.labels.get(blocks::LIST), &set.spec.nets[..]) {
             (None, [only]) => single.push((
                 &set.metadata.creation_timestamp,
-                Block { name: only.clone(), list: false, entries, expires },
+                Block { name: only.clone(), list: false, entries, host, expires },
             )),
             (name, _) => {
                 let name = name.unwrap_or(&set.metadata.name);
                 lists
                     .entry(name)
-                    .or_insert_with(|| Block { name: name.clone(), list: true, entries: 0, expires })
+                    .or_insert_with(|| Block { name: name.clone(), list: true, entries: 0, host, expires })
                     .entries += entries;
             }
         }

@@ -8,7 +8,7 @@ use appliance_planner::as_command;
 use appliance_planner::block::single_net;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
-use appliance_resources::blocks::LIST;
+use appliance_resources::blocks::{LIST, applies_to};
 use appliance_resources::host::sites::SITES;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{
@@ -65,12 +65,20 @@ impl<'a> Names<'a> {
         self.owner(address, true).is_some()
     }
 
+    fn has_blocked_source(&self, flow: &Flow) -> bool {
+        self.owners.iter().any(|(object, addresses)| {
+            object.block().is_some()
+                && applies_to(object.meta(), &flow.host)
+                && addresses.contains(flow.key.source)
+        })
+    }
+
     /// Adds the texts.
     pub fn describe(&self, flow: &mut Flow) {
         // A restricted host can send any text.
         flow.domain.take_if(|name| !domain::is_name(name));
         // The host has evaluated the flow without the blocks.
-        if flow.allowed_now && flow.direction != Direction::Outgoing && self.is_blocked(flow.key.source) {
+        if flow.allowed_now && flow.direction != Direction::Outgoing && self.has_blocked_source(flow) {
             flow.allowed_now = false;
         }
         let is_blocked = flow.decision.is(Check::Blocked);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::blocks::LIST;
 use appliance_resources::blocks::ban;
+use appliance_resources::blocks::{LIST, only_host};
 use appliance_resources::protection::{self, Ssh};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{AnyResource, Kind, ListSourceSpec, ResourceKey};
@@ -136,7 +136,10 @@ impl<'a> State<'a> {
             AnyResource::ListSource(source) => {
                 let list = self.lists.entry(name).or_default();
                 list.is_blocked |= source.spec.block;
-                list.source = Some((object, &source.spec));
+                // A line would block the list on all hosts.
+                if only_host(&source.metadata).is_none() {
+                    list.source = Some((object, &source.spec));
+                }
             }
             _ => {}
         }
@@ -173,7 +176,7 @@ impl<'a> State<'a> {
             return;
         }
         match single_net(set) {
-            Some(net) if set.key() == block::key(net, None) => {
+            Some(net) if set.key() == block::key(net, None) && only_host(set.meta()).is_none() => {
                 self.blocks.insert(net, set);
             }
             _ => self.in_yaml.push(set),

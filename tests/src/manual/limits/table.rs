@@ -222,6 +222,7 @@ const CLUSTER: &[Limit] = &[
     limit("certificates and tokens of clients", "appliance/server/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
     limit("lifetime of a client's credential", "appliance/server/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
     limit("bans in a cluster", "appliance/registry/src/bans/index.rs BANS_MAX", Count, "shorten their time, or put the addresses into a list"),
+    limit("single bans that a joining host brings along", "resources/planner/src/handover/bans.rs SINGLE_BANS_MAX", Count, "they become lists"),
     limit("networks in the ClusterAccess", "resources/src/kinds/cluster_access.rs NETS_MAX", Count, "use larger networks"),
     limit("one write of a restricted host", "consensus/src/transport/restricted.rs RESTRICTED_COMMAND_BYTES_MAX", Bytes, "its DNAT rules count as unknown"),
     limit("replacements of a restricted host's data in an hour", "appliance/cluster/src/join/attempt.rs REPLACEMENTS_PER_HOUR_MAX", Count, "check its disk"),

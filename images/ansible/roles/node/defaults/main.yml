@@ -5,6 +5,7 @@ appliance_binary: ""
 appliance_settings: {}
 appliance_first_host: ""
 appliance_join_address: ""
+appliance_keep_rules: false
 appliance_restricted: false
 # This is false, except in the last task of tasks/main.yml, which must find out whether the user has set the variable.
 appliance_protect: "{{ appliance_protect_if_unset | default(false) }}"

@@ -23,6 +23,12 @@ argument_specs:
       appliance_join_address:
         description: The address for the join. The default is the one that the first host advertises.
         type: str
+      appliance_keep_rules:
+        description:
+          - Whether a host with rules of its own brings them along when it joins. Otherwise the role fails for that host.
+          - A rules file then replaces the rules, so add those that should stay to the file.
+        type: bool
+        default: false
       appliance_restricted:
         description:
           - Whether this host joins as a restricted host, which cannot change the rules of the cluster.

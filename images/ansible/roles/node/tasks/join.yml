@@ -46,6 +46,7 @@
       appliance.firewall.join:
         address: "{{ appliance_join_address or appliance_first_node.address }}"
         token: "{{ '' if ansible_check_mode else (appliance_token.stdout | from_json).token }}"
+        keep_rules: "{{ appliance_keep_rules | bool }}"
 
     - name: Report the join in check mode
       ansible.builtin.debug:

@@ -1,0 +1,273 @@
+//! Takes the objects of a single host through its join.
+//!
+//! The old member reads them from its store, and saves them next to its new identity. The new member writes them into the cluster
+//! with its own rights, also if the command has ended or the node has crashed. Until the cluster closes as much, the enforcer keeps
+//! the last rules of the host.
+
+use std::path::Path;
+use std::time::Duration;
+
+use appliance_cluster::data_dir::files::{self, FileError};
+use appliance_cluster::data_dir::{consent, layout};
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_planner::handover::limit::SingleHost;
+use appliance_planner::handover::{Handover, LeftBehind, merge};
+use appliance_planner::nets::NetSet;
+use appliance_planner::plan::{Operation, manifest};
+use appliance_resources::blocks::only_host;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{AnyResource, ResourceKey, Status, yaml};
+use appliance_storage::Key;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::{ApiError, unavailable};
+use crate::options::Freshness;
+use crate::parallel::off_runtime;
+use crate::planner_source::StoreSource;
+use crate::policy_cache::prepared;
+use crate::registry::Registry;
+use crate::{bans, spared, stored};
+
+/// The pause after an attempt that has failed for a temporary reason, such as a missing quorum.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Further blocks go into another revision.
+const BLOCKS_PER_WRITE: usize = 5_000;
+
+/// The content of [`layout::HANDOVER`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Pending {
+    objects: Vec<Value>,
+    can_open: bool,
+}
+
+/// Reads the objects with these keys, and limits them to the host that will have the name `new_name`.
+pub fn read(
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    keys: &[ResourceKey],
+    new_name: &str,
+) -> Result<Handover, ApiError> {
+    let now = prepared::now(registry.reader());
+    let mut objects = Vec::new();
+    let mut bans = Vec::new();
+    let mut unreadable = Vec::new();
+    for key in keys {
+        let Some(record) = registry.reader().get(&Key::from(key.path()))? else { continue };
+        if let Some(ban) = bans::records::decode(&record.key, &record.value) {
+            bans.push((key.name.clone(), ban));
+        } else if let Ok(object) = stored::decode(key, &record.value) {
+            objects.push(object);
+        } else {
+            let description = format!("{key}, which this version cannot read");
+            unreadable.push(LeftBehind { key: Some(key.clone()), description });
+        }
+    }
+    bans.retain(|(_, ban)| ban.end.is_none_or(|end| now < end));
+
+    let ClusterHandle { cluster_id, node_name, .. } = cluster;
+    let host =
+        SingleHost { cluster: cluster_id, old_name: node_name, new_name, objects: &objects, bans: &bans };
+    let mut handover = host.handover();
+    handover.can_open |= !unreadable.is_empty();
+    handover.left.extend(unreadable);
+    Ok(handover)
+}
+
+/// Saves a handover for the next start. The new member writes its objects only with `keeps_rules`.
+pub fn save(
+    data_dir: &Path,
+    registry: &Registry,
+    handover: &Handover,
+    keeps_rules: bool,
+) -> Result<(), ApiError> {
+    let mut left = String::new();
+    for LeftBehind { key, description } in &handover.left {
+        left += &format!("# {description}\n");
+        let Some(key) = key else { continue };
+        let Some(record) = registry.reader().get(&Key::from(key.path()))? else { continue };
+        left += &match stored::decode(key, &record.value) {
+            Ok(object) => document(&manifest(object)),
+            Err(_) => format!("---\n{}\n", String::from_utf8_lossy(&record.value)),
+        };
+    }
+
+    let mut pending = String::new();
+    let mut unwritten = String::new();
+    if !keeps_rules {
+        unwritten.extend(handover.objects.iter().map(document));
+    } else if !handover.objects.is_empty() {
+        let objects = handover.objects.iter().map(AnyResource::to_value).collect();
+        pending = serde_json::to_string(&Pending { objects, can_open: handover.can_open })
+            .map_err(Status::internal)?;
+    }
+
+    // An earlier attempt with other flags can have left files.
+    let directory = data_dir.join(layout::JOINING);
+    files::create_directory(&directory).map_err(Status::internal)?;
+    for (name, text) in
+        [(layout::LEFT_BEHIND, left), (layout::HANDOVER, pending), (layout::OWN_RULES, unwritten)]
+    {
+        let path = directory.join(name);
+        let saved = if text.is_empty() {
+            files::remove(&path).map(drop)
+        } else {
+            files::write(&path, text.as_bytes())
+        };
+        saved.map_err(Status::internal)?;
+    }
+    Ok(())
+}
+
+/// Whether a saved handover has no result yet. After a refusal, only a person repeats it, so that no rules appear weeks later.
+pub fn is_running(data_dir: &Path) -> bool {
+    data_dir.join(layout::HANDOVER).exists() && !data_dir.join(layout::OWN_RULES).exists()
+}
+
+/// Completes a saved handover after a start.
+pub async fn run(cluster: ClusterHandle, registry: Registry) {
+    while is_running(&cluster.data_dir) {
+        match complete(&cluster, &registry).await {
+            Ok(None) => return,
+            Ok(Some(refusal)) => return tracing::warn!("{refusal}"),
+            Err(error) if may_pass(&error) => {
+                tracing::debug!("cannot write the rules of this host yet: {error}")
+            }
+            Err(error) => {
+                return tracing::error!(
+                    "cannot write the rules that this host has brought along, so it keeps its last rules: {error}; repeat the join with --keep-rules or --discard"
+                );
+            }
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Writes the saved objects into the cluster. Returns a message if the cluster does not take all of them.
+pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Option<String>, ApiError> {
+    let _turn = registry.handover.lock().await;
+    let path = cluster.data_dir.join(layout::HANDOVER);
+    if !path.exists() {
+        return Ok(None);
+    }
+
+    registry.wait_until_fresh(Freshness::Latest).await?;
+    let Some(pending) = files::read_json::<Pending>(&path).map_err(Status::internal)? else {
+        return Ok(None);
+    };
+    let objects: Result<Vec<_>, _> =
+        off_runtime(|| pending.objects.into_iter().map(stored::decode_unstored).collect());
+    let objects = objects.map_err(Status::internal)?;
+
+    let mut reasons =
+        if cluster.restricted { Vec::new() } else { write(cluster, registry, objects.clone()).await? };
+    let file = cluster.data_dir.join(layout::OWN_RULES);
+    let mut unwritten = Vec::new();
+    if cluster.restricted || !reasons.is_empty() {
+        unwritten = off_runtime(|| missing(cluster, registry, &objects)).unwrap_or_else(|error| {
+            reasons.insert(0, error.to_string());
+            objects
+        });
+    }
+
+    if unwritten.is_empty() {
+        finish(cluster, pending.can_open).map_err(Status::internal)?;
+        return Ok(None);
+    }
+
+    let text: String = unwritten.iter().map(document).collect();
+    files::write(&file, text.as_bytes()).map_err(Status::internal)?;
+    reasons.dedup();
+    Ok(Some(refusal(&reasons, &file)))
+}
+
+/// Gives up the objects that are not written yet, and lets the host follow the cluster.
+pub async fn discard(cluster: &ClusterHandle, registry: &Registry) -> Result<(), FileError> {
+    let _turn = registry.handover.lock().await;
+    files::remove(&cluster.data_dir.join(layout::HANDOVER))?;
+    consent::give(&cluster.data_dir, cluster.member)
+}
+
+/// Returns the reasons of all refusals. Blocks have writes of their own, because an older cluster refuses only them.
+async fn write(
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    mut objects: Vec<AnyResource>,
+) -> Result<Vec<String>, ApiError> {
+    let member = cluster.own_record()?.ok_or_else(|| unavailable("this host has no record yet"))?;
+    let mut never_blocked = spared::never_blocked(registry.reader())?.all().to_vec();
+    never_blocked.extend(spared::members(registry.reader())?.into_keys().map(IpNet::from));
+    let affected = merge::spare(&mut objects, &NetSet::new(never_blocked));
+
+    let mut reasons = Vec::new();
+    let (blocks, rules): (Vec<_>, Vec<_>) =
+        objects.into_iter().partition(|object| only_host(object.meta()).is_some());
+    for objects in blocks.chunks(BLOCKS_PER_WRITE).chain([&rules[..]]) {
+        match registry.hand_over(&member, objects).await {
+            Ok(()) => {}
+            Err(error) if may_pass(&error) => return Err(error),
+            Err(error) => reasons.push(crate::write::join::reason(&error)),
+        }
+    }
+
+    if !affected.is_empty() {
+        reasons.push(format!(
+            "it blocks neither its members nor the networks of `never-block`, which overlap the blocks of {}",
+            first_names(affected.iter().map(net_text), NAMED_MAX)
+        ));
+    }
+    Ok(reasons)
+}
+
+/// Whether another attempt can succeed. A conflict and a write with an unknown result are safe to repeat.
+fn may_pass(error: &ApiError) -> bool {
+    error.is_temporary() || [409, 504].contains(&error.status().code)
+}
+
+/// The objects that the cluster lacks, in the form in which an administrator can apply them.
+fn missing(
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    objects: &[AnyResource],
+) -> Result<Vec<AnyResource>, ApiError> {
+    let plan = merge::plan(&StoreSource::new(registry)?, &cluster.node_name, objects)?;
+    let written = plan.steps.into_iter().filter_map(|step| match step.operation {
+        Operation::Put(object) => Some(object),
+        _ => None,
+    });
+    Ok(written.collect())
+}
+
+fn finish(cluster: &ClusterHandle, can_open: bool) -> Result<(), FileError> {
+    if !can_open {
+        consent::give(&cluster.data_dir, cluster.member)?;
+    }
+
+    files::remove(&cluster.data_dir.join(layout::OWN_RULES))?;
+    files::remove(&cluster.data_dir.join(layout::HANDOVER)).map(drop)
+}
+
+/// Only a restricted host has no reasons.
+fn refusal(reasons: &[String], file: &Path) -> String {
+    let file = file.display();
+    if reasons.is_empty() {
+        return format!(
+            "a restricted host may not write rules, so they are saved in {file}. Copy that file to an unrestricted member, read it, and run there:\n  \
+             appliance ctl apply -f {}\nThen repeat the join with --keep-rules",
+            layout::OWN_RULES
+        );
+    }
+
+    format!(
+        "the cluster has not taken all rules of this host:\n  {}\nThe missing ones are saved in {file}. Remove the cause, and repeat the join with --keep-rules",
+        reasons.join("\n  ")
+    )
+}
+
+fn document(object: &AnyResource) -> String {
+    format!("---\n{}", yaml::write(&object.to_value()))
+}
