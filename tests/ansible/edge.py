@@ -67,6 +67,10 @@ class Steps:
         shutil.copy(ROOT / "tests/ansible/open-hosts.yml", ".")
         assert play("open-hosts.yml", "--check", *WITH_SOURCES).open_hosts() == ["shop1"]
 
+    def variables_without_a_clear_value_are_refused(self) -> None:
+        unclear = json.dumps({"appliance_trial_seconds": None, "appliance_restricted": "y"})
+        assert "null or abbreviated: appliance_trial_seconds, appliance_restricted" in self.site("-e", unclear, fails=True).output
+
     def restricted_hosts_alone_form_no_cluster(self) -> None:
         output = self.site(*ALL_RESTRICTED, installs=True, fails=True).output
         assert "cannot begin with a restricted host" in output and "server1 cannot join through shop1" in output
@@ -75,6 +79,7 @@ class Steps:
     def check_mode_predicts_the_join(self) -> None:
         self.shop.ctl("block", "192.0.2.1")
         assert "the join would delete" in self.site("--check", *WITHOUT_FILE, fails=True).output
+        assert self.site("--check", *WITHOUT_FILE, "-e", "appliance_keep_rules=true").changed["shop1"] == 1
         self.shop.ctl("block", "192.0.2.1", "--remove")
         checked = self.site("--check", "--diff")
         assert checked.changed == {"shop1": 1, "server1": 0} and "of server1 as a restricted host" in checked.output
@@ -130,6 +135,7 @@ def main() -> None:
         steps.hosts,
         steps.check_mode_installs_nothing,
         steps.only_a_host_that_is_open_by_default_gets_a_warning,
+        steps.variables_without_a_clear_value_are_refused,
         steps.restricted_hosts_alone_form_no_cluster,
         steps.check_mode_predicts_the_join,
         steps.run_without_rules_joins_and_closes_nothing,

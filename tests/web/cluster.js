@@ -30,8 +30,8 @@ class Cluster {
   /** By name. */
   processes = {};
 
-  /** Three voters without any policy. */
-  static async form() {
+  /** Voters without any policy. */
+  static async form(hosts = HOSTS) {
     const cluster = new Cluster();
     process.on('exit', () => cluster.stop());
     shell('ip link add lan type bridge; ip link set lan up; ip address add 10.0.9.8/8 dev lan');
@@ -40,7 +40,7 @@ class Cluster {
       shell(`ip netns exec ${name} sh -ec 'ip address add ${address}/32 dev eth0; ip link set lo up; ip link set eth0 up; ip route add default dev eth0'`);
     }
     let join = [];
-    for (const [name, address] of Object.entries(HOSTS)) {
+    for (const [name, address] of Object.entries(hosts)) {
       const folders = ['--data-dir', `${cluster.folder}/${name}`, '--run-dir', `${cluster.folder}/${name}-run`, '--config', '/dev/null'];
       // With the default timers, the leader loses its office when Chromium takes the CPU.
       const timers = ['--heartbeat-interval', '300ms'];
@@ -50,7 +50,7 @@ class Cluster {
       join = ['--join', `${HOSTS.web1}:6443`, '--token', token];
     }
     const voters = () => JSON.parse(cluster.ctl('cluster status -o json')).members.filter(member => member.role === 'voter' && member.enforcement);
-    await eventually('three voters', () => voters().length === 3 && cluster.run(['block', '192.0.2.1', '--dry-run']).status === 0);
+    await eventually('the voters', () => voters().length === Object.keys(hosts).length && cluster.run(['block', '192.0.2.1', '--dry-run']).status === 0);
     return cluster;
   }
 
