@@ -22,7 +22,7 @@ pub mod kernel;
 pub mod listing;
 pub mod netlink;
 pub mod plan;
-mod rule_text;
+pub(crate) mod rule_text;
 pub mod ruleset;
 pub mod script;
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! 2. *Switch*, in one transaction: rewrite changed chains, change the verdict maps, activate new base chains.
 //! 3. *Clean up*: remove members, and delete unused chains, maps and sets.
 //!
-//! The first two are one transaction if there is no new interval set and no map element that points to a new chain.
+//! The first two are one transaction if they are small, with no new interval set and no map element that points to a new chain.
 //! Such an element is dangerous, because a packet reads rules as of its entry into the base chain, but maps as they
 //! are now. It can reach a chain that has no rules yet for this packet (measured: 1 packet in 6 million).
 //!
@@ -39,6 +39,9 @@ const LARGE_MEMBERS: usize = 10_000;
 /// The members in each transaction of such a set. Newer kernels walk the whole set at each commit, so there should be few
 /// transactions, but the events of one must fit into the buffer for them.
 const FILL_MEMBERS: usize = 25_000;
+
+/// The operations in each transaction of the first step. nft needs about 10 KB for each rule, and has a time limit.
+const PREPARED_OPERATIONS_MAX: usize = 8_000;
 
 /// How an empty table is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +93,8 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
     let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > LARGE_MEMBERS);
     let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
-    let separate = reaches_new_chain(changes)
+    let separate = prepare.len() > PREPARED_OPERATIONS_MAX
+        || reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
         || copied.iter().any(|name| wanted.sets.get(*name).is_some_and(|set| set.kind.is_interval()));
     let refill =
@@ -99,7 +103,8 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     plan.extend(fill(&large, changes.table_missing));
     plan.extend([wider_filters, additions_first]);
     if separate {
-        plan.extend([prepare, switch]);
+        plan.extend(prepare.chunks(PREPARED_OPERATIONS_MAX).map(<[_]>::to_vec));
+        plan.push(switch);
     } else {
         plan.push([prepare, switch].concat());
     }
@@ -474,5 +479,19 @@ mod tests {
     fn equal_tables_need_no_transaction() {
         let wanted = ruleset("a", SetKind::Nets(Family::V4), &["10.0.0.0/8"]);
         assert!(between(&wanted, &wanted.clone()).is_empty());
+    }
+
+    #[test]
+    fn long_new_chain_is_filled_in_parts_before_a_rule_leads_to_it() {
+        let old = ruleset("s", SetKind::Addresses(Family::V4), &[]);
+        let mut new = old.clone();
+        let rules = vec![Rule::new("", vec![Expr::Counter]); PREPARED_OPERATIONS_MAX];
+        new.chains.insert("long".into(), Chain::new(rules));
+        new.chains.insert("ep".into(), Chain::new(vec![Rule::new("", vec![Expr::jump("long")])]));
+
+        let steps = plan(&Actual::committed(&old), &new, LoadMode::Direct);
+
+        assert_eq!(Vec::from_iter(steps.iter().map(Vec::len)), [PREPARED_OPERATIONS_MAX, 1, 2]);
+        assert!(matches!(&steps[2][0], Operation::FlushChain { name } if name == "ep"));
     }
 }

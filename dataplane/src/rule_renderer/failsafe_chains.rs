@@ -14,7 +14,8 @@ use appliance_resources::packet::{IGMP, TCP, UDP};
 use appliance_resources::{PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
-use crate::policy::desired::{Endpoint, Failsafe, ProfileRef};
+use crate::policy::desired::{Endpoint, ProfileRef};
+use crate::rule_renderer::failsafe_groups::Group;
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names, policy_chains};
 
@@ -182,10 +183,16 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
     let (for_all, restricted): (Vec<_>, Vec<_>) =
         configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
     let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
-    let for_all = port_rules(table, set, side, &for_all, "failsafe ports", verdict);
-    let restricted =
-        restricted.iter().filter_map(|failsafe| restricted_port(table, direction, side, failsafe, verdict));
-    for_all.into_iter().chain(restricted).collect()
+    let mut rules = port_rules(table, set, side, &for_all, "failsafe ports", verdict);
+
+    for group in Group::all(&restricted) {
+        if settings.ipv6 || group.family() != Some(Family::V6) {
+            let mut exprs = group.matches(table, side, remote(direction, side));
+            exprs.push(verdict.clone());
+            rules.push(Rule::new(&group.label(), exprs));
+        }
+    }
+    rules
 }
 
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
@@ -238,36 +245,6 @@ fn port_rules(
     let elements = ports.iter().map(|&(protocol, port)| Element::ProtocolPort { protocol, port }).collect();
     table.add_set(name, Set::new(SetKind::ProtocolPorts, elements));
     vec![Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()])]
-}
-
-/// The rule for a failsafe port that is open only for one net or at some interfaces.
-fn restricted_port(
-    table: &Table<'_>,
-    direction: PolicyType,
-    side: Side,
-    failsafe: &Failsafe,
-    verdict: &Expr,
-) -> Option<Rule> {
-    let (family, remote) = (failsafe.net.as_ref().map(Family::of), remote(direction, side));
-    if family == Some(Family::V6) && !table.structure.settings.ipv6 {
-        return None;
-    }
-    let mut label = "failsafe port".to_owned();
-    let mut exprs = Vec::from_iter(family.map(Expr::NfProto));
-    exprs
-        .extend([Expr::L4Proto { op: Op::Eq, protocol: failsafe.protocol }, Expr::port(side, failsafe.port)]);
-    if let Some(net) = failsafe.net {
-        label += &format!(" for {net}");
-        if net.prefix_len() > 0 {
-            exprs.push(Expr::Address { side: remote, op: Op::Eq, net });
-        }
-    }
-    if let Some(pattern) = &failsafe.interface {
-        label += &format!(" on {pattern}");
-        exprs.push(Expr::interfaces(remote, pattern));
-    }
-    exprs.push(verdict.clone());
-    Some(Rule::new(&label, exprs))
 }
 
 /// The side of the other host. A packet to a port of this host comes from there, and a reply goes there.

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::nft::filters::{FILTER, UNION};
 use crate::nft::ruleset::DNS;
-use crate::nft::{Family, SetKind, Side};
+use crate::nft::{Family, Rule, SetKind, Side, rule_text};
 use crate::policy::desired::Domains;
 use crate::policy::desired::SetId;
 
@@ -76,6 +76,13 @@ pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
 /// The set that has members while the [`sources`] of a limit are full.
 pub(crate) fn full_limit(chain: &str, limit: Limit) -> String {
     format!("{FULL_LIMIT}{}", hash(&format!("{chain} {limit}")))
+}
+
+/// The chain for a list of alternatives. The name depends on the content, so rules with the same list share the chain.
+pub(crate) fn alternatives(rules: &[Rule]) -> String {
+    let texts = Vec::from_iter(rules.iter().map(|rule| rule_text::exprs(&rule.exprs)));
+
+    format!("any/{}", hash(&texts.join("\n")))
 }
 
 /// A part of a long list in the chain `owner`, which `id` tells from the others.

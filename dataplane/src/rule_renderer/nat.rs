@@ -6,6 +6,8 @@
 //!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
 //! ```
 //!
+//! The networks of the clients are in a set, and many interfaces in a chain (`alternatives`). All NAT with the same list shares them.
+//!
 //! These chains filter nothing that the policy decides, so `disarm` leaves them alone.
 
 use std::collections::BTreeSet;
@@ -22,8 +24,11 @@ use crate::nft::{
     Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
 };
 use crate::rule_renderer::Table;
+use crate::rule_renderer::alternatives::{self, Conditions};
+use crate::rule_renderer::failsafe_groups::Group;
+use crate::rule_renderer::rule_matches::in_nets;
 
-/// The beginning of the names of all chains and sets of this file.
+/// The beginning of the names of the chains and sets that only NAT uses.
 pub(crate) const PREFIX: &str = "nat";
 
 const PORTS: &str = "nat/ports";
@@ -62,7 +67,7 @@ pub(super) fn render(table: &mut Table<'_>) {
     let all = &table.structure.nat;
     let forwards = Vec::from_iter(all.iter().filter_map(|nat| Some((nat, nat.forward()?))));
     let to_targets = add_targets(table, &forwards);
-    let masqueraded = Vec::from_iter(all.iter().flat_map(masqueraded_paths));
+    let masqueraded = Vec::from_iter(all.iter().flat_map(|nat| masqueraded_paths(table, nat)));
 
     if !forwards.is_empty() {
         translate_destinations(table, &forwards);
@@ -98,23 +103,19 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
 ///
 /// A failsafe port is reserved only for its own clients. The forward allows the port for its clients too, so these must be translated,
 /// or they would reach the SSH server in spite of `--ssh-from`.
-fn reserved_ports(table: &Table<'_>) -> Vec<Rule> {
-    let reserve = |port: u16, mut clients: Vec<Expr>| {
-        clients.extend([protocol(TCP), destination_ports(&(port..=port))]);
-        with("SSH and the cluster", &clients, Expr::accept())
-    };
-    let mut rules =
-        Vec::from_iter(table.options.always_open.inbound.iter().map(|port| reserve(*port, Vec::new())));
+fn reserved_ports(table: &mut Table<'_>) -> Vec<Rule> {
+    let reserve = |matches: &[Expr]| with("SSH and the cluster", matches, Expr::accept());
+    let of_cluster = table.options.always_open.inbound.iter();
+    let mut rules = Vec::from_iter(
+        of_cluster.map(|port| reserve(&[protocol(TCP), Expr::port(Side::Destination, *port)])),
+    );
     if table.structure.protected.is_none() {
         return rules;
     }
 
-    for open in table.structure.settings.failsafe_inbound.iter().filter(|open| open.protocol == TCP) {
-        let mut clients =
-            Vec::from_iter(open.interface.iter().map(|pattern| Expr::interfaces(Side::Source, pattern)));
-        clients.extend(open.net.into_iter().flat_map(source_in));
-
-        rules.push(reserve(open.port, clients));
+    let failsafes = table.structure.settings.failsafe_inbound.iter().filter(|open| open.protocol == TCP);
+    for group in Group::all(&Vec::from_iter(failsafes)) {
+        rules.push(reserve(&group.matches(table, Side::Destination, Side::Source)));
     }
     rules
 }
@@ -124,7 +125,7 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
     let has_all =
         |forward: &PortForward| forward.ports.contains(ports.start()) && forward.ports.contains(ports.end());
     if forwards.iter().filter(|(_, forward)| !has_all(forward)).count() <= FORWARDS_PER_CHAIN {
-        return forwards.iter().flat_map(|(nat, forward)| translations(nat, forward)).collect();
+        return forwards.iter().flat_map(|(nat, forward)| translations(table, nat, forward)).collect();
     }
 
     let width = ports.len() as u32 / BRANCHES;
@@ -155,14 +156,26 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
     rules
 }
 
-fn translations(nat: &Nat, forward: &PortForward) -> Vec<Rule> {
+fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
     let translate = Expr::TranslateDestination { address: forward.address, port: forward.port };
 
+    forward_rules(table, (nat, forward), &[destination_ports(&forward.ports)], &[translate])
+}
+
+/// The rules that run `action` for the clients and protocols of a forward, if `destination` matches too.
+fn forward_rules(
+    table: &mut Table<'_>,
+    (nat, forward): Forward<'_>,
+    destination: &[Expr],
+    action: &[Expr],
+) -> Vec<Rule> {
     let mut rules = Vec::new();
-    for number in &forward.protocols {
-        for client in clients(nat) {
-            let port = vec![protocol(*number), destination_ports(&forward.ports)];
-            rules.push(Rule::new(&nat.name, [port, client, vec![translate.clone()]].concat()));
+    for clients in clients(table, nat) {
+        for number in &forward.protocols {
+            let mut conditions = clients.clone();
+            conditions.head.push(protocol(*number));
+            conditions.head.extend_from_slice(destination);
+            rules.extend(conditions.rules(table, &nat.name, action));
         }
     }
     rules
@@ -188,18 +201,16 @@ fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>
     matches
 }
 
-/// The matches for the forwarded connections that a NAT masquerades, each with its name.
-fn masqueraded_paths(nat: &Nat) -> Vec<(&str, Vec<Expr>)> {
+/// The conditions for the forwarded connections that a NAT masquerades, each with its name.
+fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<(&'a str, Conditions)> {
     let NatAction::Masquerade(out_on) = &nat.action else { return Vec::new() };
 
     let mut paths = Vec::new();
-    for pattern in out_on {
+    for mut path in clients(table, nat) {
         // The host's own packets have no arriving interface.
-        let interfaces =
-            vec![Expr::interfaces(Side::Source, ANY), Expr::interfaces(Side::Destination, pattern)];
-        paths.extend(
-            clients(nat).into_iter().map(|client| (nat.name.as_str(), [interfaces.clone(), client].concat())),
-        );
+        path.head.push(Expr::interfaces(Side::Source, ANY));
+        path.interfaces.push(alternatives::interfaces(Side::Destination, out_on));
+        paths.push((nat.name.as_str(), path));
     }
     paths
 }
@@ -208,12 +219,14 @@ fn translate_sources(
     table: &mut Table<'_>,
     forwards: &[Forward<'_>],
     to_targets: &[Vec<Expr>],
-    masqueraded: &[(&str, Vec<Expr>)],
+    masqueraded: &[(&str, Conditions)],
 ) {
     let mut rules = Vec::from_iter(
         to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))),
     );
-    rules.extend(masqueraded.iter().map(|(name, matches)| with(name, matches, Expr::Masquerade)));
+    for (name, path) in masqueraded {
+        rules.extend(path.clone().rules(table, name, &[Expr::Masquerade]));
+    }
     add_chain(table, "nat-postrouting", Some(Hook::nat(HookPoint::Postrouting, SOURCE_PRIORITY)), rules);
     if to_targets.is_empty() {
         return;
@@ -228,14 +241,7 @@ fn translate_sources(
         let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
         let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
 
-        for (number, client) in forward
-            .protocols
-            .iter()
-            .flat_map(|number| clients(nat).into_iter().map(move |client| (number, client)))
-        {
-            let matches = [client, vec![to_target.clone(), protocol(*number), ports.clone()]].concat();
-            rules.push(with(&nat.name, &matches, Expr::Masquerade));
-        }
+        rules.extend(forward_rules(table, (nat, forward), &[to_target, ports], &[Expr::Masquerade]));
     }
 
     // The host's own packets have no arriving interface. Nor have those that the module br_netfilter sends on within their bridge.
@@ -246,7 +252,7 @@ fn translate_sources(
 
 /// Clamps the MSS, because a tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. With a
 /// [`Guard`], the chain also drops the IPv4 packets that no NAT rule needs.
-fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Vec<Expr>)]) {
+fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Conditions)]) {
     let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
 
     if let Some(guard) = &table.options.guard {
@@ -259,10 +265,11 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
 
         // NAT ignores an invalid packet, which would leave with its private source.
-        let is_new = [Expr::CtState(vec![CtState::New])];
-        rules.extend(
-            masqueraded.iter().map(|(name, matches)| accept(name, &[&is_new, &matches[..]].concat())),
-        );
+        for (name, path) in masqueraded {
+            let mut path = path.clone();
+            path.head.push(Expr::CtState(vec![CtState::New]));
+            rules.extend(path.rules(table, name, &[Expr::accept()]));
+        }
 
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
         rules.extend(guard.forwarding.iter().map(|name| accept("forwards without NAT too", &from(name))));
@@ -272,32 +279,29 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
     add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
 }
 
-/// The alternatives for the clients of a NAT, during its time.
-fn clients(nat: &Nat) -> Vec<Vec<Expr>> {
-    let mut interfaces =
-        Vec::from_iter(nat.on.iter().map(|pattern| Some(Expr::interfaces(Side::Source, pattern))));
-    if interfaces.is_empty() {
-        interfaces.push(None);
-    }
-    let lifetime = nat.end.map(|end| [Expr::NotBefore(EARLIEST.into()), Expr::Before(end)]);
+/// The conditions for the clients of a NAT during its time, for each IP version that has clients.
+fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<Conditions> {
+    let mut by_family = Vec::new();
+    for family in Family::ALL {
+        let nets = nat.clients(family);
+        if nets.is_empty() {
+            continue;
+        }
 
-    let mut alternatives = Vec::new();
-    for net in Family::ALL.into_iter().flat_map(|family| nat.clients(family)) {
-        let mut matches = source_in(net);
-        matches.extend(lifetime.iter().flatten().cloned());
+        let mut tail = Vec::from_iter(in_nets(table, Side::Source, family, &nets));
+        if let Some(end) = nat.end {
+            tail.extend([Expr::NotBefore(EARLIEST.into()), Expr::Before(end)]);
+        }
 
-        alternatives
-            .extend(interfaces.iter().map(|interface| interface.iter().chain(&matches).cloned().collect()));
+        let interfaces = vec![alternatives::interfaces(Side::Source, &nat.on)];
+        by_family.push(Conditions {
+            interfaces,
+            head: vec![Expr::NfProto(family)],
+            tail,
+            ..Conditions::default()
+        });
     }
-    alternatives
-}
-
-fn source_in(net: IpNet) -> Vec<Expr> {
-    let mut matches = vec![Expr::NfProto(Family::of(&net))];
-    if net.prefix_len() > 0 {
-        matches.push(Expr::Address { side: Side::Source, op: Op::Eq, net });
-    }
-    matches
+    by_family
 }
 
 /// `Table::add_chain` would report the dropped packets as denied by the policy.

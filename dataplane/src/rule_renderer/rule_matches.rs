@@ -1,7 +1,7 @@
 //! Translates the conditions of one policy rule into matches of kernel rules.
 //!
 //! All matches of a kernel rule must hold; the cheapest is first. Alternatives, such as a port range or a named port,
-//! become separate kernel rules. If alternatives overlap, a Log rule writes one line for each that matches. A rule with
+//! need several kernel rules (`alternatives`). If they overlap, a Log rule can write one line for each that matches. A rule with
 //! addresses or ICMP becomes one kernel rule for each family; a family that the rule cannot match is left out.
 //!
 //! `notICMP` matches only ICMP packets, as in Calico.
@@ -13,7 +13,8 @@ use ipnet::IpNet;
 use crate::nft::{Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
 use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
-use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
+use crate::rule_renderer::alternatives::{self, Conditions};
+use crate::rule_renderer::shared_lookups::Lookup;
 use crate::rule_renderer::timers::End;
 use crate::rule_renderer::{Table, names};
 
@@ -120,9 +121,11 @@ fn for_family(
     let l4_proto = |op, protocol| Expr::L4Proto { op, protocol };
     head.extend(protocol.map(|number| l4_proto(Op::Eq, number)));
     head.extend(not_protocol.map(|number| l4_proto(Op::NotEq, number)));
-    let (mut tail, mut lookups) = (lifetime(table, rule), Vec::new());
+
+    let mut conditions = Conditions::default();
+    let mut tail = lifetime(table, rule);
     for (side, entity) in [(Side::Source, source), (Side::Destination, destination)] {
-        // `port_alternatives` reads the other ports, and `at_interfaces` the interfaces.
+        // `port_alternatives` reads the other ports.
         let EntityMatch {
             nets,
             not_nets,
@@ -132,10 +135,13 @@ fn for_family(
             named_ports: _,
             not_ports,
             not_named_ports,
-            interfaces: _,
+            interfaces,
             domains,
         } = entity;
-        head.extend(excluded_ports(side, not_ports));
+        conditions.interfaces.push(alternatives::interfaces(side, interfaces));
+        conditions.ports.push(port_alternatives(table, side, family, entity));
+        conditions.excluded_ports.extend(excluded_ports(side, not_ports));
+
         let Some(family) = family else { continue };
         tail.extend(addresses(table, side, family, Op::Eq, nets));
         tail.extend(addresses(table, side, family, Op::NotEq, not_nets));
@@ -145,42 +151,18 @@ fn for_family(
             let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
             match &lookup.sets[..] {
                 [only] => tail.push(lookup.expr(op, only)),
-                _ => lookups.push(lookup),
+                _ => conditions.lookups.push(lookup),
             }
         }
-        tail.extend(not_named_ports.iter().map(|id| named_ports(table, side, family, Op::NotEq, id)));
+        conditions
+            .excluded_ports
+            .extend(not_named_ports.iter().map(|id| named_ports(table, side, family, Op::NotEq, id)));
     }
     if let Some(family) = family {
         head.extend(icmp_matches(*icmp, *not_icmp, family));
     }
-    let sources = port_alternatives(table, Side::Source, family, source);
-    let destinations = port_alternatives(table, Side::Destination, family, destination);
-    let mut alternatives = Vec::with_capacity(sources.len() * destinations.len());
-    for source in &sources {
-        for destination in &destinations {
-            let ports = source.iter().chain(destination);
-            alternatives.push(head.iter().chain(ports).chain(&tail).cloned().collect());
-        }
-    }
-    let alternatives = at_interfaces(alternatives, Side::Destination, &destination.interfaces);
-    let alternatives = at_interfaces(alternatives, Side::Source, &source.interfaces);
-    let only_ports = [sources, destinations].into_iter().filter(|ports| ports.len() == 1).flatten().flatten();
-    head.extend(only_ports.filter(|ports| ports.set().is_none()));
-    let alternatives = Alternatives { label, guard: head, matches: alternatives, action };
-    alternatives.with_lookups(&lookups, table.structure.settings.marks.pass)
-}
 
-/// Repeats the alternatives for each pattern, because a set of prefixes would be an anonymous interval set.
-fn at_interfaces(alternatives: Vec<Vec<Expr>>, side: Side, patterns: &[String]) -> Vec<Vec<Expr>> {
-    if patterns.is_empty() {
-        return alternatives;
-    }
-    let mut repeated = Vec::new();
-    for pattern in patterns {
-        let interface = [Expr::interfaces(side, pattern)];
-        repeated.extend(alternatives.iter().map(|matches| [&interface, &matches[..]].concat()));
-    }
-    repeated
+    Conditions { head, tail, ..conditions }.rules(table, label, action)
 }
 
 /// The match of a local rule. After it, nft 1.1 refuses addresses and rejections, unless a match of the family follows.
@@ -212,22 +194,20 @@ fn icmp_matches(icmp: Option<IcmpMatch>, not_icmp: Option<IcmpMatch>, family: Fa
         .collect()
 }
 
-/// The alternatives for the ports of one side. There is at least one; `None` matches every port.
+/// The alternatives for the ports of one side. There are none if the rule is for every port.
 fn port_alternatives(
     table: &Table<'_>,
     side: Side,
     family: Option<Family>,
     entity: &EntityMatch,
-) -> Vec<Option<Expr>> {
-    if entity.ports.is_empty() && entity.named_ports.is_empty() {
-        return vec![None];
-    }
-    let mut alternatives: Vec<Option<Expr>> = numeric(&entity.ports)
-        .into_iter()
-        .map(|ports| Some(Expr::Port { side, op: Op::Eq, ports }))
-        .collect();
+) -> Vec<Expr> {
+    let mut alternatives = Vec::from_iter(numeric(&entity.ports).into_iter().map(|ports| Expr::Port {
+        side,
+        op: Op::Eq,
+        ports,
+    }));
     if let Some(family) = family {
-        let named = entity.named_ports.iter().map(|id| Some(named_ports(table, side, family, Op::Eq, id)));
+        let named = entity.named_ports.iter().map(|id| named_ports(table, side, family, Op::Eq, id));
         alternatives.extend(named);
     }
     alternatives
@@ -280,6 +260,11 @@ pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet
         return Vec::from_iter(addresses(table, Side::Source, family, Op::NotEq, &outermost(nets)));
     }
     nets.iter().map(|net| Expr::Address { side: Side::Source, op: Op::NotEq, net: *net }).collect()
+}
+
+/// Matches the addresses in `nets`, which are all of this family and can overlap. No match is needed for the whole family.
+pub(super) fn in_nets(table: &mut Table<'_>, side: Side, family: Family, nets: &[IpNet]) -> Option<Expr> {
+    addresses(table, side, family, Op::Eq, &outermost(nets))
 }
 
 /// Matches a list of nets: by comparison if there is one net of this family, by a named set if there are several. No

@@ -22,6 +22,7 @@ pub(crate) const LABEL: &str = "lookup";
 const SETS_PER_RULE_MAX: usize = 32;
 
 /// A condition on an address: it is in one of the sets, or in none.
+#[derive(Clone)]
 pub(super) struct Lookup {
     pub(super) side: Side,
     pub(super) op: Op,
@@ -30,7 +31,7 @@ pub(super) struct Lookup {
 }
 
 /// The kernel rules of one policy rule in one family, without the conditions that need several sets.
-pub(super) struct Alternatives<'a> {
+pub(super) struct Combinations<'a> {
     pub(super) label: &'a str,
     /// Cheap matches that all alternatives have. Other packets need no lookup.
     pub(super) guard: Vec<Expr>,
@@ -45,10 +46,11 @@ impl Lookup {
     }
 }
 
-impl Alternatives<'_> {
-    /// The rules that also check `lookups`, of which there is at most one for each side.
-    pub(super) fn with_lookups(&self, lookups: &[Lookup], bit: u32) -> Vec<Rule> {
-        if lookups.is_empty() {
+impl Combinations<'_> {
+    /// The rules that also check `lookups`, of which there is at most one for each side. `checks` are jumps to chains that clear the
+    /// bit unless the packet matches.
+    pub(super) fn with_lookups(&self, lookups: &[Lookup], checks: &[Expr], bit: u32) -> Vec<Rule> {
+        if lookups.is_empty() && checks.is_empty() {
             return self.deciding(&[]);
         }
         let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
@@ -57,11 +59,18 @@ impl Alternatives<'_> {
         let each_set = |lookup: &Lookup, change: &Expr| -> Vec<Rule> {
             lookup.sets.iter().map(|name| self.changing([lookup.expr(Op::Eq, name)], change)).collect()
         };
+
+        let mut checks = checks.iter();
         let mut first = match required.first() {
             Some(lookup) => [vec![self.changing([], &clear)], each_set(lookup, &set)].concat(),
-            None => vec![self.changing([], &set)],
+            None => match checks.next() {
+                Some(check) => vec![self.changing([set], check)],
+                None => vec![self.changing([], &set)],
+            },
         };
+        first.extend(checks.map(|check| self.changing([Expr::MarkSet(bit)], check)));
         first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear)));
+
         let deciding = self.deciding(&[Expr::MarkSet(bit), clear.clone()]);
         let mut rules = match required.get(1) {
             None => [first, deciding].concat(),

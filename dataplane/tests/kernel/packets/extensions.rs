@@ -30,7 +30,12 @@ pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
                 _ => None,
             };
             for side in ["source", "destination"] {
-                if rng.percent(25) {
+                if rng.percent(10) {
+                    // Such a long list gets a chain of its own.
+                    let absent = (0..8).map(|number| format!("wg{number}*"));
+                    rule[side]["interfaces"] =
+                        absent.chain([(*rng.choose(&INTERFACES)).to_owned()]).collect();
+                } else if rng.percent(25) {
                     rule[side]["interfaces"] =
                         json!(BTreeSet::from([rng.choose(&INTERFACES), rng.choose(&INTERFACES)]));
                 }
