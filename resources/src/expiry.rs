@@ -16,7 +16,8 @@ pub const EXPIRES: &str = "appliance/expires";
 pub const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
 
 /// The kernel counts nanoseconds in 63 bits.
-const YEAR_MAX: i32 = 2200;
+pub(crate) const LATEST: OffsetDateTime = datetime!(2200-12-31 23:59:59 UTC);
+const YEAR_MAX: i32 = LATEST.year();
 
 /// Seconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,7 +12,7 @@ use crate::rule::interface::{ANY, PATTERNS_MAX};
 use crate::schema::{Shape, object};
 use crate::validate::{Checker, is_exact_net, name};
 
-/// Each network of `from` becomes a kernel rule for each interface and protocol.
+/// Upper limit for the networks of `from`. Each forward of a command has a copy of them.
 pub const NAT_SOURCES_MAX: usize = 64;
 
 /// The name of the policy that admits the connections is longer.

@@ -131,7 +131,7 @@ impl AnyResource {
     ///
     /// Only this object is checked; the API checks whether its tier exists.
     pub fn validate(&self) -> Result<(), FieldErrors> {
-        let mut checker = Checker::default();
+        let mut checker = Checker::new(self.meta().is_derived);
         metadata::check(&mut checker, self.kind().info(), self.meta());
         self.check(&mut checker);
         checker.into_result()

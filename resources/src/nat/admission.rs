@@ -7,15 +7,18 @@
 //! Scripts and saved counters know the policy by its usual name, `appliance-nat-NAME`. While a stored policy has that name, the derived
 //! policy has a fallback name, which no stored policy can have.
 
+use std::collections::BTreeSet;
+
 use super::{Nat, NatAction};
 use crate::address::Family;
+use crate::expiry::LATEST;
 use crate::kinds::policy_spec::DEFAULT_TIER;
 use crate::packet::TCP;
 use crate::protection::{FORWARD_TIER, PROTECTED};
 use crate::rule::options::RuleOptions;
 use crate::{
     Action, AnyResource, EntityRule, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Port,
-    Protocol, ProtocolName, ResourceKey, Rule,
+    Protocol, ProtocolName, ResourceKey, Rule, Selector,
 };
 
 /// The beginning of the name of such a policy. The name of the NatPolicy follows.
@@ -77,28 +80,60 @@ pub fn source(policy: &AnyResource) -> Option<ResourceKey> {
 
 /// The policy for a NatPolicy, with its annotations. `None` for another kind, and for an object that the hosts ignore because it is
 /// invalid or has fields of a newer version.
+///
+/// An invalid policy would close its hosts, so each valid NatPolicy must give a valid one.
 pub fn policy(object: &AnyResource, key: &ResourceKey) -> Option<AnyResource> {
     let AnyResource::NatPolicy(stored) = object else { return None };
     if object.validate().is_err() || !stored.metadata.unknown_fields.is_empty() {
         return None;
     }
 
-    let nat = Nat::of(stored)?;
+    let mut nat = Nat::of(stored)?;
+
+    // `10.0.0.1` and `10.0.0.1/32` are the same network, which a rule must not have twice.
+    let mut seen = BTreeSet::new();
+    nat.from.retain(|net| seen.insert(*net));
+
+    // The last hours of a western time zone are beyond the limit in UTC.
+    nat.end = nat.end.map(|end| end.min(LATEST.into()));
+
+    // Only redundant parentheses can reach the limit of the parser, and the canonical text has none.
+    let mut selector = among_protected(&stored.spec.selector);
+    if selector.parse::<Selector>().is_err() {
+        selector = among_protected(&stored.spec.selector.parse::<Selector>().ok()?.canonical());
+    }
+
+    let annotations = stored.metadata.annotations.clone();
+    let metadata = ObjectMeta { annotations, is_derived: true, ..ObjectMeta::named(&key.name) };
+    Some(build(metadata, selector, &nat))
+}
+
+/// Whether this is a NatPolicy whose values, copied without the adjustments of [`policy`], give a policy that could not be stored.
+pub fn exceeds_policy_limits(object: &AnyResource) -> bool {
+    let AnyResource::NatPolicy(stored) = object else { return false };
+    let Some(nat) = Nat::of(stored) else { return false };
+
+    build(ObjectMeta::named(&nat.name), among_protected(&stored.spec.selector), &nat).validate().is_err()
+}
+
+fn among_protected(selector: &str) -> String {
+    format!("has({PROTECTED}) && ({selector})")
+}
+
+fn build(metadata: ObjectMeta, selector: String, nat: &Nat) -> AnyResource {
     let is_forwarded = nat.forward().is_none();
     let spec = PolicySpec {
         tier: if is_forwarded { FORWARD_TIER } else { DEFAULT_TIER }.to_owned(),
         apply_on_forward: is_forwarded,
-        selector: format!("has({PROTECTED}) && ({})", stored.spec.selector),
+        selector,
         types: vec![PolicyType::Ingress],
-        ingress: clients(&nat).into_iter().flat_map(|nets| rules(&nat, nets)).collect(),
+        ingress: clients(nat).into_iter().flat_map(|nets| rules(nat, nets)).collect(),
         ..PolicySpec::default()
     };
 
-    let annotations = stored.metadata.annotations.clone();
-    let metadata = ObjectMeta { annotations, is_derived: true, ..ObjectMeta::named(&key.name) };
     let mut policy = AnyResource::from(GlobalNetworkPolicy { metadata, spec });
     policy.set_defaults();
-    Some(policy)
+    policy
 }
 
 /// The networks for the source of each rule. A rule has only one IP version, unless it is for everybody.

@@ -30,9 +30,16 @@ pub type NameRule = fn(&str) -> Result<(), String>;
 #[derive(Default)]
 pub(crate) struct Checker {
     errors: FieldErrors,
+    /// A derived policy extends the selector of its source, which can have the maximum length already.
+    is_derived: bool,
 }
 
 impl Checker {
+    /// A checker for a stored object, or for one that the hosts derive from another.
+    pub(crate) fn new(is_derived: bool) -> Checker {
+        Checker { is_derived, ..Checker::default() }
+    }
+
     /// All errors.
     pub(crate) fn into_result(self) -> Result<(), FieldErrors> {
         self.errors.into_result()
@@ -123,7 +130,7 @@ impl Checker {
     /// Checks the length and the syntax of a selector, and returns its expression.
     pub(crate) fn selector(&mut self, path: &str, text: &str) -> Option<Expr> {
         let length = text.chars().count();
-        if length > SELECTOR_CHARACTERS_MAX {
+        if length > SELECTOR_CHARACTERS_MAX && !self.is_derived {
             let reason = format!(
                 "must have at most {SELECTOR_CHARACTERS_MAX} characters, has {length}; give the objects a common label"
             );

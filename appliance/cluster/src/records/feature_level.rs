@@ -149,6 +149,12 @@ const FEATURES: &[Feature] = &[
         used_by: |object| object.rules().any(Rule::has_domains),
     },
     Feature { level: NAT, name: "NAT", used_by: |object| object.kind() == Kind::NatPolicy },
+    // Older versions derive an invalid policy from it, and close their host.
+    Feature {
+        level: 14,
+        name: "NAT with a very long selector (--at), a repeated network or an end after the year 2200",
+        used_by: admission::exceeds_policy_limits,
+    },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];
 

@@ -5,6 +5,7 @@
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier;
+use appliance_resources::nat;
 use appliance_resources::{
     AnyResource, Cause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status, Unknown,
 };
@@ -147,12 +148,24 @@ fn with_status(resource: AnyResource, status: Option<&Value>) -> Result<AnyResou
 fn check(resource: &mut AnyResource, old: Option<&AnyResource>) -> Result<(), ApiError> {
     resource.set_defaults();
     let mut errors = resource.validate_write(old).err().unwrap_or_default();
+    check_derived(resource, &mut errors);
     check_finalizers(&resource.meta().finalizers, &mut errors);
     check_owners(&resource.meta().owner_references, &mut errors);
     if errors.is_empty() {
         return Ok(());
     }
     Err(Status::invalid(resource.kind(), &resource.meta().name, &errors).into())
+}
+
+/// The hosts derive a policy from a NatPolicy, and an invalid policy closes them.
+fn check_derived(resource: &AnyResource, errors: &mut FieldErrors) {
+    let Some(key) = nat::admission::key(&resource.key()) else { return };
+    let Some(policy) = nat::admission::policy(resource, &key) else { return };
+
+    if let Err(invalid) = policy.validate() {
+        let reason = format!("the policy that allows its connections would be invalid: {invalid}");
+        errors.0.push(FieldError { path: "spec".to_owned(), value: None, reason, cause: Cause::Invalid });
+    }
 }
 
 /// Finalizers are label keys, as in Kubernetes.
@@ -265,9 +278,12 @@ pub fn creation_time(millis: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use appliance_cluster::records::{FEATURE_LEVEL, feature_level};
+    use appliance_storage::{Author, Op};
     use serde_json::json;
 
     use super::*;
+    use crate::testing::TestRegistry;
 
     fn tier(value: serde_json::Value) -> AnyResource {
         let mut object =
@@ -347,6 +363,26 @@ mod tests {
             (Kind::ClusterInformation, "default", Delete, false),
         ] {
             assert_eq!(protect(kind, name, operation).is_err(), refused, "{operation:?} {kind:?} {name}");
+        }
+    }
+
+    #[tokio::test]
+    async fn nat_that_would_close_an_older_member_waits_for_its_upgrade() {
+        let node = TestRegistry::start().await;
+
+        for (level, value_length, is_refused) in [(13, 900, false), (13, 1_014, true), (14, 1_014, false)] {
+            let put =
+                Op::Put { key: FEATURE_LEVEL.into(), value: json!({"level": level}).to_string().into() };
+            node.cluster.records.txn(Author::default(), Vec::new(), vec![put]).await.unwrap();
+
+            let selector = format!("site != '{}'", "x".repeat(value_length));
+            let object = json!({"kind": "NatPolicy", "apiVersion": "appliance/v1", "metadata": {"name": "web"},
+                "spec": {"selector": selector, "portForward": {"port": 80, "toPort": 81}}});
+            let nat =
+                create(AnyResource::from_value(object, Unknown::Refuse).unwrap(), &new_metadata()).unwrap();
+
+            let refusal = feature_level::missing_level(node.registry.reader(), &nat).unwrap();
+            assert_eq!(refusal.is_some(), is_refused, "level {level}: {refusal:?}");
         }
     }
 
