@@ -42,9 +42,12 @@ pub fn for_node<'a>(
     }
     selected.sort_by_key(|found| (&found.metadata.creation_timestamp, &found.metadata.name));
     let mut selected = selected.into_iter();
-    let (mut merged, mut sources) = (Map::new(), BTreeMap::new());
-    for configuration in own.into_iter().chain(selected.next()).chain(default) {
-        for (name, value) in settings(&configuration.spec) {
+    let applying = Vec::from_iter(own.into_iter().chain(selected.next()).chain(default));
+
+    let mut merged = Map::new();
+    let mut sources = BTreeMap::new();
+    for configuration in &applying {
+        for (name, value) in settings(&with_empty_inbound_ports(&configuration.spec)) {
             sources.entry(name.clone()).or_insert_with(|| configuration.metadata.name.clone());
             merged.entry(name).or_insert(value);
         }
@@ -52,8 +55,15 @@ pub fn for_node<'a>(
     for (name, value) in settings(&FelixConfigurationSpec::defaults()) {
         merged.entry(name).or_insert(value);
     }
+
+    let mut spec: FelixConfigurationSpec =
+        serde_json::from_value(Value::Object(merged)).expect("each value comes from its own field");
+    if let Some(ports) = applying.iter().find_map(|one| one.spec.failsafe_inbound_host_ports.clone()) {
+        spec.failsafe_inbound_host_ports = Some(ports);
+    }
+
     NodeConfiguration {
-        spec: serde_json::from_value(Value::Object(merged)).expect("each value comes from its own field"),
+        spec,
         sources,
         ignored: selected.map(|ignored| ignored.metadata.name.clone()).collect(),
     }
@@ -90,6 +100,15 @@ fn reach(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> Opt
 fn selects(configuration: &FelixConfiguration, labels: &Labels) -> bool {
     let selector = configuration.spec.node_selector.as_deref().unwrap_or_default();
     !selector.trim().is_empty() && Selector::from_str(selector).is_ok_and(|selector| selector.matches(labels))
+}
+
+/// `protect` can write 50,000 failsafe ports, which are too many for a merge as JSON.
+fn with_empty_inbound_ports(spec: &FelixConfigurationSpec) -> FelixConfigurationSpec {
+    let mut spec = spec.clone();
+    if let Some(ports) = &mut spec.failsafe_inbound_host_ports {
+        ports.clear();
+    }
+    spec
 }
 
 /// The settings that an object has. As in Calico, an empty text is a missing setting.

@@ -119,10 +119,11 @@ impl Preview {
 
 fn ssh_ports(exposure: &Exposure, is_observed: bool) -> String {
     let mut texts = Vec::new();
+    let mut seen = BTreeSet::new();
     for open in &exposure.failsafes {
         let text = if is_observed { rule_table::port(open.protocol, open.port) } else { failsafe(open) };
         // A port that is open to everybody has the same text for each of its networks.
-        if !texts.contains(&text) {
+        if seen.insert(text.clone()) {
             texts.push(text);
         }
     }

@@ -34,6 +34,9 @@ use crate::text::command_line;
 /// Upper limit for the rules of `--allow`.
 const RULES_MAX: usize = 10_000;
 
+/// Each combination of an SSH port, a client and an interface is a failsafe port. More never fit into one object.
+const SSH_COMBINATIONS_MAX: usize = 100_000;
+
 /// A request to protect hosts.
 #[derive(Debug, Default)]
 pub struct Protect {
@@ -322,7 +325,16 @@ impl Protect {
             Some(nets) => nets.iter().map(IpNet::to_string).collect(),
             None => earlier.from,
         };
-        Ok(Ssh { ports, from, on: self.ssh_on.clone().unwrap_or(earlier.on) })
+        let on = self.ssh_on.clone().unwrap_or(earlier.on);
+
+        let combinations = ports.len() * from.len().max(1) * on.len().max(1);
+        if combinations > SSH_COMBINATIONS_MAX {
+            return Err(format!(
+                "the SSH ports of {host}, --ssh-from and --ssh-on have {combinations} combinations, and the limit is \
+                 {SSH_COMBINATIONS_MAX}; use wider networks, or `allow ssh --from` for the other clients"
+            ));
+        }
+        Ok(Ssh { ports, from, on })
     }
 }
 

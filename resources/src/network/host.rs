@@ -229,11 +229,23 @@ impl HostNetwork {
         source: IpAddr,
         destination: IpAddr,
     ) -> Received<'_> {
+        self.receive_with(&self.nat, interface, message, source, destination)
+    }
+
+    /// The same with these DNAT rules in place of those of the host.
+    pub fn receive_with<'r>(
+        &self,
+        rules: &'r [NatRule],
+        interface: &str,
+        message: Message,
+        source: IpAddr,
+        destination: IpAddr,
+    ) -> Received<'r> {
         let is_local = self.is_own(destination);
         let destination = SocketAddr::new(destination, message.port);
         let arrival =
             Arrival { interface: Some(interface), protocol: message.protocol, source, destination, is_local };
-        let nat = arrival.translate(&self.nat);
+        let nat = arrival.translate(rules);
         let translated_to = nat.found.map(|(_, target)| self.translated(target, interface, destination));
         let last = translated_to.unwrap_or(destination).ip();
         let packet = |path| Packet { translated_to, ..message.first_packet(path, source, destination) };

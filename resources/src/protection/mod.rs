@@ -213,6 +213,10 @@ impl Ssh {
         if self.is_restricted() {
             all.retain(|open| !self.ports.iter().any(|port| is_at(open, *port)));
         }
+
+        let identity =
+            |open: &ProtoPort| (open.protocol.number(), open.port, open.net.clone(), open.interface.clone());
+        let mut known = BTreeSet::from_iter(all.iter().map(identity));
         for port in self.ports.iter().copied() {
             let like = if chosen.iter().any(|open| is_at(open, port)) { port } else { SSH_PORT };
             let mut entries: Vec<ProtoPort> =
@@ -220,8 +224,17 @@ impl Ssh {
             if entries.is_empty() {
                 entries.push(ProtoPort::open(ProtocolName::Tcp, port));
             }
+
+            // Entries that differ only in what the command names would give the same copies.
+            let mut kept = BTreeSet::new();
+            entries.retain(|entry| {
+                let net = self.from.is_empty().then(|| entry.net.clone());
+                let interface = self.on.is_empty().then(|| entry.interface.clone());
+                kept.insert((net, interface))
+            });
+
             for entry in entries.iter().flat_map(|entry| self.restrict(entry, port)) {
-                if !all.contains(&entry) {
+                if known.insert(identity(&entry)) {
                     all.push(entry);
                 }
             }

@@ -15,6 +15,9 @@ The size of an object is that of its compact JSON, with defaults and metadata; 4
 stores each network once more for each manager. Until all members have
 feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before. Until they have level 10, it can have
 16 MiB, and 5 MiB after compression.
+
+One rule with all of its limits at once needs less than 400 MB for the node and nft. Each port of a command is a rule of its own, so a command
+with thousands of ports, or with many ports for thousands of clients, can need more. Ranges and lists avoid that.
 ";
 
 /// The reference page.

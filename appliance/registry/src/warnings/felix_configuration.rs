@@ -1,5 +1,7 @@
 //! Settings that lock the administrator out or open hosts, and objects that apply to no host.
 
+use std::collections::BTreeSet;
+
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::protection::Ssh;
@@ -68,11 +70,10 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
 /// operator's own login has a warning of its own.
 fn is_as_protect_wrote_it(spec: &FelixConfigurationSpec, ssh: &Ssh) -> bool {
     let failsafes = spec.failsafe_inbound_host_ports.as_deref().unwrap_or_default();
-    let admits = |port: &u16, client: &String| {
-        failsafes
-            .iter()
-            .any(|open| open.port == *port && open.net.as_deref().and_then(parse_net) == parse_net(client))
-    };
+    let admitted = BTreeSet::from_iter(
+        failsafes.iter().map(|open| (open.port, open.net.as_deref().and_then(parse_net))),
+    );
+    let admits = |port: &u16, client: &String| admitted.contains(&(*port, parse_net(client)));
     let is_open = |port: &u16| {
         failsafes.iter().any(|open| open.port == *port) && ssh.from.iter().all(|client| admits(port, client))
     };

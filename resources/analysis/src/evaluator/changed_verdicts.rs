@@ -379,12 +379,14 @@ fn built_in_regions(host: &Evaluator, family: Family) -> Vec<Region> {
     for (number, types) in SPECIAL_TYPES {
         regions.extend(types.iter().map(|message| port(number, (*message).into())));
     }
-    for (failsafes, remote) in [
-        (&settings.failsafe_inbound, Dimension::Source),
-        (&settings.failsafe_outbound, Dimension::Destination),
-    ] {
-        regions
-            .extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
+    for (failsafes, remote) in
+        [(&settings.inbound_groups, Dimension::Source), (&settings.outbound_groups, Dimension::Destination)]
+    {
+        regions.extend(
+            failsafes
+                .iter()
+                .map(|open| port(open.protocol, open.port).with_addresses(remote, open.remote.as_ref())),
+        );
     }
     for dhcp in appliance_resources::packet::always_open::DHCP
         .iter()

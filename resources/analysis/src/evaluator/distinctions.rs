@@ -24,12 +24,14 @@ pub(crate) struct Distinctions {
     sets: Vec<Vec<Arc<AddressSet>>>,
     /// Each of these networks matters by itself.
     pub(crate) nets: BTreeSet<IpNet>,
+    /// Of each of these lists, only the union matters.
+    pub(crate) lists: BTreeSet<Vec<IpNet>>,
     /// The source ports at which a verdict can change.
     pub(crate) source_ports: BTreeSet<u16>,
 }
 
 /// Equal for the distinctions of one evaluator that have the same classes.
-pub(crate) type DistinctionsId = (BTreeSet<Vec<*const AddressSet>>, BTreeSet<IpNet>);
+pub(crate) type DistinctionsId = (BTreeSet<Vec<*const AddressSet>>, BTreeSet<IpNet>, BTreeSet<Vec<IpNet>>);
 
 impl Distinctions {
     /// Adds the conditions for the first packets of connections to a port, on any path.
@@ -61,7 +63,9 @@ impl Distinctions {
     }
 
     pub(crate) fn id(&self) -> DistinctionsId {
-        (self.sets.iter().map(|group| group.iter().map(Arc::as_ptr).collect()).collect(), self.nets.clone())
+        let sets = self.sets.iter().map(|group| group.iter().map(Arc::as_ptr).collect()).collect();
+
+        (sets, self.nets.clone(), self.lists.clone())
     }
 
     pub(crate) fn classes(&self, family: Family) -> AddressClasses {
@@ -73,6 +77,7 @@ impl Distinctions {
             });
         }
         sets.extend(self.nets.iter().map(|net| Arc::new(AddressSet::from_iter([*net]))));
+        sets.extend(self.lists.iter().map(|nets| Arc::new(nets.iter().copied().collect())));
         AddressClasses::new(&sets, family)
     }
 
@@ -101,9 +106,9 @@ impl Distinctions {
 
     fn add_built_in(&mut self, evaluator: &Evaluator, protocol: u8, port: u16) {
         let (settings, open) = (&evaluator.settings, &evaluator.host.always_open);
-        for failsafe in settings.failsafe_inbound.iter().chain(&settings.failsafe_outbound) {
+        for failsafe in settings.inbound_groups.iter().chain(&settings.outbound_groups) {
             if (failsafe.protocol, failsafe.port) == (protocol, port) {
-                self.nets.extend(failsafe.net);
+                self.sets.extend(failsafe.remote.iter().map(|addresses| addresses.0.to_vec()));
             }
         }
         if protocol == UDP {
@@ -119,9 +124,8 @@ impl Distinctions {
         }
         // A client can choose a source port with which untracked policy takes its packet for a reply.
         if evaluator.has_untracked_policy {
-            for failsafe in settings.failsafe_outbound.iter().filter(|failsafe| failsafe.protocol == protocol)
-            {
-                self.nets.extend(failsafe.net);
+            for failsafe in settings.outbound_groups.iter().filter(|failsafe| failsafe.protocol == protocol) {
+                self.sets.extend(failsafe.remote.iter().map(|addresses| addresses.0.to_vec()));
                 self.source_ports.insert(failsafe.port);
             }
             self.nets.extend(open.outbound.iter().map(|member| IpNet::from(member.ip())));

@@ -10,6 +10,8 @@ use appliance_resources::rule::interface;
 use ipnet::IpNet;
 use regex_lite::Regex;
 
+use super::address_set::{AddressSet, Addresses};
+
 /// A host, as far as policy depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
@@ -28,6 +30,9 @@ pub struct Host {
 pub(super) struct Settings {
     pub(super) failsafe_inbound: Vec<Failsafe>,
     pub(super) failsafe_outbound: Vec<Failsafe>,
+    /// The same ports in groups. `protect` can write thousands, which differ only in their clients.
+    pub(super) inbound_groups: Vec<FailsafeGroup>,
+    pub(super) outbound_groups: Vec<FailsafeGroup>,
     /// What happens to packets from a workload to the host that its policy allows.
     pub(super) drops_workload_to_host: bool,
     pub(super) accepts_invalid: bool,
@@ -49,6 +54,16 @@ pub(super) struct Failsafe {
     pub(super) interface: Option<String>,
 }
 
+/// The failsafe ports that differ only in their remote ranges.
+#[derive(PartialEq)]
+pub(super) struct FailsafeGroup {
+    pub(super) protocol: u8,
+    pub(super) port: u16,
+    /// `None` for all addresses.
+    pub(super) remote: Option<Addresses>,
+    pub(super) interface: Option<String>,
+}
+
 /// An interface that never gets an endpoint of its own.
 enum Exclusion {
     Name(String),
@@ -62,9 +77,14 @@ impl Settings {
             setting.as_ref().is_some_and(|setting| setting.eq_ignore_ascii_case(value))
         };
         let action = &spec.default_endpoint_to_host_action;
+        let failsafe_inbound = failsafes(&spec.failsafe_inbound_host_ports);
+        let failsafe_outbound = failsafes(&spec.failsafe_outbound_host_ports);
+
         Settings {
-            failsafe_inbound: failsafes(&spec.failsafe_inbound_host_ports),
-            failsafe_outbound: failsafes(&spec.failsafe_outbound_host_ports),
+            inbound_groups: FailsafeGroup::all(&failsafe_inbound),
+            outbound_groups: FailsafeGroup::all(&failsafe_outbound),
+            failsafe_inbound,
+            failsafe_outbound,
             drops_workload_to_host: !is(action, "Accept") && !is(action, "Return"),
             accepts_invalid: spec.disable_conntrack_invalid_check == Some(true),
             applies_to_ipv6: spec.ipv6_support != Some(false),
@@ -93,11 +113,34 @@ impl Settings {
     }
 }
 
-impl Failsafe {
+impl FailsafeGroup {
+    fn all(failsafes: &[Failsafe]) -> Vec<FailsafeGroup> {
+        let mut ranges: BTreeMap<_, Vec<Option<IpNet>>> = BTreeMap::new();
+        for open in failsafes {
+            ranges.entry((open.protocol, open.port, &open.interface)).or_default().push(open.net);
+        }
+
+        // Groups with the same ranges share a set, because each set is work for a search.
+        let mut sets: BTreeMap<Vec<Option<IpNet>>, Option<Addresses>> = BTreeMap::new();
+        let mut groups = Vec::new();
+        for ((protocol, port, interface), nets) in ranges {
+            let remote = sets.entry(nets).or_insert_with_key(|nets| {
+                nets.iter().copied().collect::<Option<AddressSet>>().map(Addresses::from)
+            });
+            groups.push(FailsafeGroup {
+                protocol,
+                port,
+                remote: remote.clone(),
+                interface: interface.clone(),
+            });
+        }
+        groups
+    }
+
     pub(super) fn matches(&self, protocol: u8, port: u16, remote: IpAddr, at: Option<&str>) -> bool {
         self.protocol == protocol
             && self.port == port
-            && self.net.is_none_or(|net| net.contains(&remote))
+            && self.remote.as_ref().is_none_or(|addresses| addresses.contains(remote))
             && interface::admits(self.interface.as_slice(), at)
     }
 }

@@ -103,9 +103,9 @@ pub(super) fn named<'a>(
             }
         }
         let failsafes = if side == InterfaceSide::Arriving {
-            &host.settings.failsafe_inbound
+            &host.settings.inbound_groups
         } else {
-            &host.settings.failsafe_outbound
+            &host.settings.outbound_groups
         };
         names.extend(failsafes.iter().filter_map(|open| open.interface.as_deref()));
     }

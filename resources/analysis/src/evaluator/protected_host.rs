@@ -90,7 +90,7 @@ impl<'a> ProtectedHost<'a> {
     /// Whether the packet goes to a resolver of the host, and a failsafe port admits queries over UDP on the same way.
     fn is_to_open_resolver(&self) -> bool {
         let server = self.seen.destination.ip();
-        let failsafes = &self.evaluator.settings.failsafe_outbound;
+        let failsafes = &self.evaluator.settings.outbound_groups;
 
         self.evaluator.host.always_open.resolvers.contains(&server)
             && failsafes.iter().any(|open| open.matches(UDP, DNS_PORT, server, self.seen.leaving))

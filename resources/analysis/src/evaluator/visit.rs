@@ -14,7 +14,7 @@ use appliance_resources::{Action, TierAction};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
-use super::host::Failsafe;
+use super::host::FailsafeGroup;
 use super::policies::{Profile, Rules};
 use super::protected_host::ProtectedHost;
 use super::rule::Seen;
@@ -194,12 +194,13 @@ impl<'a, 'p> Visit<'a, 'p> {
     fn is_failsafe(&self) -> bool {
         let (settings, seen) = (&self.evaluator.settings, &self.seen);
         let (own, other, remote) = match self.info.is_ingress() {
-            true => (&settings.failsafe_inbound, &settings.failsafe_outbound, seen.source.ip()),
-            false => (&settings.failsafe_outbound, &settings.failsafe_inbound, seen.destination.ip()),
+            true => (&settings.inbound_groups, &settings.outbound_groups, seen.source.ip()),
+            false => (&settings.outbound_groups, &settings.inbound_groups, seen.destination.ip()),
         };
         let at = seen.arriving.or(seen.leaving);
-        let has =
-            |list: &[Failsafe], port| list.iter().any(|open| open.matches(seen.protocol, port, remote, at));
+        let has = |list: &[FailsafeGroup], port| {
+            list.iter().any(|open| open.matches(seen.protocol, port, remote, at))
+        };
         let replies = self.info.failsafes == Failsafes::PortsAndReplies;
         has(own, seen.destination.port()) || (replies && has(other, seen.source.port()))
     }

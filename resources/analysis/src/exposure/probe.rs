@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use appliance_resources::address::{ByFamily, Family, Range};
-use appliance_resources::host::nat::NatCondition;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::host::nat::{NatCondition, NatRule};
 use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
 
 use super::inventory::{Inventory, is_link_local};
@@ -25,8 +24,6 @@ pub(super) struct Probe<'a> {
     pub(super) evaluator: &'a Evaluator,
     pub(super) inventory: &'a Inventory,
     pub(super) sides: Vec<Side<'a>>,
-    /// The network if all conditions of DNAT rules that the host cannot read are true.
-    all_translated: HostNetwork,
     /// Most ports have the same classes, and those of a long list take time.
     classes: RefCell<BTreeMap<DistinctionsId, Rc<ByFamily<AddressClasses>>>>,
     packets_left: Cell<usize>,
@@ -35,9 +32,14 @@ pub(super) struct Probe<'a> {
 }
 
 /// The packets to one port that can have different verdicts.
+#[derive(Clone)]
 pub(super) struct Samples {
     pub(super) messages: Vec<Message>,
     classes: Rc<ByFamily<AddressClasses>>,
+    /// The DNAT rules for the port. The host can have thousands of others.
+    nat: Vec<NatRule>,
+    /// The same if all conditions that the host cannot read are true.
+    all_translated: Vec<NatRule>,
 }
 
 /// The results of some packets.
@@ -49,16 +51,10 @@ pub(super) struct Outcome {
 
 impl<'a> Probe<'a> {
     pub(super) fn new(evaluator: &'a Evaluator, inventory: &'a Inventory) -> Probe<'a> {
-        let mut all_translated = inventory.network.clone();
-        for rule in &mut all_translated.nat {
-            rule.conditions.retain(|condition| *condition != NatCondition::Unknown);
-            rule.unless.retain(|conditions| !conditions.contains(&NatCondition::Unknown));
-        }
         Probe {
             evaluator,
             inventory,
             sides: Side::all(inventory, evaluator),
-            all_translated,
             classes: RefCell::default(),
             packets_left: Cell::new(PACKETS_MAX),
             client_names: evaluator.client_names(),
@@ -79,11 +75,18 @@ impl<'a> Probe<'a> {
             }
             _ => false,
         };
+        let has_port = |rule: &&NatRule| !rule.conditions.iter().any(excludes_port);
+        let nat = Vec::from_iter(self.inventory.network.nat.iter().filter(has_port).cloned());
+
+        let mut all_translated = nat.clone();
+        for rule in &mut all_translated {
+            rule.conditions.retain(|condition| *condition != NatCondition::Unknown);
+            rule.unless.retain(|conditions| !conditions.contains(&NatCondition::Unknown));
+        }
+
         let mut ports = BTreeSet::from([port]);
-        for rule in
-            self.inventory.network.nat.iter().filter(|rule| !rule.conditions.iter().any(excludes_port))
-        {
-            distinctions.nets.extend(rule.nets().flatten());
+        for rule in &nat {
+            distinctions.lists.extend(rule.nets().map(<[_]>::to_vec));
             ports.extend(rule.target.as_ref().and_then(|target| target.port));
         }
         for port in ports {
@@ -99,7 +102,12 @@ impl<'a> Probe<'a> {
             .entry(distinctions.id())
             .or_insert_with(|| Rc::new(ByFamily::from_fn(|family| distinctions.classes(family))));
         let message = |source_port| Message { protocol, source_port, port, icmp: None };
-        Samples { messages: source_ports.into_iter().map(message).collect(), classes: Rc::clone(classes) }
+        Samples {
+            messages: source_ports.into_iter().map(message).collect(),
+            classes: Rc::clone(classes),
+            nat,
+            all_translated,
+        }
     }
 
     /// What happens to the packets of some clients. `is_wanted` gets each packet after translation and routing, and a
@@ -125,7 +133,7 @@ impl<'a> Probe<'a> {
                 }
                 self.count_packet();
 
-                let mut packets = self.receive(side.interface, *message, *client, *destination);
+                let mut packets = self.receive(samples, side.interface, *message, *client, *destination);
                 packets.retain(&is_wanted);
                 some_are_lost |= packets.is_empty();
                 for packet in packets.into_iter().flat_map(|packet| self.with_names(packet)) {
@@ -168,17 +176,26 @@ impl<'a> Probe<'a> {
     }
 
     /// Each way that a packet can take through the host.
-    fn receive(&self, interface: &str, message: Message, client: IpAddr, destination: IpAddr) -> Vec<Packet> {
+    fn receive(
+        &self,
+        samples: &Samples,
+        interface: &str,
+        message: Message,
+        client: IpAddr,
+        destination: IpAddr,
+    ) -> Vec<Packet> {
         let network = &self.inventory.network;
         // The description lacks link-local addresses.
         if is_link_local(destination) {
             let path = Path::In { from: interface.to_owned() };
             return vec![message.first_packet(path, client, (destination, message.port).into())];
         }
-        let received = network.receive(interface, message, client, destination);
+        let received = network.receive_with(&samples.nat, interface, message, client, destination);
         let mut packets = received.packets;
         if received.nat.doubt.is_some() {
-            packets.extend(self.all_translated.receive(interface, message, client, destination).packets);
+            let translated =
+                network.receive_with(&samples.all_translated, interface, message, client, destination);
+            packets.extend(translated.packets);
         }
         packets.retain(|packet| {
             matches!(packet.path, Path::In { .. })
@@ -192,7 +209,7 @@ impl Samples {
     /// The same for clients that all use one port.
     pub(super) fn with_source_port(&self, source_port: u16) -> Samples {
         let message = self.messages.first().map(|message| Message { source_port, ..*message });
-        Samples { messages: Vec::from_iter(message), classes: Rc::clone(&self.classes) }
+        Samples { messages: Vec::from_iter(message), ..self.clone() }
     }
 
     /// One address of each class in these ranges.

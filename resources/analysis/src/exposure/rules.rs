@@ -1,5 +1,7 @@
 //! The endpoints of a host with their rules, and its failsafe ports.
 
+use std::collections::BTreeMap;
+
 use appliance_planner::as_command;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::origin::Reference;
@@ -14,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::ineffective::{Cause, IneffectiveRules};
 use crate::evaluator::OpenPorts;
 use crate::tracer::Tracer;
+
+/// Each rule has a copy of its command, which can name 10,000 clients. After so many bytes, further policies have only their names.
+const COMMANDS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// One HostEndpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -177,10 +182,26 @@ impl<'a> Listing<'a> {
         direction: PolicyType,
         ineffective: &IneffectiveRules<'a>,
     ) -> Vec<RuleExposure> {
+        // A command with thousands of clients has many rules, and takes long to read.
+        let mut commands = BTreeMap::new();
+        let mut bytes = 0;
+
         let mut rules = Vec::new();
         for (policy, index) in open.rules(direction) {
             let cause = ineffective.cause(open.key(), (policy, direction, index));
-            rules.push(self.rule(policy, direction, index, cause));
+            let command = commands.entry(policy).or_insert_with(|| {
+                if bytes > COMMANDS_BYTES_MAX {
+                    None
+                } else {
+                    as_command::of_policy(self.tracer.objects().get(policy)?)
+                }
+            });
+            bytes += command.as_ref().map_or(0, String::len);
+
+            rules.push(RuleExposure {
+                command: command.clone(),
+                ..self.rule(policy, direction, index, cause)
+            });
         }
         rules
     }
@@ -214,7 +235,7 @@ impl<'a> Listing<'a> {
             is_bypassed: cause == Some(Cause::Bypassed),
             absent_interfaces,
             comment,
-            command: object.and_then(as_command::of_policy),
+            command: None,
             change: None,
             usage: None,
         }

@@ -20,6 +20,9 @@ use crate::ports::Ports;
 /// The kernel cannot shift a range of ports, so each of its ports gets a forward of its own.
 const SHIFTED_PORTS_MAX: usize = 256;
 
+/// Upper limit for the forwards of one command: the most ports that it can name, with a target for each IP version.
+const FORWARDS_MAX: usize = 20_000;
+
 const TARGET_FORMS: &str = "write an address and a port such as 10.0.0.5:80 or [fd00::5]:80, only an address to keep the port, or \
     :8080 for another port of the same host";
 
@@ -66,6 +69,12 @@ pub(crate) fn port_forwards(
                     action: NatAction::Forward(forward),
                 };
                 rules.push(NatRule { at: at.clone(), nat });
+            }
+
+            if rules.len() > FORWARDS_MAX {
+                return Err(format!(
+                    "the command needs more than {FORWARDS_MAX} forwards; keep the ports, or use several commands"
+                ));
             }
         }
     }
