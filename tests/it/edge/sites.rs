@@ -27,7 +27,11 @@ fn site_of_admits_one_site_and_follows_its_address() {
     assert!(whole.err.contains("the whole site"), "{whole:?}");
     assert_eq!(sites.each_ref().map(reaches), [true, false]);
     for (shop, verdict) in [("shop1", "Allow"), ("shop2", "Deny")] {
-        let trace = ctl(node, &format!("trace --from {shop} --to h1:8055/tcp -o json"));
+        // The cluster learns the private address of a device only when the device describes its network, some time after its join.
+        let ask = || ctl(node, &format!("trace --from {shop} --to h1:8055/tcp -o json"));
+        let trace = cluster
+            .eventually("the address of the device", ask, |trace| !trace.err.contains("no address is known"));
+
         let answer: serde_json::Value = serde_json::from_str(&trace.out).unwrap_or_default();
         assert_eq!(answer["verdict"], verdict, "{trace:?}");
     }
