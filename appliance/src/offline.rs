@@ -44,7 +44,7 @@ fn restore_snapshot(options: &restore::Options) -> Result<Value, Box<dyn Error +
             runtime.block_on(history_guard::opened_by_snapshot(&files, node, policy)).map(|opens| {
                 format!(
                     "this host will keep its last rules, because the snapshot would open: {opens}. Start the node, repeat the changes \
-                     that you need, and then run: appliance ctl cluster resume"
+                     that you need (allow rules first), and then run: appliance ctl cluster resume"
                 )
             })
         }

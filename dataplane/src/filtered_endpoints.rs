@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::nft::command::is_dormant;
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::{Kernel, Nft, NftError};
-use crate::rule_renderer::{blocks, cluster_access, trial_rules};
+use crate::rule_renderer::{blocks, cluster_access, nat, purposes, trial_rules};
 
 /// The label of a rule starts with this and the name of its endpoint.
 const ENDPOINT: &str = "hep/";
@@ -21,15 +21,31 @@ pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftE
     Ok(listing.map(|listing| in_text(&listing)).unwrap_or_default())
 }
 
+/// The same without the endpoints that are only observed.
+pub async fn closed_in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
+    let listing = Kernel::open(nft, table).text().await?.unwrap_or_default();
+    let observing = format!(": {}\"", purposes::OBSERVED);
+
+    let mut closed = in_text(&listing);
+    for name in lasting_lines(&listing)
+        .filter(|line| line.ends_with(&observing))
+        .filter_map(|line| endpoint(line, ENDPOINT))
+    {
+        closed.remove(name);
+    }
+    Ok(closed)
+}
+
 /// The endpoints whose packets a listed table or a script filters.
 pub(crate) fn in_text(text: &str) -> BTreeSet<String> {
     lasting_lines(text).filter_map(|line| endpoint(line, ENDPOINT)).map(str::to_owned).collect()
 }
 
-/// Whether a listed table or a script filters an endpoint, blocks addresses, or limits the ports of the cluster.
+/// Whether a listed table or a script filters an endpoint, blocks addresses, limits the ports of the cluster, or has NAT, which can be
+/// limited to some clients.
 pub(crate) fn closes_anything(text: &str) -> bool {
     lasting_lines(text).any(|line| match chain(line) {
-        Some(name) => [blocks::CHAIN, cluster_access::CHAIN].contains(&name),
+        Some(name) => [blocks::CHAIN, cluster_access::CHAIN].contains(&name) || name.starts_with(nat::PREFIX),
         None => endpoint(line, ENDPOINT).is_some() || endpoint(line, WORKLOAD).is_some(),
     })
 }
@@ -58,7 +74,7 @@ fn endpoint<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
     let fingerprint = comment.get(..comment.find(' ')?)?;
     let label = comment.strip_prefix(fingerprint)?.trim_start().strip_prefix(prefix)?;
     Fingerprint::parse(fingerprint)?;
-    label.split([' ', '"']).next()
+    label.split([' ', ':', '"']).next()
 }
 
 #[cfg(test)]

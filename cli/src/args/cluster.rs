@@ -170,12 +170,12 @@ pub(crate) enum Cluster {
         appliance cluster ping --timeout 30s\n\n\
         Exit status: 0 if all hosts answered, otherwise 1.")]
     Ping(Ping),
-    /// Let the hosts follow the cluster again after it has lost changes
+    /// Let hosts that keep their last rules follow the cluster again
     #[command(after_help = "Examples:\n  \
         appliance cluster status    # names the hosts that keep their last rules\n  \
         appliance cluster resume\n\n\
-        If the cluster returns with older data, for example from a snapshot of a virtual machine, each host that has enforced a\n\
-        later change keeps its last rules. First repeat the changes that you need. After this command, those hosts enforce the\n\
+        After a restore, a recovery or a join, a host keeps its last rules if those of the cluster would open it. First repeat the\n\
+        changes that you need, beginning with the allow rules. After this command, all such hosts enforce the\n\
         rules of the cluster. A host that was protected stays protected.")]
     Resume {
         /// Do not ask for confirmation

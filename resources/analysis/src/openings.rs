@@ -20,7 +20,7 @@ use crate::impact::{numbers, protocols};
 use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 
-/// The policies are also compared at so many future times at which a rule or a block ends in only one of them.
+/// If the new policy lacks more end times of rules and blocks than this, the result is unknown.
 const END_TIMES_MAX: usize = 8;
 
 /// One of the two policies.
@@ -78,31 +78,31 @@ pub fn openings(
 ) -> BTreeSet<Opening> {
     let names = StandIns::of(before.tracer, after.tracer);
     let mut budget = Budget::new(&|| true);
-    let mut found = BTreeSet::new();
 
-    for time in times(before, after, now) {
+    // An opening lasts until something ends in the earlier policy. So the seconds around those ends stand for all other times.
+    let earlier_ends = future_ends(before, now);
+    let later_ends = future_ends(after, now);
+    let lost_ends = Vec::from_iter(earlier_ends.difference(&later_ends));
+    let around_ends = lost_ends.iter().take(END_TIMES_MAX).flat_map(|end| [Time(end.0 - 1), **end]);
+    let last_end = earlier_ends.last().max(later_ends.last()).copied();
+
+    for time in [now].into_iter().chain(last_end).chain(around_ends) {
         let earlier = State::new(before, names.as_ref(), network, time);
         let later = State::new(after, names.as_ref(), network, time);
-        found.extend(compare(earlier, later, &mut budget));
+
+        let found = BTreeSet::from_iter(compare(earlier, later, &mut budget));
+        if !found.is_empty() {
+            return found.iter().filter(|opening| !opening.is_implied_by(&found)).cloned().collect();
+        }
     }
 
-    if found.is_empty() && !budget.incomplete.is_empty() {
-        found.insert(Opening::Unknown);
-    }
-    found.iter().filter(|opening| !opening.is_implied_by(&found)).cloned().collect()
+    let is_complete = budget.incomplete.is_empty() && lost_ends.len() <= END_TIMES_MAX;
+    if is_complete { BTreeSet::new() } else { [Opening::Unknown].into() }
 }
 
-/// The times at which the difference between the policies can grow. The last one stands for all that exceed the limit.
-fn times(before: PolicyOfHost<'_>, after: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
-    let future_ends = |policy: PolicyOfHost<'_>| -> BTreeSet<Time> {
-        let of_bans = policy.bans.iter().filter_map(|ban| ban.end);
-        policy.tracer.objects().expiries().chain(of_bans).filter(|end| *end > now).collect()
-    };
-    let earlier = future_ends(before);
-    let later = future_ends(after);
-
-    let differing = earlier.symmetric_difference(&later).take(END_TIMES_MAX);
-    differing.chain(earlier.last().max(later.last())).copied().chain([now]).collect()
+fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
+    let of_bans = policy.bans.iter().filter_map(|ban| ban.end);
+    policy.tracer.objects().expiries().chain(of_bans).filter(|end| *end > now).collect()
 }
 
 /// What a host enforces at one time.
@@ -305,6 +305,18 @@ mod tests {
             "",
             "the cluster's ports to more networks",
         );
+    }
+
+    #[test]
+    fn shortened_ban_is_found_among_many_new_ones() {
+        let now: Time = NOW.parse().unwrap();
+        let ban =
+            |net: &str, seconds: u64| Ban { net: net.parse().unwrap(), end: Some(Time(now.0 + seconds)) };
+        let mut later = Vec::from_iter((1..100).map(|seconds| ban("198.51.100.1/32", seconds)));
+        later.push(ban("192.0.2.1/32", 1_000));
+
+        assert_eq!(opened("", "", [&[ban("192.0.2.1/32", 900)], &later]), "");
+        assert_eq!(opened("", "", [&[ban("192.0.2.1/32", 1_100)], &later]), "access for blocked addresses");
     }
 
     #[test]

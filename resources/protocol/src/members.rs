@@ -1,5 +1,7 @@
 //! Commands for members: roles, leadership, ping, feature level and recovery.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The response to a command that has no other result.
@@ -8,6 +10,16 @@ use serde::{Deserialize, Serialize};
 pub struct Message {
     /// What has happened, for the operator.
     pub message: String,
+}
+
+/// The response to a dry run of `cluster resume`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ResumePreview {
+    /// The names of the hosts that keep their last rules, one in each line.
+    pub message: String,
+    /// What the rules of the cluster would open, by host. Hosts with 0.5.0 do not report that.
+    pub opens: BTreeMap<String, String>,
 }
 
 /// The identity of a member.

@@ -169,16 +169,16 @@ impl GapKind {
 pub fn lost_changes_message(hosts: &str) -> String {
     format!(
         "the cluster has lost changes or has never had them, for example after a restore or a join, so no new change is enforced on \
-         {hosts}. Repeat the changes that you need, and then run: appliance ctl cluster resume"
+         {hosts}. Repeat the changes that you need (allow rules first), and then run: appliance ctl cluster resume"
     )
 }
 
 /// The same on such a host. `opens` is empty in the report of 0.5.0.
 pub fn kept_rules_message(opens: &str) -> String {
-    let opens = if opens.is_empty() { "it" } else { opens };
+    let opens = if opens.is_empty() { "unknown ports" } else { opens };
     format!(
-        "this host keeps its last rules and ignores changes, because the rules of the cluster would open {opens}. The cluster has \
-         lost changes or has never had them. Repeat the changes that you need, and then run: appliance ctl cluster resume"
+        "this host keeps its last rules and ignores changes, because the rules of the cluster would open: {opens}. The cluster has \
+         lost changes or has never had them. Repeat the changes that you need (allow rules first), and then run: appliance ctl cluster resume"
     )
 }
 

@@ -11,7 +11,7 @@ use crate::address::Family;
 /// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
 pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
 
-/// The `SO_PRIORITY` of the node's sockets to its entry, its proxy and the APIs of members. Only a process with `CAP_NET_ADMIN` or
+/// The `SO_PRIORITY` of the node's sockets to its entry, its proxy and other members. Only a process with `CAP_NET_ADMIN` or
 /// `CAP_NET_RAW` can set it. Unlike a mark, it does not disturb policy routing. Queues read its last four bits, which are the default.
 pub const NODE_PRIORITY: u32 = 0x6170_0010;
 

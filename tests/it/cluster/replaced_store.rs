@@ -366,6 +366,7 @@ fn unprotected_host_keeps_its_blocks_and_says_so_until_a_person_agrees() {
     let gap = site.net.node.api().metric("appliance_host_gap{kind=\"LostChanges\"}");
     assert_eq!(gap.expect("a response"), Some(1.0));
 
+    assert_has(&site.ctl(RESUME).failure(), &["h1", BLOCKED]);
     site.succeed("cluster resume --yes");
     eventually_true("the end of the block", || site.connects(&BLOCK));
 }
@@ -392,6 +393,42 @@ fn host_without_any_record_keeps_the_rules_in_its_kernel() {
         site.succeed("cluster resume --yes");
         eventually_true("SSH to open", || site.connects(&KINDS[0]));
     });
+}
+
+#[test]
+fn restore_does_not_widen_a_forward_of_an_unprotected_host() {
+    let forward = "port-forward 8080/tcp --to 198.51.100.2:443";
+    let through_forward = Closed { connection: |net| (&net.p0, net.r1.ipv4.into(), 8080), ..BLOCK };
+    let mut site = Site::new();
+    site.succeed(&format!("{forward} --wait"));
+    assert!(site.connects(&through_forward));
+    site.succeed(&format!("snapshot save {}", site.backup()));
+
+    site.succeed(&format!("{forward} --remove"));
+    site.succeed(&format!("{forward} --from 192.0.2.0/24 --wait"));
+    site.net.node.stop();
+    assert_has(&site.restore(), &["port forward"]);
+    site.wait_for_hold(|opens| opens.contains("port forward"));
+    assert!(!site.connects(&through_forward));
+}
+
+#[test]
+fn restore_over_the_data_of_an_early_release_keeps_blocks_and_does_not_close_an_observed_host() {
+    let mut site = Site::new();
+    site.succeed(&format!("snapshot save {}", site.backup()));
+    site.succeed(&format!("{PROTECT} --observe"));
+    site.succeed(&format!("{} --wait", BLOCK.close));
+
+    // Releases before 0.5.0 do not write these records.
+    site.net.node.stop();
+    fs::remove_dir_all(site.net.node.run_dir()).expect("the directory exists");
+    fs::remove_file(site.net.node.data_dir().join("dataplane/applied.json")).expect("the file exists");
+    assert_has(&site.restore(), &[RESUME]);
+    site.wait_for_hold(|opens| opens.starts_with("unknown ports"));
+    assert!(!site.connects(&BLOCK));
+
+    site.succeed("cluster resume --yes");
+    eventually_true("the host to be open", || site.connects(&BLOCK));
 }
 
 #[test]

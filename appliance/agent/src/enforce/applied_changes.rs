@@ -69,8 +69,9 @@ impl AppliedChanges {
         AppliedChanges { edits: [change].into(), ..AppliedChanges::default() }
     }
 
-    pub(super) fn is_unknown(&self) -> bool {
-        self.cluster.is_empty()
+    /// Whether the other record has changes that this one does not have.
+    pub(super) fn lacks(&self, other: &AppliedChanges) -> bool {
+        self.cluster != other.cluster || self.last_revision() < other.last_revision()
     }
 
     /// Adds a change, if it concerns the rules and is newer than the last one.

@@ -229,10 +229,13 @@ impl Enforcer {
     /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.
     /// Used while the node waits for other members or opens its store.
     pub async fn keep_last_ruleset(settings: EnforcerSettings<'_>, data_dir: &DataDir) -> LastRulesetGuard {
-        // An older copy of the data directory has an older ruleset, which a repair would load.
-        let files = settings.guard_files();
-        if settings.enforce && files.has_ruleset() && files.is_disk_behind() {
-            files.save_ruleset_from_kernel().await;
+        // A repair loads the saved ruleset, so that must be the one in the kernel.
+        if settings.enforce
+            && let Err(error) = settings.guard_files().complete_disk().await
+        {
+            tracing::error!(
+                "cannot save the rules that the kernel has, so a reboot may open this host: {error}"
+            );
         }
 
         let options = Options {

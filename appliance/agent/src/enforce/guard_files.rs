@@ -3,19 +3,21 @@
 //! Each file exists twice. The one in the data directory survives a reboot. The one in the run directory lasts as long as the table in
 //! the kernel, so it still describes that table after the data directory was deleted, or replaced by an older copy.
 
+use std::error::Error;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::{self, FileError, cannot};
 use appliance_cluster::data_dir::layout;
-use appliance_dataplane::{TABLE, filtered_endpoints, saved_ruleset};
+use appliance_dataplane::saved_ruleset::{self, PREVIOUS_FILE, REVISION_FILE, RULESET_FILE};
+use appliance_dataplane::{TABLE, filtered_endpoints};
 
 use super::applied_changes::AppliedChanges;
 use super::policy_copy::PolicyCopy;
 
-/// In the run directory: the version of the last change that was passed on to the kernel.
-const LAST_CHANGE: &str = "last-change";
+/// In the run directory: the changes that were passed on to the kernel, including those that the recorder has not written yet.
+const ANNOUNCED: &str = "announced.json";
 
 #[derive(Clone)]
 pub struct GuardFiles {
@@ -40,52 +42,40 @@ impl GuardFiles {
 
     /// The changes that have led to the rules in the kernel.
     pub(super) fn changes(&self) -> Option<AppliedChanges> {
-        if self.is_disk_behind() { self.in_memory.changes() } else { self.on_disk.changes() }
+        let announced = files::read_json(&self.in_memory.0.join(ANNOUNCED)).unwrap_or_default();
+        let records = [self.on_disk.changes(), self.in_memory.changes(), announced];
+
+        records.into_iter().flatten().reduce(|best, next| if best.lacks(&next) { next } else { best })
     }
 
-    /// Whether the kernel has rules that the data directory does not know.
-    pub(super) fn is_disk_behind(&self) -> bool {
-        let Some(recent) = self.in_memory.changes() else { return false };
-
-        self.on_disk.changes().is_none_or(|saved| {
-            saved.cluster != recent.cluster || saved.last_revision() < recent.last_revision()
-        })
-    }
-
-    /// Notes a change before it reaches the kernel. The other files follow within a second, unless the node crashes.
+    /// Notes changes before they reach the kernel. The other files follow within a second, unless the node crashes.
     pub(super) fn announce(&self, applied: &AppliedChanges) {
         // If the run directory cannot be written, the recorder reports that.
-        let _ = fs::write(self.in_memory.0.join(LAST_CHANGE), applied.version());
+        let _ = fs::write(self.in_memory.0.join(ANNOUNCED), serde_json::to_vec(applied).unwrap_or_default());
     }
 
-    /// Whether these are all changes that the kernel has.
-    pub(super) fn is_complete(&self, applied: &AppliedChanges) -> bool {
-        let announced = fs::read_to_string(self.in_memory.0.join(LAST_CHANGE)).ok();
-        !applied.is_unknown() && announced.is_none_or(|version| version == applied.version())
-    }
-
-    /// The policy in the kernel, if there is a copy of it. The call blocks.
+    /// The policy after these changes, if there is a copy of it. The call blocks.
     pub(super) fn policy(&self, applied: &AppliedChanges) -> Option<PolicyCopy> {
-        if !self.is_complete(applied) {
-            return None;
-        }
-
         [&self.on_disk, &self.in_memory]
             .into_iter()
             .find_map(|folder| PolicyCopy::read(folder.open_policy(applied)?))
     }
 
-    pub(super) fn has_ruleset(&self) -> bool {
-        self.on_disk.0.join(saved_ruleset::RULESET_FILE).exists()
+    /// Writes the copy of the policy to the disk, for a host that may keep its rules for longer than the run directory lasts.
+    pub(super) fn save_policy(&self, applied: &AppliedChanges) -> Result<(), FileError> {
+        if self.on_disk.has_policy(applied) {
+            return Ok(());
+        }
+        self.policy(applied).map_or(Ok(()), |policy| self.on_disk.write_policy(applied, policy))
     }
 
     pub(super) fn has_revision(&self) -> bool {
-        self.on_disk.0.join(saved_ruleset::REVISION_FILE).exists()
+        self.on_disk.0.join(REVISION_FILE).exists()
     }
 
-    /// One of the endpoints whose packets the kernel filters.
+    /// One of the endpoints that close this host.
     pub(super) async fn endpoint_in_kernel(&self) -> Option<String> {
-        filtered_endpoints::in_kernel(&self.nft, TABLE).await.ok()?.pop_first()
+        filtered_endpoints::closed_in_kernel(&self.nft, TABLE).await.ok()?.pop_first()
     }
 
     /// Whether the last rules close anything. If they cannot be read, they may do so.
@@ -93,12 +83,21 @@ impl GuardFiles {
         saved_ruleset::closes_anything(&self.nft, &self.on_disk.0, TABLE).await
     }
 
-    pub(super) async fn save_ruleset_from_kernel(&self) {
-        if let Err(error) = saved_ruleset::save_from_kernel(&self.nft, &self.on_disk.0, TABLE).await {
-            tracing::error!(
-                "cannot save the rules that the kernel has, so a reboot may open this host: {error}"
-            );
+    /// Saves the rules in the kernel and their records, if the data directory was emptied or replaced by an older copy.
+    pub(super) async fn complete_disk(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let is_unsaved =
+            |recent: &AppliedChanges| self.on_disk.changes().is_none_or(|saved| saved.lacks(recent));
+        let unsaved = self.in_memory.changes().filter(is_unsaved);
+        let has_ruleset = [RULESET_FILE, PREVIOUS_FILE].iter().any(|name| self.on_disk.0.join(name).exists());
+
+        if unsaved.is_some() || !has_ruleset {
+            saved_ruleset::save_from_kernel(&self.nft, &self.on_disk.0, TABLE).await?;
         }
+        if let Some(applied) = unsaved {
+            self.save_policy(&applied)?;
+            self.on_disk.write_changes(&applied)?;
+        }
+        Ok(())
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct GuardRecorder {
 }
 
 impl GuardRecorder {
-    /// Runs until the sender is dropped. The sender announces a value only after the guard has checked the store.
+    /// Runs until the sender is dropped. The guard sends a value only after it has checked the store.
     pub(super) async fn run(self, mut changes: watch::Receiver<AppliedChanges>, shutdown: CancellationToken) {
         let recorder = Arc::new(self);
         let mut last = None;
@@ -81,12 +81,7 @@ impl GuardRecorder {
         in_memory.write_changes(applied)?;
 
         if applied.is_lost {
-            // The host may keep its rules for longer than the run directory lasts.
-            if !on_disk.has_policy(applied)
-                && let Some(policy) = self.files.policy(applied)
-            {
-                on_disk.write_policy(applied, policy)?;
-            }
+            self.files.save_policy(applied)?;
         } else if self.is_policy_small() {
             self.copy_policy(applied, in_memory)?;
         }

@@ -66,7 +66,7 @@ impl HistoryGuard {
     ) -> (HistoryGuard, impl Future<Output = ()> + use<>) {
         let recorded = match files.changes() {
             Some(recorded) => recorded,
-            // Releases before 0.5.0 record only a revision, which a join and a reset delete.
+            // Releases before 0.5.0 record only a revision, which a join, a restore and a reset delete.
             None if files.has_revision() => AppliedChanges::new(member.cluster_id),
             None => AppliedChanges::unknown(OffsetDateTime::now_utc().into()),
         };
@@ -175,7 +175,7 @@ impl HistoryGuard {
 
     /// Whether each difference between the store and the last rules is a change that somebody has made after them.
     fn is_continued(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
-        let has_changes = if applied.is_lost {
+        let store_has_changes = if applied.is_lost {
             false
         } else if applied.cluster == self.cluster_id {
             !applied.are_missing(&self.store, is_current)?
@@ -183,12 +183,14 @@ impl HistoryGuard {
             self.store.recovered_at(&applied.cluster)?.is_some_and(|last| last >= applied.last_revision())
         };
 
-        let has_rejoined = applied.member.is_some_and(|earlier| earlier != self.member);
-        if !has_changes || !has_rejoined {
-            return Ok(has_changes);
+        if !store_has_changes {
+            return Ok(false);
+        }
+        if applied.member.is_none_or(|earlier| earlier == self.member) {
+            return Ok(true);
         }
 
-        // The cluster deletes the protection of a host that has left. Nobody has meant that as a change of its rules.
+        // The host has joined again. If it had left, the cluster has deleted its protection, but nobody has asked to open it.
         let has_same_endpoint = match &applied.protection {
             Some(kept) => {
                 let endpoint = self.store.endpoint(&kept.endpoint)?;
@@ -199,18 +201,14 @@ impl HistoryGuard {
         Ok(has_same_endpoint && applied.node == self.node_name)
     }
 
-    /// Makes sure that the last rules also survive a reboot.
+    /// Records that this host keeps its rules, and returns its report.
     async fn keep_rules(&self, mut applied: AppliedChanges, opens: String) -> Result<LostChanges, Fatal> {
-        if !self.files.has_ruleset() {
-            self.files.save_ruleset_from_kernel().await;
-        }
-
         if !applied.is_lost {
-            if applied.protection.is_none() && !self.files.is_complete(&applied) {
+            if applied.protection.is_none() {
                 applied.protection = self.protection_in_kernel().await;
             }
             applied.is_lost = true;
-            self.applied.send_replace(applied.clone());
+            self.record(applied.clone());
         }
 
         // In an unrelated cluster, the labels could give this host access to the ports of other hosts.

@@ -24,7 +24,7 @@ use crate::enforce::history_guard::HistoryGuard;
 use crate::enforce::policy_copy;
 use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
-use crate::keys::is_needed;
+use crate::keys::{is_needed, is_policy};
 
 /// Pause between two requests for the leader's commit index.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ const HOLD_INTERVAL: Duration = Duration::from_millis(250);
 const HOLD_PAUSE_FACTOR: u32 = 5;
 
 /// A host that keeps its rules also checks an unchanged store after this time, because timed rules end.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The state of the syncer.
 enum State {
@@ -278,8 +278,12 @@ impl Syncer {
         loop {
             tokio::time::sleep(HOLD_INTERVAL).await;
 
-            let may_differ = self.reader.revision() != refused || start.elapsed() >= RECHECK_INTERVAL;
-            if (may_differ && start.elapsed() >= pause) || self.guard.has_consent()? {
+            let has_changed = self
+                .reader
+                .recent_events(refused)
+                .is_none_or(|(_, events)| events.iter().any(|event| is_policy(&event.key)));
+            let next_check = if has_changed { pause } else { RECHECK_INTERVAL };
+            if start.elapsed() >= next_check || self.guard.has_consent()? {
                 return Ok(State::Empty);
             }
         }

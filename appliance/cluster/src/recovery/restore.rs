@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use appliance_dataplane::saved_ruleset::REVISION_FILE;
 use appliance_storage::{Key, Record};
 use serde_json::Value;
 
@@ -84,7 +85,11 @@ pub fn restore(options: &Options) -> Result<Value, OperatorError> {
         is_backup: true,
         is_default_name,
     };
-    plan.run(&options.file, Staging::begin(data_dir)?)
+    let made = plan.run(&options.file, Staging::begin(data_dir)?)?;
+
+    // The new store has higher revisions, so the node could take it for the successor of the one that it has enforced.
+    files::remove(&data_dir.join(layout::DATAPLANE).join(REVISION_FILE))?;
+    Ok(made)
 }
 
 /// The name in the arguments, or that of the earlier node in the directory, or else the host name.

@@ -2,9 +2,11 @@
 //!
 //! A host is first protected again if the cluster has lost its protection too. Only then does its record tell it to go on.
 
+use std::collections::BTreeMap;
+
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberRecord, record_store};
-use appliance_protocol::members::{Message, Preview};
+use appliance_protocol::members::{Message, Preview, ResumePreview};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::protection::{FORWARD, OUTGOING};
 use appliance_resources::text::printable;
@@ -27,11 +29,15 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
 
     let mut lines = Vec::new();
+    let mut opens = BTreeMap::new();
     let mut has_failed = false;
     for member in cluster.records.members_local()? {
         let lost = reports.remove(&member.id).and_then(|report| report.lost_changes);
         let Some(lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
         if dry_run {
+            if !lost.opens.is_empty() {
+                opens.insert(member.name.clone(), printable(&lost.opens));
+            }
             lines.push(member.name);
             continue;
         }
@@ -47,6 +53,9 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     lines.sort_unstable();
     let message = lines.join("\n");
+    if dry_run {
+        return Ok(response::json(StatusCode::OK, &ResumePreview { message, opens }));
+    }
     if has_failed { Err(conflict(message)) } else { Ok(response::json(StatusCode::OK, &Message { message })) }
 }
 

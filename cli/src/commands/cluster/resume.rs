@@ -1,6 +1,6 @@
 //! `cluster resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 
-use appliance_protocol::members::{Message, Preview};
+use appliance_protocol::members::{Preview, ResumePreview};
 use appliance_protocol::path;
 
 use super::{confirm, post, print_message};
@@ -13,13 +13,15 @@ const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let preview = post(&client, path::RESUME, &Preview { dry_run: true }).await?;
-    // The message of a dry run has the name of one host in each line.
-    let Message { message: hosts } = decode(&preview)?;
+    let ResumePreview { message: hosts, opens } = decode(&preview)?;
     if hosts.is_empty() {
         env.console.out(&format!("{NOTHING_TO_DO}\n"));
         return Ok(ExitStatus::Success);
     }
 
+    for (host, opens) in opens {
+        env.console.err(&format!("On {host}, the present rules of the cluster would open: {opens}\n"));
+    }
     let question = format!(
         "These hosts will replace their last rules by those that the cluster has now: {}. A protected host stays protected, but each \
          rule and block that the cluster has lost ends. `appliance ctl export` shows the rules that the cluster has.",
