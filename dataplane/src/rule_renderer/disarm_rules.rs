@@ -87,7 +87,9 @@ mod tests {
                 render(&desired, &RenderOptions { prefix: trial_rules::PREFIX.to_owned(), ..options(&case) });
             for ruleset in [stored, trial] {
                 for (name, chain) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
-                    assert!(!acts_before_rule(&ruleset, chain), "{}: {name}", case.display());
+                    // A disarmed host keeps its NAT.
+                    let is_nat = name.trim_start_matches(trial_rules::PREFIX).starts_with(nat::PREFIX);
+                    assert!(is_nat || !acts_before_rule(&ruleset, chain), "{}: {name}", case.display());
                 }
             }
         }

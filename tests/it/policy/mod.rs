@@ -7,6 +7,7 @@ mod endpoints;
 mod interfaces;
 mod keeps_network;
 mod last_ruleset;
+mod limits;
 mod long_lists;
 mod pre_dnat;
 mod published_ports;
