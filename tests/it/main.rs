@@ -3,6 +3,7 @@
 //! Each folder is one subject. The tests need root, `nft` and `ip`, and fail without them. Each test
 //! has its own namespaces and data. Helpers that several files use are in the library, in `tests/src`.
 
+mod advice;
 mod agreement;
 mod api;
 mod cluster;

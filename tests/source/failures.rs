@@ -6,7 +6,7 @@ use std::fs;
 use appliance_tests::tree;
 
 /// The names of all tests, and of all golden scripts.
-fn names() -> BTreeSet<String> {
+pub(crate) fn names() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for file in tree::files() {
         match file.extension().and_then(|extension| extension.to_str()) {

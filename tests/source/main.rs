@@ -1,5 +1,6 @@
 //! Tests of the source tree and of the manual. They start no node and need no root.
 
+mod advice;
 mod docs;
 mod failures;
 mod imports;

@@ -107,16 +107,18 @@ pub(crate) fn difference(page: &mut Page, lines: &[String]) {
 }
 
 /// A text whose headings are followed by indented lines. These are commands, or sentences if they end with a full stop. A
-/// command with a comment stays on one line, because the rest of a wrapped comment would run when it is pasted.
+/// comment stays on one line, because the rest of a wrapped comment would run when it is pasted.
 pub(crate) fn sections(screen: Screen, text: &str) -> Page {
     let mut page = Page::new(screen);
     for line in text.lines() {
         match line.strip_prefix("  ") {
             None if line.is_empty() => page.separate(),
             None => page.message(0, line, if line.ends_with(':') { Tone::Strong } else { Tone::Plain }),
+            Some(comment) if comment.starts_with('#') => {
+                page.verbatim(INDENT, &Span::new(comment, Tone::Faint))
+            }
             Some(step) if step.contains("  # ") => page.verbatim(INDENT, &Span::new(step, Tone::Command)),
             Some(sentence) if sentence.ends_with('.') => page.message(INDENT, sentence, Tone::Plain),
-            Some(comment) if comment.starts_with('#') => page.message(INDENT, comment, Tone::Faint),
             Some(command) => {
                 page.paragraph(INDENT, &[Span::new(super::words::for_people(command), Tone::Command)])
             }
@@ -171,6 +173,9 @@ mod tests {
         let shown = sections(Screen::PLAIN, &format!("  systemctl disable nftables  {comment}")).finish();
 
         assert!(shown.contains(comment), "{shown}");
+
+        let whole_line = format!("  {comment} {comment}\n");
+        assert_eq!(sections(Screen::PLAIN, &whole_line).finish(), whole_line);
     }
 
     #[test]

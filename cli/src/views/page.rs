@@ -22,6 +22,9 @@ const TITLE_WIDTH_MAX: usize = 20;
 /// What a shell needs to continue a command on the next line.
 const CONTINUATION: &str = " \\";
 
+/// The beginnings of the commands for other tools with which a message can end.
+const OTHER_TOOLS: [&str; 3] = [": iptables -", ": ip6tables -", ": sysctl net."];
+
 /// A piece of text with one tone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Span {
@@ -273,6 +276,11 @@ impl Page {
 
 /// Splits a message that ends with a command, as in `To keep it: appliance trial confirm`.
 fn split_last_command(message: &str) -> (&str, Option<&str>) {
+    if let Some(colon) = OTHER_TOOLS.iter().find_map(|beginning| message.find(beginning)) {
+        let (sentence, commands) = message.split_at(colon + ": ".len());
+        return (sentence, Some(commands));
+    }
+
     let Some(colon) = message.rfind(": appliance ") else { return (message, None) };
     let (sentence, command) = message.split_at(colon + ": ".len());
 

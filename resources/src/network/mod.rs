@@ -17,7 +17,7 @@ mod translation;
 
 pub use self::address::{is_internal_bridge_address, is_public};
 pub use self::host::{HostNetwork, Interface, Received};
-pub use self::own_nat::{IPV6_FORWARDING, OWN_NAT_TABLE, ReservedPort};
+pub use self::own_nat::{CLOSE_FORWARDING_FIRST, IPV6_FORWARDING, OWN_NAT_TABLE, ReservedPort};
 pub use self::patterns::NoPackets;
 pub use self::published::Published;
 pub use self::routing::{MAIN_TABLE, Route, RouteKind, Routing, RoutingRule};

@@ -19,6 +19,10 @@ pub const OWN_NAT_TABLE: &str = "inet appliance";
 pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding=1, and net.ipv6.conf.INTERFACE.accept_ra=2 for each interface \
     that gets its address or route from a router";
 
+/// A part of each advice that lets a host forward more than one rule needs, unless the host has closed forwarding.
+pub const CLOSE_FORWARDING_FIRST: &str = "First run `appliance ctl protect --forward closed` on that host, or its neighbours \
+    can reach all networks behind it";
+
 /// A TCP port of SSH or of the cluster, which no forward takes from these clients.
 pub struct ReservedPort {
     /// The port.

@@ -8,13 +8,6 @@ use super::{Gateway, INNER, seen_as};
 use crate::firewall::assert_has;
 
 const DOCKER: &str = "iptables-nft-restore <<END
-*filter
-:FORWARD DROP
-:DOCKER -
-:DOCKER-USER -
--A FORWARD -j DOCKER-USER
--A FORWARD -o docker0 -j DOCKER
-COMMIT
 *nat
 :DOCKER -
 -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
@@ -39,24 +32,13 @@ COMMIT
 ";
 
 #[test]
-fn advice_for_docker_makes_both_commands_work() {
+fn forward_takes_a_port_that_docker_publishes() {
     let gateway = Gateway::protected();
     gateway.shell(&format!("echo 1 >/proc/sys/net/ipv4/ip_forward; {DOCKER}"));
-    let follow_advice = |said: &str| {
-        let (_, advice) =
-            said.split_once("also after each boot: ").unwrap_or_else(|| panic!("no advice in {said}"));
-        gateway.shell(&advice.lines().next().unwrap_or_default().replace("iptables ", "iptables-nft "));
-    };
 
     let said = gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
     assert_has(&said, &["forwards 8080/tcp too"]);
-    assert!(!tcp(&gateway.p0.namespace, gateway.outside(), 8080));
-    follow_advice(&said);
     assert!(tcp(&gateway.p0.namespace, gateway.outside(), 8080));
-
-    gateway.shell("iptables-nft -F DOCKER-USER");
-    follow_advice(&gateway.change("masquerade --on eth1 --out-on eth0"));
-    assert!(tcp(&gateway.p1.namespace, gateway.p0.ipv4.into(), 443));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
 use appliance_analysis::traffic::{Direction, Filter, Outcome, TrafficStatus};
 use appliance_host::sockets::listeners;
+use appliance_resources::network::CLOSE_FORWARDING_FIRST;
+use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -57,7 +59,25 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
             env.console.show(views::hosts::render(screen, &status, &members, now, limit));
         }
     }
+
+    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
+    if is_text && let Some(host) = one_host {
+        warn_of_ipv6_settings(env, host);
+    }
     Ok(ExitStatus::Success)
+}
+
+/// The status names the settings that NAT needs for IPv6. Their danger is a warning, because the text in a pipe must not change.
+fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
+    let mut states = host.exposure.endpoints.iter().filter_map(|endpoint| endpoint.labels.get(FORWARD));
+    let closes_forwarding = states.any(|state| state == "closed");
+
+    if !closes_forwarding && host.exposure.nat.iter().any(|nat| nat.lacks_ipv6_forwarding) {
+        env.console.warn(&format!(
+            "the settings for IPv6 let {} forward more than NAT needs. {CLOSE_FORWARDING_FIRST}",
+            host.name
+        ));
+    }
 }
 
 /// A viewer may not see the traffic, so a query that fails only leaves its part out.

@@ -1,6 +1,7 @@
 //! Reads nf_tables by netlink. `nat_rules` and `other_tables` are about the tables of other programs. The dataplane reads and changes
 //! its own table with the same socket. Calls block as long as the kernel works.
 
+mod docker_matches;
 mod nat_expressions;
 mod nat_rules;
 mod other_tables;

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT, owner_of_chain};
+use appliance_resources::host::docker::{self, Match, Networks};
+use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT, owner_of, owner_of_chain};
 
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
-use crate::nf_tables::{GET_RULE, INET, NEW_RULE, NfTables, RULE_CHAIN, SUBSYSTEM};
+use crate::nf_tables::{GET_RULE, INET, NEW_RULE, NfTables, RULE_CHAIN, SUBSYSTEM, docker_matches};
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 
@@ -46,6 +47,16 @@ pub(crate) struct OtherFilters {
     pub(crate) forward_filters: BTreeSet<String>,
 }
 
+/// A table of another program.
+struct OtherTable {
+    family: u8,
+    name: String,
+    /// Each chain, and whether its policy drops packets.
+    chains: BTreeMap<String, bool>,
+    /// The rules that drop or reject packets, each with its chain.
+    drops: Vec<(String, Vec<Match>)>,
+}
+
 impl NfTables {
     /// The tables besides `inet own` with a rule or a chain policy that drops or rejects packets, for example `ip filter`.
     pub fn other_tables_that_drop(&self, own: &str) -> io::Result<BTreeSet<String>> {
@@ -64,52 +75,81 @@ impl NfTables {
 
     /// What can drop packets besides `inet own`.
     pub(crate) fn other_firewalls(&self, own: &str) -> io::Result<OtherFilters> {
-        let read = |answer: Message<'_>| {
-            let (family, table) = (*answer.payload.first()?, text(answer.attribute(TABLE)?));
+        let tables = self.other_tables(own)?;
+        let networks = self.docker_networks(&tables)?;
+
+        let mut found = OtherFilters::default();
+        for OtherTable { family, name, chains, drops } in tables {
+            let mut dropping = BTreeSet::new();
+            for (chain, matches) in drops {
+                if !networks.as_ref().is_some_and(|networks| networks.is_isolation(&name, &chain, matches)) {
+                    dropping.insert(chain);
+                }
+            }
+            if dropping.iter().any(|chain| owner_of_chain(&name, chain) == Some(LIBVIRT)) {
+                found.forward_filters.insert(LIBVIRT.to_owned());
+            }
+
+            for (chain, _) in chains.iter().filter(|(_, drops)| **drops) {
+                if chain == docker::POLICY_CHAIN && chains.contains_key(docker::MAIN_CHAIN) {
+                    found.forward_filters.insert(DOCKER.to_owned());
+                } else {
+                    dropping.insert(chain.clone());
+                }
+            }
+
+            dropping.retain(|chain| owner_of_chain(&name, chain).is_none());
+            if dropping.iter().any(|chain| chain.starts_with("ufw")) {
+                found.firewalls.insert("ufw".to_owned());
+            } else if !dropping.is_empty() {
+                found.firewalls.insert(format!("table {} {name}", family_name(family)));
+            }
+        }
+        Ok(found)
+    }
+
+    fn other_tables(&self, own: &str) -> io::Result<Vec<OtherTable>> {
+        let read_chain = |answer: Message<'_>| {
+            let family = *answer.payload.first()?;
+            let table = text(answer.attribute(TABLE)?);
             let drops = answer.attribute(CHAIN_POLICY).and_then(be32) == Some(DROP);
             (table != own).then_some(((family, table), (text(answer.attribute(CHAIN_NAME)?), drops)))
         };
-        let mut tables: BTreeMap<_, BTreeMap<String, bool>> = BTreeMap::new();
-        for (table, chain) in self.dump(GET_CHAIN, |request| request.nfgen(0, 0), read)? {
-            tables.entry(table).or_default().extend([chain]);
+        let mut by_table: BTreeMap<_, BTreeMap<String, bool>> = BTreeMap::new();
+        for (table, chain) in self.dump(GET_CHAIN, |request| request.nfgen(0, 0), read_chain)? {
+            by_table.entry(table).or_default().extend([chain]);
         }
-        let mut firewalls = BTreeSet::new();
-        let mut forward_filters = BTreeSet::new();
-        // Docker 28 drops packets for the addresses of its containers in that table.
-        if tables.values().any(|chains| chains.contains_key("DOCKER-FORWARD")) {
-            tables.retain(|(_, table), _| table != "raw");
-        }
-        for ((family, table), chains) in tables {
-            let only_table = |request: &mut Writer| {
-                request.nfgen(family, 0);
-                request.text(TABLE, &table);
-            };
-            let chain_if_drop = |rule: Message<'_>| {
-                has_drop(rule.attribute(RULE_EXPRESSIONS)?).then_some(text(rule.attribute(RULE_CHAIN)?))
-            };
-            let mut dropping = self.dump(GET_RULE, only_table, chain_if_drop)?;
-            let is_of_docker = |chain: &str| chain == "FORWARD" && chains.contains_key("DOCKER");
-            if chains.iter().any(|(chain, drops)| *drops && is_of_docker(chain)) {
-                forward_filters.insert(DOCKER.to_owned());
-            }
-            if dropping.iter().any(|chain| owner_of_chain(&table, chain) == Some(LIBVIRT)) {
-                forward_filters.insert(LIBVIRT.to_owned());
-            }
 
-            dropping.extend(
-                chains
-                    .iter()
-                    .filter(|(chain, drops)| **drops && !is_of_docker(chain))
-                    .map(|(chain, _)| chain.clone()),
-            );
-            dropping.retain(|chain| owner_of_chain(&table, chain).is_none());
-            if dropping.iter().any(|chain| chain.starts_with("ufw")) {
-                firewalls.insert("ufw".to_owned());
-            } else if !dropping.is_empty() {
-                firewalls.insert(format!("table {} {table}", family_name(family)));
+        let read_drop = |rule: Message<'_>| {
+            let expressions = rule.attribute(RULE_EXPRESSIONS).filter(|expressions| has_drop(expressions))?;
+            Some((text(rule.attribute(RULE_CHAIN)?), docker_matches::read(expressions)))
+        };
+        let mut tables = Vec::new();
+        for ((family, name), chains) in by_table {
+            let drops = self.dump(GET_RULE, |request| select_table(request, family, &name), read_drop)?;
+            tables.push(OtherTable { family, name, chains, drops });
+        }
+        Ok(tables)
+    }
+
+    /// `None` on a host without Docker.
+    fn docker_networks(&self, tables: &[OtherTable]) -> io::Result<Option<Networks>> {
+        if !tables.iter().any(|table| table.chains.contains_key(docker::MAIN_CHAIN)) {
+            return Ok(None);
+        }
+
+        let read = |rule: Message<'_>| rule.attribute(RULE_EXPRESSIONS).map(docker_matches::read);
+        let mut rules = Vec::new();
+        for table in tables {
+            for chain in table.chains.keys().filter(|chain| owner_of(chain) == Some(DOCKER)) {
+                let select_chain = |request: &mut Writer| {
+                    select_table(request, table.family, &table.name);
+                    request.text(RULE_CHAIN, chain);
+                };
+                rules.extend(self.dump(GET_RULE, select_chain, read)?);
             }
         }
-        Ok(OtherFilters { firewalls, forward_filters })
+        Ok(Some(Networks::new(rules.into_iter().flatten())))
     }
 
     /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.
@@ -126,6 +166,11 @@ impl NfTables {
         };
         Ok(self.dump(GET_SETS, |request| request.nfgen(0, 0), read)?.into_iter().collect())
     }
+}
+
+fn select_table(request: &mut Writer, family: u8, name: &str) {
+    request.nfgen(family, 0);
+    request.text(TABLE, name);
 }
 
 /// The table of an object as nft names it, for example `ip filter`.

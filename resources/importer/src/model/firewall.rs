@@ -5,6 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::host::docker;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::options::Limit;
 
@@ -182,13 +183,31 @@ impl Firewall {
 
 impl Table {
     pub(crate) fn denies(&self) -> bool {
-        let is_of_docker = |base: Base| base.hook == Hook::Forward && self.chains.contains_key("DOCKER");
-        self.chains.values().filter_map(|chain| chain.base).any(|base| base.drops && !is_of_docker(base))
+        self.dropping_chains().next().is_some()
             || self.rules().any(|rule| rule.owner.is_none() && matches!(rule.target, Target::Deny { .. }))
+    }
+
+    /// The chains whose policy drops packets, unless that policy belongs to Docker.
+    pub(crate) fn dropping_chains(&self) -> impl Iterator<Item = &String> {
+        let names = self.chains.iter().filter(|(_, chain)| chain.drops()).map(|(name, _)| name);
+
+        names.filter(|name| !(*name == docker::POLICY_CHAIN && self.has_policy_of_docker()))
+    }
+
+    /// Whether Docker relies on this table to drop the forwarded packets that no rule accepts.
+    pub(crate) fn has_policy_of_docker(&self) -> bool {
+        self.chains.contains_key(docker::MAIN_CHAIN)
+            && self.chains.get(docker::POLICY_CHAIN).is_some_and(Chain::drops)
     }
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Rule> {
         self.chains.values().flat_map(|chain| &chain.rules)
+    }
+}
+
+impl Chain {
+    fn drops(&self) -> bool {
+        self.base.is_some_and(|base| base.drops)
     }
 }
 

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use super::docker;
 use crate::model::firewall::{Chain, Condition, Phase, Recent, Rule, Table, Target};
 use crate::model::packets::Field;
 
 /// Reads the patterns in the tables of all programs.
 pub(super) fn recognise(tables: &mut [Table]) {
+    docker::mark_rules(tables);
+
     let mut other_lists = BTreeSet::new();
     for table in tables.iter() {
         for chain in table.chains.values() {

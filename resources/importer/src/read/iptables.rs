@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use appliance_resources::address::Family;
 use appliance_resources::host::other_firewalls::owner_of_chain;
-use appliance_resources::protection::Bridge;
 
 use super::ipset::Sets;
 use super::iptables_rule::{self, Names};
@@ -214,9 +213,6 @@ impl Reader<'_> {
         rule.comment = self.comment.clone().or(rule.comment);
         rule.owner =
             owner_of_chain("", chain).or(rule.owner).or(rule.comment.as_deref().and_then(owner_of_comment));
-        if is_of_docker(&self.table()?.name, words) {
-            rule.owner = owner_of_chain("", "DOCKER");
-        }
         let rules = &mut self.chain(chain)?.rules;
         rules.insert(position.min(rules.len()), rule);
         Ok(())
@@ -239,25 +235,6 @@ impl Reader<'_> {
         let chain = table.chains.entry(name.to_owned()).or_default();
         chain.base.get_or_insert(Base { hook, priority, is_nat: table.name == "nat", drops: false });
         Ok(chain)
-    }
-}
-
-/// The rules that Docker writes into built-in chains, for each of its bridges and containers.
-fn is_of_docker(table: &str, words: &[&str]) -> bool {
-    let is_bridge = |name: &str| Bridge::of(name) == Some(Bridge::Containers);
-    let is_single = |net: &str| net.ends_with("/32") || net.ends_with("/128");
-    match (table, words) {
-        ("raw", ["-d", to, "!", "-i", name, .., "DROP"]) => {
-            is_single(to) && (is_bridge(name) || (*name == "lo" && to.starts_with("127.")))
-        }
-        (
-            "nat",
-            ["-s", _, "!", "-o", name, "-j", "MASQUERADE"] | ["-o", name, "-m", "addrtype", .., "MASQUERADE"],
-        ) => is_bridge(name),
-        ("nat", ["-s", from, "-d", to, .., "MASQUERADE"]) => {
-            from == to && from.starts_with("172.") && is_single(from)
-        }
-        _ => false,
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::nft::{self, Listing};
 use super::system::{Input, System};
-use super::{iptables, nft_script};
+use super::{docker, iptables, nft_script};
 use crate::model::firewall::{Backend, Firewall, Hook, Origin, Rule, Table};
 
 /// The statements without an extension that iptables writes and prints completely, apart from matches.
@@ -72,9 +72,12 @@ pub(super) fn read(
     translate_extensions(system, &full_name, &mut listing, &printed);
     let count = firewall.tables.len();
     nft::read(&listing, &[], firewall)?;
+    docker::mark_rules(&mut firewall.tables);
 
     for table in &mut firewall.tables[count..] {
-        let is_shared = !printed.is_empty() || table.rules().any(|rule| rule.owner.is_some());
+        let is_shared = !printed.is_empty()
+            || table.has_policy_of_docker()
+            || table.rules().any(|rule| rule.owner.is_some());
         for chain in table.chains.values_mut() {
             replace_rules(&mut chain.rules, &mut printed);
         }

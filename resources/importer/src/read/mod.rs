@@ -3,6 +3,7 @@
 //! The files of [`ufw`] have the first form. A [`zone`] of firewalld becomes an [`nft_script`], which nft turns into the second.
 //! A table of [`iptables_nft`] in the kernel needs both readers. At the end, [`idioms`] reads the patterns of several rules.
 
+pub(crate) mod docker;
 mod idioms;
 mod ipset;
 mod iptables;

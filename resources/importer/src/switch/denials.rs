@@ -19,7 +19,7 @@ pub(super) fn of(table: &Table) -> impl Iterator<Item = (&str, &Rule)> {
 /// A script for sed, which filters the output of `iptables-save`. It is empty if the table has nothing to remove.
 pub(super) fn sed_script(table: &Table, converted: &BTreeSet<Origin>) -> String {
     let mut script = String::new();
-    for chain in dropping_chains(table) {
+    for chain in table.dropping_chains() {
         script += &format!("s/^:{chain} DROP /:{chain} ACCEPT /\n");
     }
     for (_, rule) in removed(table, converted) {
@@ -36,7 +36,7 @@ pub(super) fn nft_script(table: &Table, converted: &BTreeSet<Origin>) -> String 
     );
 
     let mut script = String::new();
-    for chain in dropping_chains(table) {
+    for chain in table.dropping_chains() {
         script += &format!("add chain {name} {chain} {{ policy accept; }}\n");
     }
     for (chain, handle) in handles {
@@ -51,10 +51,6 @@ fn removed<'a>(table: &'a Table, converted: &BTreeSet<Origin>) -> impl Iterator<
 
 fn rules(table: &Table) -> impl Iterator<Item = (&str, &Rule)> {
     table.chains.iter().flat_map(|(name, chain)| chain.rules.iter().map(move |rule| (name.as_str(), rule)))
-}
-
-fn dropping_chains(table: &Table) -> impl Iterator<Item = &String> {
-    table.chains.iter().filter(|(_, chain)| chain.base.is_some_and(|base| base.drops)).map(|(name, _)| name)
 }
 
 fn escaped(text: &str) -> String {

@@ -2,6 +2,7 @@
 //!
 //! The usual ways do harm. A flush keeps the policy DROP and empties Docker's chains, ufw empties its chains before it changes its
 //! policies, and firewalld flushes the iptables rules of all programs when it stops. So one transaction removes only the rules that deny.
+//! The rules of Docker stay, and so does the policy of FORWARD beside them.
 
 mod denials;
 mod kept;
@@ -10,10 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use appliance_planner::text::quoted;
+use appliance_resources::address::Family;
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::protection::Scope;
 
 use crate::model::firewall::{Backend, Firewall, Origin, Rule, Table};
+use crate::read::docker::has_exceptions_from_policy;
 use crate::read::system::{Input, System};
 use crate::translate::ConvertedNat;
 
@@ -70,17 +74,21 @@ impl Switch {
         switch
     }
 
-    /// Adds the steps for a firewall that is in force on this host. There are none if it denies nothing.
+    /// Adds the steps for a firewall that is in force on this host. There are none if it denies nothing. `scope` is that of
+    /// our own protection of the host.
     pub fn add_steps(
         &mut self,
         firewall: &Firewall,
         system: &dyn System,
         network: &HostNetwork,
+        scope: &Scope,
     ) -> Result<(), String> {
         if !firewall.denies() {
             return Ok(());
         }
-        self.keep_nat_and_forwarding(network);
+        self.keep_nat();
+        self.keep_forwarding(firewall, network, scope);
+
         let has_firewalld = firewall.has_chain("filter_INPUT") || firewall.has_chain("INPUT_ZONES");
         if has_firewalld {
             self.step("systemctl disable firewalld");
@@ -90,7 +98,7 @@ impl Switch {
         let has_own_iptables = self.open_iptables(firewall);
         self.delete_tables(firewall);
         if firewall.has_chain("ufw-user-input") {
-            self.disable_ufw(system)?;
+            self.disable_ufw(firewall, system)?;
         }
         let count = self.steps.len();
         for (file, unit) in SAVED_RULES {
@@ -117,7 +125,7 @@ impl Switch {
         Ok(())
     }
 
-    fn keep_nat_and_forwarding(&mut self, network: &HostNetwork) {
+    fn keep_nat(&mut self) {
         if !self.nat.is_empty() {
             let commands: String = self.nat.iter().map(|command| format!("ExecStart={command}\n")).collect();
             let unit = format!(
@@ -135,10 +143,37 @@ impl Switch {
             // The other NAT rules of iptables stay in the kernel until the reboot.
             self.steps.extend(self.nat.iter().filter(|command| command.starts_with("nft ")).cloned());
         }
-        // firewalld and many scripts switch forwarding on. So does Docker, which then drops all that is not its own.
-        if network.forwards_ipv4 {
-            let ipv6 = if network.forwards_ipv6 { "net.ipv6.conf.all.forwarding = 1\n" } else { "" };
-            let path = self.add_file("60-forwarding.conf", &format!("net.ipv4.ip_forward = 1\n{ipv6}"));
+    }
+
+    /// firewalld and many scripts switch forwarding on, so a file must do that at the next boot.
+    ///
+    /// Docker sets its policy only if it finds forwarding off, so a host with that policy gets no such file. But the user's exceptions
+    /// from the policy end with the old firewall. Their connections need the file, which is safe if our rules close forwarding.
+    fn keep_forwarding(&mut self, firewall: &Firewall, network: &HostNetwork, scope: &Scope) {
+        if !network.forwards_ipv4 {
+            return;
+        }
+
+        let mut settings = String::new();
+        for family in Family::ALL.into_iter().filter(|family| network.forwards(family.unspecified())) {
+            let of_docker =
+                firewall.tables.iter().find(|table| table.family == family && table.has_policy_of_docker());
+            match of_docker {
+                None => {}
+                Some(table) if !has_exceptions_from_policy(table) => continue,
+                Some(_) if scope.closes_forwarding => self.step(
+                    "# This host routes more than Docker's traffic. From the next boot on, only `--forward closed` limits that.",
+                ),
+                Some(_) => {
+                    self.step("# From the next boot on, Docker can drop the forwarded connections that the other firewall accepts.");
+                    continue;
+                }
+            }
+            settings += family.select("net.ipv4.ip_forward = 1\n", "net.ipv6.conf.all.forwarding = 1\n");
+        }
+
+        if !settings.is_empty() {
+            let path = self.add_file("60-forwarding.conf", &settings);
             self.step(format!("cp {path} /etc/sysctl.d/"));
         }
     }
@@ -196,7 +231,7 @@ impl Switch {
         }
     }
 
-    fn disable_ufw(&mut self, system: &dyn System) -> Result<(), String> {
+    fn disable_ufw(&mut self, firewall: &Firewall, system: &dyn System) -> Result<(), String> {
         if let Some(defaults) = Input::find(system, &["/etc/default/ufw"])? {
             if defaults.setting("MANAGE_BUILTINS") == Some("yes") {
                 self.step("sed -i 's/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=no/' /etc/default/ufw");
@@ -208,8 +243,44 @@ impl Switch {
                 ));
             }
         }
-        self.step("ufw disable");
+
+        if firewall.tables.iter().any(Table::has_policy_of_docker) {
+            self.disable_ufw_beside_docker(firewall);
+        } else {
+            self.step("ufw disable");
+        }
         Ok(())
+    }
+
+    /// ufw's chains for forwarded packets stay until the next boot, because they let its routes pass Docker's policy.
+    fn disable_ufw_beside_docker(&mut self, firewall: &Firewall) {
+        self.step("sed -i 's/^ENABLED=.*/ENABLED=no/' /etc/ufw/ufw.conf  # ufw's own command would open Docker's FORWARD policy.");
+
+        for table in &firewall.tables {
+            let program = match &table.backend {
+                Backend::Iptables(program) => program,
+                _ => table.family.select("iptables-nft", "ip6tables-nft"),
+            };
+            let ufw = table.family.select("ufw", "ufw6");
+
+            // The log rules would report allowed packets as blocked. Without the last chain, ufw calls itself inactive.
+            let changes = [
+                ("-F", "after-logging-input"),
+                ("-F", "after-logging-output"),
+                ("-F", "before-input"),
+                ("-F", "user-input"),
+                ("-X", "user-input"),
+            ];
+            let mut commands = Vec::new();
+            for (flag, part) in changes {
+                if table.chains.contains_key(&format!("{ufw}-{part}")) {
+                    commands.push(format!("{program} {flag} {ufw}-{part}"));
+                }
+            }
+            if !commands.is_empty() {
+                self.step(commands.join("; "));
+            }
+        }
     }
 
     /// Returns the command that loads the script.

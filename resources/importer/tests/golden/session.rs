@@ -8,6 +8,7 @@ use appliance_planner::request::{Defaults, Request};
 use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::expiry::Time;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::protection::Scope;
 use appliance_resources::{patch, yaml};
 use serde::Deserialize;
 use serde_json::Value;
@@ -92,7 +93,7 @@ impl ImporterSession<'_> {
         let converted = convertible_nat(&firewall, &self.host(arguments));
         let mut switch = Switch::new(&firewall, &converted, Path::new(SAVE_TO));
         if flag(arguments, "-f").is_none() {
-            switch.add_steps(&firewall, &self.system, &self.host(arguments).network)?;
+            switch.add_steps(&firewall, &self.system, &self.host(arguments).network, &Scope::default())?;
         }
         Ok(print::switch(&switch))
     }

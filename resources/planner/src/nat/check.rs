@@ -9,20 +9,20 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::host::nat::NatRule as ForeignRule;
 use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT};
 use appliance_resources::nat::{Nat, NatAction, PortForward};
-use appliance_resources::network::{HostNetwork, IPV6_FORWARDING};
+use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, IPV6_FORWARDING};
 use appliance_resources::packet::TCP;
-use appliance_resources::protection::SSH_PORT;
+use appliance_resources::protection::{SSH_PORT, Scope};
 use appliance_resources::rule::interface;
 use appliance_resources::{Kind, Selector};
 
-use super::HostFacts;
 use super::rule::{NatRule, ports_text};
+use super::{HostFacts, docker};
 use crate::fleet::{Fleet, Host};
 use crate::nets::NetSet;
 use crate::plan::{Operation, Plan, Step};
 use crate::rule::warnings::warn_of_blocks;
 use crate::source::{PlanError, in_force};
-use crate::text::{NAMED_MAX, command_line, first_names, quoted};
+use crate::text::{NAMED_MAX, command_line, first_names};
 
 /// The rules of a command that are compared with the networks of the hosts, and the hosts. The refusals apply to all.
 const COMPARED_MAX: usize = 16;
@@ -32,6 +32,7 @@ struct Check<'a> {
     nat: &'a Nat,
     host: &'a str,
     network: &'a HostNetwork,
+    closes_forwarding: bool,
     plan: &'a mut Plan,
 }
 
@@ -63,13 +64,22 @@ pub(super) fn compare(
             Some(own) => Some(Cow::Borrowed(&own.network)),
             None => fleet.source.network(&host.name)?.map(Cow::Owned),
         };
+        let closes_forwarding =
+            Scope::of(&host.endpoint).is_some_and(|scope| scope.closes_forwarding) && !host.is_open;
 
         warn_of_other_forwards(compared, host, fleet, plan)?;
         for NatRule { nat, .. } in compared {
             warn_of_policy(nat, host, fleet, plan);
             if let Some(network) = &network {
-                Check { nat, host: &host.name, network, plan }.run(own.map(|own| &own.listening));
+                Check { nat, host: &host.name, network, closes_forwarding, plan }
+                    .run(own.map(|own| &own.listening));
             }
+        }
+
+        if let Some(network) = network.filter(|network| network.forward_filters.contains(DOCKER))
+            && let Some(advice) = docker::advice(rules.iter().map(|rule| &rule.nat), &host.name, &network)
+        {
+            plan.warn(WarningReason::OtherFirewall, advice);
         }
     }
     Ok(())
@@ -232,7 +242,7 @@ impl Check<'_> {
             let message = format!(
                 "{host} does not forward IPv6, so this rule has no effect for IPv6 until you set {IPV6_FORWARDING}"
             );
-            self.plan.warn(WarningReason::NotEnforced, message);
+            self.advise_more_forwarding(WarningReason::NotEnforced, message);
         }
         self.other_filters();
     }
@@ -351,21 +361,6 @@ impl Check<'_> {
 
         let target = self.nat.forward().and_then(|forward| forward.address);
         let leaving = target.and_then(|target| self.network.interface_to(target));
-        if self.network.forward_filters.contains(DOCKER) {
-            let mut commands =
-                vec!["iptables -I DOCKER-USER -m conntrack --ctstate DNAT,SNAT -j ACCEPT".to_owned()];
-            commands.extend(
-                target
-                    .is_none()
-                    .then(|| format!("iptables -I DOCKER-USER {} -j ACCEPT", self.clients_for_iptables())),
-            );
-            let message = format!(
-                "Docker on {host} drops the forwarded packets that are not for its containers, unless DOCKER-USER accepts them. Run there, \
-                 also after each boot: {}",
-                commands.join("; ")
-            );
-            self.plan.warn(WarningReason::OtherFirewall, message);
-        }
         if let Some(bridge) = leaving.filter(|name| name.starts_with("virbr"))
             && self.network.forward_filters.contains(LIBVIRT)
         {
@@ -373,18 +368,16 @@ impl Check<'_> {
                 "libvirt on {host} rejects new connections to the guests of a network in its NAT mode. Give the network of {bridge} \
                  <forward mode='open'/> with `virsh net-edit`, and let the guests out with `masquerade --on {bridge}`"
             );
-            self.plan.warn(WarningReason::OtherFirewall, message);
+            self.advise_more_forwarding(WarningReason::OtherFirewall, message);
         }
     }
 
-    fn clients_for_iptables(&self) -> String {
-        match self.nat.on.first() {
-            Some(pattern) => format!("-i {}", quoted(&pattern.replace('*', "+"))),
-            None => format!(
-                "-s {}",
-                Vec::from_iter(self.nat.clients(Family::V4).iter().map(ToString::to_string)).join(",")
-            ),
+    /// Warns with advice after which only our own rules limit what the host forwards.
+    fn advise_more_forwarding(&mut self, reason: WarningReason, mut advice: String) {
+        if !self.closes_forwarding {
+            advice += &format!(". {CLOSE_FORWARDING_FIRST}");
         }
+        self.plan.warn(reason, advice);
     }
 
     /// The rules of one command have much in common.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Family;
 use appliance_resources::command::WarningReason;
-use appliance_resources::network::{HostNetwork, NoPackets, Published};
+use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, NoPackets, Published};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
@@ -209,16 +209,25 @@ impl<'a> NetworkCheck<'a> {
             Some(_) => nets().any(|net| network.forwards(net.addr())),
             None => network.forwards_ipv4 || network.forwards_ipv6,
         };
-        let hosts = self.hosts.iter().filter(|host| !forwards(&host.network));
-        let hosts = first_names(hosts.map(|host| host.name), NAMED_MAX);
-        if !hosts.is_empty() && !self.may_limit_nat {
-            let family = nets().next().map_or(Family::V4, Family::of);
-            let setting = family.select("net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding");
-            let message = format!(
-                "the kernel of {hosts} does not forward such packets, so the rule matches nothing there until: sysctl {setting}=1"
-            );
-            plan.warn(WarningReason::NoMatch, message);
+        let hosts = Vec::from_iter(self.hosts.iter().filter(|host| !forwards(&host.network)));
+        if hosts.is_empty() || self.may_limit_nat {
+            return;
         }
+
+        let family = nets().next().map_or(Family::V4, Family::of);
+        let names = first_names(hosts.iter().map(|host| host.name), NAMED_MAX);
+        let mut message = format!(
+            "the kernel of {names} does not forward such packets, so the rule matches nothing there. "
+        );
+        if !hosts.iter().all(|host| host.scope.as_ref().is_some_and(|scope| scope.closes_forwarding)) {
+            message += &format!("{CLOSE_FORWARDING_FIRST}. ");
+        }
+        if family == Family::V6 {
+            message += "Each interface that gets its address or route from a router needs net.ipv6.conf.INTERFACE.accept_ra=2. ";
+        }
+
+        let setting = family.select("net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding");
+        plan.warn(WarningReason::NoMatch, format!("{message}To switch forwarding on: sysctl {setting}=1"));
     }
 
     /// A host does not forward its own connections. Another host of the rule may forward them.

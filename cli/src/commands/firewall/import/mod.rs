@@ -14,7 +14,7 @@ use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
-use appliance_resources::protection::{IMPORTED, SSH_PORT, Ssh, endpoint_key};
+use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_key};
 use appliance_resources::{AnyResource, Kind, Unknown};
 use serde_json::json;
 
@@ -255,6 +255,10 @@ async fn next_steps(
     let status = status::ask(client, json!({})).await?;
     let state = status.hosts.first().map(|host| host.state().protection);
     let endpoint = stored::find(client, &endpoint_key(client.node().unwrap_or_default())).await?;
+    let scope = match &endpoint {
+        Some(AnyResource::HostEndpoint(endpoint)) => Scope::of(endpoint),
+        _ => None,
+    };
     let is_imported = endpoint.is_some_and(|endpoint| endpoint.meta().annotations.contains_key(IMPORTED))
         || (args.steps && args.yes);
     if is_live
@@ -262,7 +266,7 @@ async fn next_steps(
         && matches!(state, Some(Protection::Protected | Protection::Partial))
         && status.trial.is_none()
     {
-        switch.add_steps(firewall, &ThisHost, network)?;
+        switch.add_steps(firewall, &ThisHost, network, &scope.unwrap_or_default())?;
     } else if args.steps {
         return Err("the steps would open this host, because it has no confirmed import, or a trial is open. If you have protected it with \
             rules of your own, add --yes".into());
