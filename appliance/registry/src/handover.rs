@@ -4,6 +4,7 @@
 //! with its own rights, also if the command has ended or the node has crashed. Until the cluster closes as much, the enforcer keeps
 //! the last rules of the host.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -156,9 +157,7 @@ pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     }
 
     registry.wait_until_fresh(Freshness::Latest).await?;
-    let Some(pending) = files::read_json::<Pending>(&path).map_err(Status::internal)? else {
-        return Ok(None);
-    };
+    let pending = off_runtime(|| read_pending(&path)).map_err(Status::internal)?;
     let objects: Result<Vec<_>, _> =
         off_runtime(|| pending.objects.into_iter().map(stored::decode_unstored).collect());
     let objects = objects.map_err(Status::internal)?;
@@ -190,6 +189,12 @@ pub async fn discard(cluster: &ClusterHandle, registry: &Registry) -> Result<(),
     let _turn = registry.handover.lock().await;
     files::remove(&cluster.data_dir.join(layout::HANDOVER))?;
     consent::give(&cluster.data_dir, cluster.member)
+}
+
+/// With its lists, the file is too large for [`files::read_json`].
+fn read_pending(path: &Path) -> Result<Pending, FileError> {
+    let pending = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+    pending.map_err(files::cannot("read", path))
 }
 
 /// Returns the reasons of all refusals. Blocks have writes of their own, because an older cluster refuses only them.

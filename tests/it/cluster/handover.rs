@@ -99,7 +99,13 @@ fn blocks_lists_and_bans_apply_only_to_their_host_and_can_be_ended() {
 
     let ban = format!("block {} --by jail", bed.x.ipv6);
     run(&bed.node, &["block 172.17.0.9", &format!("{ban} --for 1h")]);
-    let _ = bed.node.ctl_with(&["block", "--list", "bad", "-f", "-", "--wait"], "172.17.0.10").success();
+
+    // The list has more than 1 MiB, which is the limit for the other files of a node.
+    let mut list = String::from_iter(
+        (0..30_000).map(|number| format!("2001:db8:1111:2222:3333:4444:{number:x}:5555\n")),
+    );
+    list += "172.17.0.10";
+    let _ = bed.node.ctl_with(&["block", "--list", "bad", "-f", "-", "--wait"], &list).success();
     assert_closed_during(&bed.x, &[IpAddr::V4(bed.h1.ipv4)], || drop(two.join(&["--keep-rules"]).success()));
 
     let exported = two.other.ctl(&["export"]).success();

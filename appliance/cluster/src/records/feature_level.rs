@@ -9,6 +9,7 @@
 //! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
 
 use appliance_consensus::transport;
+use appliance_resources::blocks::only_host;
 use appliance_resources::nat::admission;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::options::RuleOptions;
@@ -65,6 +66,9 @@ const NAT: u32 = 13;
 
 /// From this level on, a stored policy can have the name that the hosts derive from a NatPolicy.
 const SHARED_NAT_NAMES: u32 = 14;
+
+/// From this level on, a block can be limited to one host. An older member would enforce it too.
+const HOST_BLOCKS: u32 = 14;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -154,6 +158,11 @@ const FEATURES: &[Feature] = &[
         level: 14,
         name: "NAT with a very long selector (--at), a repeated network or an end after the year 2200",
         used_by: admission::exceeds_policy_limits,
+    },
+    Feature {
+        level: HOST_BLOCKS,
+        name: "a block for one host",
+        used_by: |object| only_host(object.meta()).is_some(),
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

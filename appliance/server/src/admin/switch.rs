@@ -144,11 +144,14 @@ fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, 
     if keys.is_empty() || request.keep_rules || request.discard {
         return Ok(own);
     }
+
+    let mut list = own.describe_objects(prepared::now(reader));
+    if !own.left.is_empty() {
+        list += &format!("The following cannot come along:\n{}", own.describe_left());
+    }
     Err(conflict(format!(
-        "the join would delete the protection and the rules of this host:\n{}{}\
-         To bring them along, each limited to this host, repeat the join with --keep-rules",
-        own.describe_objects(prepared::now(reader)),
-        own.describe_left()
+        "the join would delete the protection and the rules of this host:\n{list}\
+         To bring the rules along, each limited to this host, repeat the join with --keep-rules"
     )))
 }
 

@@ -89,11 +89,7 @@ impl SingleHost<'_> {
         for object in self.objects.iter().chain(&bans).filter(|object| !is_setting(object)) {
             let Err(obstacle) = limiter.add(object) else { continue };
 
-            let why = match obstacle {
-                Obstacle::NoEffect => "decides about no packet of this host",
-                Obstacle::NotLimitable => "cannot be limited to one host",
-            };
-            let description = format!("{}, which {why}", as_command::name(object));
+            let description = obstacle.describe(object);
             left.push(LeftBehind { key: Some(object.key()), description });
             can_open |= obstacle == Obstacle::NotLimitable;
         }
@@ -229,6 +225,23 @@ impl SingleHost<'_> {
     fn rename(&self, name: &str) -> String {
         let hash = short_hash(&format!("{name} {}", self.cluster));
         format!("{}-{hash}", slug(&format!("{name} {}", self.new_name)))
+    }
+}
+
+impl Obstacle {
+    fn describe(self, object: &AnyResource) -> String {
+        let name = as_command::name(object);
+
+        match (object, self) {
+            // Without these networks, the next download of a list could lock the operator out.
+            (AnyResource::SafetySettings(settings), _) if !settings.spec.never_block.is_empty() => {
+                let nets = settings.spec.never_block.iter().map(String::as_str);
+                let command = command_line(["never-block"].into_iter().chain(nets));
+                format!("{name}; to keep its networks out of the blocks of all hosts, run `{command}`")
+            }
+            (_, Obstacle::NoEffect) => format!("{name}, which decides about no packet of this host"),
+            (_, Obstacle::NotLimitable) => format!("{name}, which cannot be limited to one host"),
+        }
     }
 }
 
