@@ -9,7 +9,7 @@ use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::recovery::reseed;
+use appliance_cluster::recovery::{lost_identity, reseed};
 use appliance_cluster::running::member::Member;
 use appliance_cluster::tasks::{TaskFailure, Tasks};
 use appliance_consensus::StopReason;
@@ -126,6 +126,7 @@ impl RunningNode {
     async fn stop(self) {
         self.servers.stop().await;
         drop(self.tasks);
+        lost_identity::repair(&self.cluster, &self.identity);
         self.enforcer.stop().await;
         self.member.stop().await;
         tracing::info!("stopped");

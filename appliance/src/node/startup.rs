@@ -177,6 +177,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     }
     member.start_tasks(&cluster, &mut tasks);
     tasks::of_store(&mut tasks, &config, &cluster, &registry);
+    tasks::of_identity(&mut tasks, &cluster, &identity);
     if !identity.removed {
         tasks::of_member(&mut tasks, &config, &cluster, &identity, addresses.peer_port);
         tasks::of_policy(&mut tasks, &config, &cluster, connections, was_open);

@@ -13,7 +13,7 @@ use appliance_cluster::data_dir::node_identity::NodeIdentity;
 use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
-use appliance_cluster::recovery::{lost_data, periodic_snapshots, successor};
+use appliance_cluster::recovery::{lost_data, lost_identity, periodic_snapshots, replaced_host, successor};
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
@@ -37,6 +37,18 @@ pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHand
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
         tasks.spawn("snapshots", periodic_snapshots::run(cluster.clone(), schedule));
+    }
+}
+
+/// Starts the tasks that notice when the identity of this node is deleted, or taken by a copy.
+pub(super) fn of_identity(tasks: &mut Tasks, cluster: &ClusterHandle, identity: &NodeIdentity) {
+    tasks.spawn("lost identity", lost_identity::run(cluster.clone(), identity.clone()));
+    if identity.removed {
+        tasks.spawn_with(
+            "replaced host",
+            Lifetime::Finite,
+            replaced_host::run(cluster.clone(), identity.clone()),
+        );
     }
 }
 

@@ -24,6 +24,13 @@ pub enum Incident {
     },
     /// The original host of this member waits for its place, because the quorum depends on the vote of a copy.
     Displaced(u64),
+    /// A host still runs, although a copy of its disk has joined in its place.
+    Replaced {
+        /// The member that the copy has become.
+        member: u64,
+        /// The address of the replaced host.
+        address: String,
+    },
     /// The process with these addresses also runs as this member. Either of the two can be the copy.
     Rival(Vec<String>),
     /// Another member takes this process for a copy.

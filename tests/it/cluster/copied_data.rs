@@ -7,6 +7,7 @@ use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::run;
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
+use appliance_tests::replicas::{add_replicas, add_restricted};
 use appliance_tests::rng::seed;
 
 fn enforcing_cluster(size: usize) -> Cluster {
@@ -136,10 +137,7 @@ fn moved_disk_works_until_the_original_returns_and_two_voters_keep_their_quorum(
 #[test]
 fn damaged_copy_does_not_replace_a_running_restricted_host() {
     let mut cluster = enforcing_cluster(1);
-    let real = cluster.add_host();
-    let token = cluster.token(0, &["--restricted"]);
-    cluster.begin_join_with(real, 0, &token);
-    cluster.wait_healthy();
+    let real = add_restricted(&mut cluster);
 
     let (mut copy, _host) = copy_of(&mut cluster, real);
     cluster.nodes[real].spawn();
@@ -150,6 +148,32 @@ fn damaged_copy_does_not_replace_a_running_restricted_host() {
     let _ = copy.logged("was first used on other hardware");
     check_real_host_wins(&cluster, real);
     check_wait_fails_for(&cluster, real);
+}
+
+#[test]
+fn host_that_a_copy_has_replaced_is_reported_and_gets_its_place_back() {
+    let mut cluster = enforcing_cluster(1);
+    let real = add_replicas(&mut cluster, 1)[0];
+    let _ = cluster.ctl(real, &["protect", "--yes", "--wait"]).success();
+
+    let (mut copy, _host) = copy_of(&mut cluster, real);
+    std::fs::remove_dir_all(copy.data_dir().join("wal")).expect("the copy has a log");
+    start_in_place_of(&cluster, real, &mut copy);
+    cluster.nodes[real].spawn();
+
+    let alarm = "has taken its place as h2. To give the place back, run `appliance ctl member remove h2`";
+    for (number, command) in [(real, &["status"][..]), (0, &["cluster", "check"])] {
+        cluster.eventually("the alarm", || cluster.ctl(number, command).out, |text| text.contains(alarm));
+    }
+    check_wait_fails_for(&cluster, real);
+
+    let _ = cluster.ctl(0, &["member", "remove", "h2", "--yes"]).success();
+    let check = || copy.ctl(&["cluster", "check"]).out;
+    cluster.eventually("the removal of the copy", check, |text| text.contains("h2 was removed"));
+
+    let address = format!("{}:6443", cluster.hosts[0].ipv4);
+    let _ = cluster.ctl(real, &["join", &address, "--token", &cluster.token(0, &[])]).success();
+    check_wait_succeeds(&cluster);
 }
 
 #[test]

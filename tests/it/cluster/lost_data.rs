@@ -8,6 +8,7 @@ use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites::appliance;
+use appliance_tests::replicas::add_replicas;
 use appliance_tests::rng::seed;
 
 /// Runs a script on a host, beside its data directory `$DATA`.
@@ -140,4 +141,41 @@ fn follower_counts_for_no_write_until_its_directory_returns() {
     let _ = shell(&cluster, 1, "mv -T moved $DATA").success();
     eventually_true("the end of the alarm", || cluster.metric(1, "data_directory_lost") == Some(0.0));
     let _ = cluster.ctl(0, &["deny", "8124/tcp"]).success();
+}
+
+#[test]
+fn replica_follows_without_its_data_and_joins_again() {
+    let mut cluster = protected_cluster(1);
+    let replica = add_replicas(&mut cluster, 1)[0];
+    let _ = shell(&cluster, replica, "rm -r $DATA || rm -r $DATA").success();
+
+    let [remove, reset] = advice(&cluster, 0, replica);
+    let _ = cluster.ctl(replica, &["block", "203.0.113.1", "--wait"]).success();
+
+    cluster.nodes[replica].stop();
+    let _ = shell(&cluster, 0, &format!("{remove} --yes")).success();
+    let _ = shell(&cluster, replica, &format!("{reset} --yes")).success();
+    cluster.begin_join(replica, 0);
+    cluster.wait_healthy();
+    let _ = cluster.ctl(replica, &["block", "203.0.113.2", "--wait"]).success();
+}
+
+#[test]
+fn deleted_identity_and_keys_are_written_again() {
+    let mut cluster = protected_cluster(1);
+    let replica = add_replicas(&mut cluster, 1)[0];
+    let accident = "rm -r $DATA/identity.json; mv $DATA/pki old-keys";
+
+    // The voter repairs the files while it runs, and the replica at the latest when it stops.
+    let _ = shell(&cluster, 0, accident).success();
+    let _ = cluster.nodes[0].logged("has written them again");
+    let _ = shell(&cluster, 0, "diff -r old-keys $DATA/pki").success();
+    cluster.nodes[0].kill();
+    let _ = shell(&cluster, replica, accident).success();
+    cluster.nodes[replica].stop();
+
+    cluster.nodes[0].run();
+    cluster.nodes[replica].run();
+    cluster.wait_healthy();
+    let _ = cluster.ctl(replica, &["block", "203.0.113.1", "--wait"]).success();
 }

@@ -88,6 +88,10 @@ impl KeyFiles {
         key.map_err(|source| KeyFilesError::Seal { path: self.path("seal.key"), source })
     }
 
+    pub(crate) fn has_seal(&self) -> Result<bool, KeyFilesError> {
+        Ok(files::exists(&self.path("seal.key"))?)
+    }
+
     pub(crate) fn save_seal(&self, seal: &SealKey) -> Result<(), KeyFilesError> {
         Ok(self.write("seal.key", &format!("{}\n", seal.to_base64()))?)
     }

@@ -330,6 +330,24 @@ impl Keyring {
         Ok(reasons)
     }
 
+    /// Writes the keys again if files are missing that the next start could not replace.
+    pub(crate) fn save_if_lost(&self) -> Result<(), KeyringError> {
+        // With the seal key, the next start issues new certificates.
+        if self.has_new_authority() || self.files.has_seal()? {
+            return Ok(());
+        }
+        if self.seal().is_none() && self.files.load()?.is_some() {
+            return Ok(());
+        }
+
+        let directory = self.files.path("");
+        files::create_directory(&directory)?;
+        self.save()?;
+        self.change_seal(|seal| seal.cloned())?;
+        tracing::warn!("keys were missing in {}, so the node has written them again", directory.display());
+        Ok(())
+    }
+
     fn save(&self) -> Result<(), KeyringError> {
         let keys = self.keys.borrow().clone();
         self.files.save(&keys)?;

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use appliance_planner::text::quoted;
 
+use crate::data_dir::files::{self, FileError};
+use crate::data_dir::layout;
 use crate::members::cluster_handle::ClusterHandle;
 
 /// The name of the alarm.
@@ -30,10 +32,17 @@ pub async fn run(cluster: ClusterHandle) {
     }
 }
 
+/// Whether the data is lost. New files in the data directory would then be in the way of the rescue.
+pub(super) fn is_lost(cluster: &ClusterHandle) -> Result<bool, FileError> {
+    // Raft needs a second to notice the loss.
+    let has_log = files::exists(&cluster.data_dir.join(layout::WAL))?;
+    Ok(!has_log || cluster.records.raft().status().lost_file.is_some())
+}
+
 fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> String {
     format!(
         "the data directory of {} has lost {}: the file was deleted, moved or replaced. The host enforces its rules, but cannot store \
-         changes. If you have moved the data, move it back, in place of anything new at its path. Otherwise {}",
+         changes. If you have moved the data, delete anything new at its path, and move it back. Otherwise {}",
         cluster.node_name,
         file.display(),
         remedy(cluster, voters)

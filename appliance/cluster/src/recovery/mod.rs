@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`periodic_snapshots`] | every node, to write snapshot files |
 //! | [`lost_data`] | every node, to report a data directory that disappears while the node runs |
+//! | [`lost_identity`] | every node, to write its identity and its keys again |
+//! | [`replaced_host`] | a removed node, to report a copy that has taken its place |
 //! | [`snapshot_file`] | `ctl snapshot status`: describes a snapshot file |
 //! | [`restore`] | `ctl snapshot restore`: makes a new cluster from a snapshot file |
 //! | [`recover`] | `ctl recover` and `--force-new-cluster`: make a new cluster from the data of a remaining member |
@@ -15,10 +17,12 @@
 use std::error::Error;
 
 pub mod lost_data;
+pub mod lost_identity;
 pub(crate) mod new_cluster;
 pub mod periodic_snapshots;
 pub mod quorum_probe;
 pub mod recover;
+pub mod replaced_host;
 pub mod reseed;
 pub mod restore;
 pub(crate) mod revision_floor;

@@ -18,7 +18,7 @@ use time::OffsetDateTime;
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::recovery::OperatorError;
+use crate::recovery::{OperatorError, lost_data};
 
 /// The name of the alarm.
 pub const ALARM: &str = "snapshots";
@@ -91,10 +91,7 @@ async fn attempt(
     directory: PathBuf,
     schedule: Schedule,
 ) -> Result<(), OperatorError> {
-    // A lost data directory has its own alarm. New files at its path would be in the way of the rescue.
-    // Raft needs a second to notice the loss.
-    let has_log = files::exists(&cluster.data_dir.join(layout::WAL))?;
-    if !has_log || cluster.records.raft().status().lost_file.is_some() {
+    if lost_data::is_lost(cluster)? {
         return Ok(());
     }
 

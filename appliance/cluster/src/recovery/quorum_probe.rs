@@ -41,6 +41,11 @@ pub(crate) async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> 
     find(data_dir, identity, Identity::SuccessorOf, is_wanted).await
 }
 
+/// Whether a member reports that another node has joined in place of this one.
+pub(crate) async fn is_replaced(data_dir: &Path, identity: &NodeIdentity) -> bool {
+    find(data_dir, identity, Identity::MemberOf, |status| status.is_caller_replaced).await.is_some()
+}
+
 async fn find(
     data_dir: &Path,
     identity: &NodeIdentity,

@@ -11,6 +11,7 @@ use crate::clock;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::entry::Entry;
 use crate::records::{self, MemberId, MemberRecord};
+use crate::recovery::replaced_host;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -73,7 +74,9 @@ pub(crate) async fn run(cluster: ClusterHandle) {
 /// The members that two machines claim to be.
 fn contested_members(incidents: &[Incident], own: MemberId) -> BTreeSet<MemberId> {
     let contested = |incident: &Incident| match incident {
-        Incident::Copy { member, .. } | Incident::Displaced(member) => Some(MemberId(*member)),
+        Incident::Copy { member, .. } | Incident::Replaced { member, .. } | Incident::Displaced(member) => {
+            Some(MemberId(*member))
+        }
         Incident::Rival(_) => Some(own),
         Incident::Superseded | Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
     };
@@ -122,6 +125,9 @@ impl Observer<'_> {
                      are off, or remove them with \"appliance ctl member remove\"; {name} then replaces the copy",
                     peer.join(", ")
                 ))
+            }
+            Incident::Replaced { member, address } => {
+                Some(replaced_host::describe(&format!("the host at {address}"), &record_of(member)?.name))
             }
             Incident::Rival(addresses) => Some(format!(
                 "two machines run as {own}, and one of them has the address {}: find out which is the copy, {COPY_REMEDY}",

@@ -38,13 +38,26 @@ pub struct QuorumStatus {
     /// The id of the leader and its peer addresses, for a member that knows only the old ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<(MemberId, Vec<String>)>,
+    /// Whether another node has joined in place of the one that asks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_caller_replaced: bool,
 }
 
 impl QuorumStatus {
-    pub fn new(status: ClusterStatus, recovered_from: Option<String>) -> QuorumStatus {
+    pub fn new(
+        status: ClusterStatus,
+        recovered_from: Option<String>,
+        is_caller_replaced: bool,
+    ) -> QuorumStatus {
         let leader = status.members.into_iter().find(|member| member.leader);
         let leader = leader.and_then(|leader| Some((leader.id.parse().ok()?, leader.peer)));
-        QuorumStatus { cluster: status.cluster, quorum: status.quorum, recovered_from, leader }
+        QuorumStatus {
+            cluster: status.cluster,
+            quorum: status.quorum,
+            recovered_from,
+            leader,
+            is_caller_replaced,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use appliance_cluster::access::role::Role;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_cluster::recovery::replaced_host;
 use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_consensus::transport::OutboundState;
@@ -30,8 +31,10 @@ const EXPIRED_MAX: usize = 20;
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let mut status = status(api).await?;
     match call.caller.role() {
-        Some(Role::Node(_) | Role::Restricted(_)) => {
-            Ok(json(StatusCode::OK, &QuorumStatus::new(status, api.cluster().recovered_from.clone())))
+        Some(Role::Node(name) | Role::Restricted(name)) => {
+            let cluster = api.cluster();
+            let is_replaced = replaced_host::check_caller(cluster, call.caller, name)?;
+            Ok(json(StatusCode::OK, &QuorumStatus::new(status, cluster.recovered_from.clone(), is_replaced)))
         }
         _ => {
             add_own_state(api, &mut status);
@@ -54,6 +57,8 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     let report = api.options.report.borrow().clone();
     let host = LocalHost { name: &api.cluster().node_name, report: &report, reader: api.registry.reader() };
     if let Some(own) = status.members.iter_mut().find(|member| member.id == status.node) {
+        // A removed node may have lost its record.
+        own.name.clone_from(&api.cluster().node_name);
         own.host_state = Some(host.state(api.registry.raft()));
     }
 }

@@ -12,7 +12,7 @@ use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::records::MemberRecord;
-use appliance_cluster::recovery::{lost_data, periodic_snapshots};
+use appliance_cluster::recovery::{lost_data, periodic_snapshots, replaced_host};
 use appliance_cluster::status::node_reports::lost_changes_alarm;
 use appliance_lists::ages;
 use appliance_registry::error::ApiError;
@@ -143,7 +143,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     {
         host.problems.extend(others_with_lost_changes(api)?);
         host.problems.extend(api.cluster().entry.as_ref().and_then(Entry::refusal));
-        for alarm in [lost_data::ALARM, periodic_snapshots::ALARM] {
+        for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, replaced_host::ALARM] {
             host.problems.extend(api.cluster().alarms.texts_of(alarm));
         }
     }
