@@ -50,18 +50,18 @@ fn kubectl_keeps_the_interface_of_a_nat_policy_with_or_without_quotes() {
         ] {
             let output = send(&format!("{verb} -f -"), &example.replace("\"on\": [eth0]", field));
             let warns = output.err.contains("so it matches every interface");
-            output.success();
+            let _ = output.success();
             assert_eq!((stored().as_str(), warns), (expected, expected.is_empty()), "{verb} {field}");
         }
 
         let printed = send("get natpolicy shop -o yaml", "").success();
-        send("apply -f -", &printed).success();
+        let _ = send("apply -f -", &printed).success();
         assert_eq!(stored(), "eth4");
 
-        send("delete natpolicy shop", "").success();
-        send("create -f -", example).success();
+        let _ = send("delete natpolicy shop", "").success();
+        let _ = send("create -f -", example).success();
         assert_eq!(stored(), "eth0");
-        send("delete natpolicy shop", "").success();
+        let _ = send("delete natpolicy shop", "").success();
     }
 }
 
