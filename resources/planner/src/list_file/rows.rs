@@ -52,17 +52,25 @@ pub(super) fn rows(text: &str) -> impl Iterator<Item = Row<'_>> {
 fn end_of_row(text: &str) -> Result<usize, usize> {
     let mut place = Place::StartOfCell;
     let mut previous = '\n';
+    let mut is_first_cell = true;
 
     for (offset, letter) in text.char_indices() {
+        // A spreadsheet does not quote a cell such as `ticket #5`, and a quoted cell can follow it.
+        let may_be_comment = is_first_cell || previous == '\t' || matches!(place, Place::AfterQuote);
+
         place = match (place, letter) {
             (Place::InQuotedCell, '"') => Place::AfterQuote,
             (Place::InQuotedCell, _) => Place::InQuotedCell,
             (_, '\n') => return Ok(offset),
-            (Place::InComment, _) | (_, '#') => Place::InComment,
+            (Place::InComment, _) => Place::InComment,
+            (_, '#') if may_be_comment => Place::InComment,
             (Place::StartOfCell | Place::AfterQuote, '"') => Place::InQuotedCell,
             // A semicolon begins a comment after a blank, and at the start of a line if a blank follows.
-            (_, ';') if previous == ' ' || text.starts_with("; ") => Place::InComment,
-            _ if SEPARATORS.contains(&letter) => Place::StartOfCell,
+            (_, ';') if may_be_comment && (previous == ' ' || text.starts_with("; ")) => Place::InComment,
+            _ if SEPARATORS.contains(&letter) => {
+                is_first_cell = false;
+                Place::StartOfCell
+            }
             (_, ' ') if previous != ';' => place,
             (Place::AfterQuote, _) => return Err(offset),
             _ => Place::InPlainCell,
