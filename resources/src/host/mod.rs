@@ -1,9 +1,8 @@
 //! What a node reports about its host, apart from its interfaces and routes, which are in [`crate::network`].
 //!
-//! [`state`] says how well the host is protected, and [`listener`] what waits for packets there. [`nat`], [`docker`] and
-//! [`other_firewalls`] describe the rules of other programs. [`sites`] is about hosts that others see at the address of a router.
+//! [`state`] says how well the host is protected, and [`listener`] what waits for packets there. [`nat`] and [`other_firewalls`]
+//! describe the rules of other programs. [`sites`] is about hosts that others see at the address of a router.
 
-pub mod docker;
 pub mod listener;
 pub mod nat;
 pub mod other_firewalls;

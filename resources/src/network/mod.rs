@@ -4,6 +4,7 @@
 //! the cluster stores. The dataplane reads it from the kernel, and `protection::Scope` says which interfaces lead to guests.
 
 mod address;
+pub mod docker;
 mod host;
 mod own_nat;
 mod patterns;

@@ -2,7 +2,7 @@
 //!
 //! The numbers are those of `linux/netfilter/nf_tables.h`.
 
-use appliance_resources::host::docker::Match;
+use appliance_resources::network::docker::Match;
 
 use crate::netlink::wire::{attribute, attributes, be32, ip_address, text};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use appliance_resources::host::docker::{self, Match, Networks};
 use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT, owner_of, owner_of_chain};
+use appliance_resources::network::docker::{self, Match, Networks};
 
 use crate::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
 use crate::nf_tables::{GET_RULE, INET, NEW_RULE, NfTables, RULE_CHAIN, SUBSYSTEM, docker_matches};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use appliance_resources::address::{Family, Ranges};
-use appliance_resources::host::docker;
+use appliance_resources::network::docker;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::options::Limit;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_resources::address::Ranges;
-use appliance_resources::host::docker::{MAIN_CHAIN, Match, Networks, POLICY_CHAIN};
 use appliance_resources::host::other_firewalls::{DOCKER, owner_of};
+use appliance_resources::network::docker::{MAIN_CHAIN, Match, Networks, POLICY_CHAIN};
 
 use crate::model::firewall::{Condition, Phase, Rule, Table, Target};
 use crate::model::packets::{Field, ICMP_V6, PING};
