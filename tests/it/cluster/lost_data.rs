@@ -61,7 +61,8 @@ fn single_host_refuses_writes_and_is_rescued() {
     let accidents = [
         // The node can write its ruleset while `rm` runs.
         "rm -r $DATA || rm -r $DATA",
-        "rm -r $DATA/* || rm -r $DATA/*",
+        // It also writes `peers.json` whenever an address changes.
+        "rm -r $DATA/* || rm -r $DATA/*; touch $DATA/peers.json",
         "rm -r $DATA/store",
         "rm -r $DATA/wal",
         "mv $DATA old; mkdir -p $DATA; cp -a old/. $DATA",

@@ -119,7 +119,9 @@ pub fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
     if path.join(layout::LOCK).is_file() {
         return Ok(());
     }
-    match files::find_name(path, |name| !ALLOWED.contains(&name))? {
+
+    // A running node can write the addresses of its peers after the directory was emptied.
+    match files::find_name(path, |name| !ALLOWED.contains(&name) && name != layout::PEERS)? {
         Some(example) => Err(DataDirError::Foreign { path: path.to_owned(), example }),
         None => Ok(()),
     }

@@ -22,8 +22,9 @@ use crate::recovery::snapshot_ca::SEAL_KEY;
 use crate::recovery::snapshot_file;
 use crate::recovery::staging::{self, Staging};
 
-/// What a data directory may contain before its first node.
-const EXPECTED: [&str; 5] = [layout::LOCK, "lost+found", layout::PKI, layout::SNAPSHOTS, layout::DATAPLANE];
+/// What a data directory may contain without an identity.
+const EXPECTED: [&str; 6] =
+    [layout::LOCK, "lost+found", layout::PKI, layout::SNAPSHOTS, layout::DATAPLANE, layout::PEERS];
 
 /// With a shorter jump, revisions that were written after the snapshot could be used again.
 const REVISION_JUMP_MIN: u64 = 1_000_000;
