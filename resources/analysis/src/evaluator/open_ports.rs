@@ -285,8 +285,10 @@ impl<'a> OpenPorts<'a> {
         let choices = regions.flat_map(|region| PICKS.map(|pick| (region.clone(), pick)));
         choices.filter_map(move |(region, pick)| {
             let mut packet = region.map(&narrow).sample(&path, pick)?;
-            packet.names.source = rule.client_names().to_vec();
-            packet.names.destination = rule.server_names().to_vec();
+
+            // One name is enough, and each further one would be compared with all names of the earlier rules.
+            packet.names.source = Vec::from_iter(rule.client_names().first().cloned());
+            packet.names.destination = Vec::from_iter(rule.server_names().first().cloned());
 
             let is_match = rule.mismatch(&Seen::new(&packet, &stage.info())).is_none();
             is_match.then(|| evaluator.packet(packet, Steps::OnlyMatches, false))
