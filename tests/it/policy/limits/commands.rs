@@ -130,10 +130,11 @@ fn blocks_and_a_list() {
     check_blocks(100, 2_000);
 }
 
+/// The list has half of the maximum length. With the whole, a node without optimisation needs 370 MB, which is more than its share.
 #[test]
 #[ignore = "long: make test-all runs it"]
-fn most_blocks_and_the_longest_list() {
-    check_blocks(10_000, 990_000);
+fn most_blocks_and_a_long_list() {
+    check_blocks(10_000, 500_000);
 }
 
 fn check_blocks(single: usize, listed: usize) {
@@ -144,7 +145,7 @@ fn check_blocks(single: usize, listed: usize) {
 
     let file = router.node.data_dir().with_file_name("feed.txt");
     std::fs::write(&file, nets(listed, router.p1.ipv4).replace(',', "\n")).expect("a file");
-    change(&router.node, &format!("block --list feed -f {}", file.display()));
+    change(&router.node, &format!("block --list feed -f {} --wait --timeout 10m", file.display()));
 
     check(&router, 200, "p0 → r1:8055 ✔, p0 → r1/6:8055 ✘, p1 → r1:8055 ✘, p1 → r1/6:8055 ✔");
 }
