@@ -184,6 +184,20 @@ describe('changes on the page', () => {
     await click('Cancel');
   });
 
+  it('names the only host of a block, and offers to block the address on all hosts', async () => {
+    const metadata = { name: 'of-db1', labels: { 'appliance/block': 'true' }, annotations: { 'appliance/only-on': 'db1' } };
+    const block = { apiVersion: 'projectcalico.org/v3', kind: 'GlobalNetworkSet', metadata, spec: { nets: ['192.0.2.77'] } };
+    cluster.ctl('apply -f -', { input: JSON.stringify(block) });
+
+    await page.getByRole('searchbox').fill('192.0.2.77');
+    await click('Is it blocked?');
+    await tableRow('Causes', /has a block, only on db1/);
+    await tableRow('Blocks', /192\.0\.2\.77.*only on db1/);
+    await click('Block… 192.0.2.77');
+    await click('Cancel');
+    cluster.ctl('unblock 192.0.2.77');
+  });
+
   it('removes a rule, and finds that change in the history', async () => {
     await go('Rules');
     await click('Remove… allow 443/tcp --to web2');

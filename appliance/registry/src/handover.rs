@@ -1,12 +1,12 @@
 //! Takes the objects of a single host through its join.
 //!
 //! The old member reads them from its store, and saves them next to its new identity. The new member writes them into the cluster
-//! with its own rights, also if the command has ended or the node has crashed. Until the cluster closes as much, the enforcer keeps
+//! with its own rights, also if the command has ended or the node has crashed. Until the cluster has all of them, the enforcer keeps
 //! the last rules of the host.
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_cluster::data_dir::files::{self, FileError};
 use appliance_cluster::data_dir::{consent, layout};
@@ -15,6 +15,7 @@ use appliance_planner::handover::limit::SingleHost;
 use appliance_planner::handover::{Handover, LeftBehind, merge};
 use appliance_planner::nets::NetSet;
 use appliance_planner::plan::{Operation, manifest};
+use appliance_planner::rule::periods;
 use appliance_resources::blocks::only_host;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::rule::cidr::net_text;
@@ -35,14 +36,18 @@ use crate::{bans, spared, stored};
 /// The pause after an attempt that has failed for a temporary reason, such as a missing quorum.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// The pause after a search for missing objects is so many times as long as that search, which can compare large lists.
+const SEARCH_PAUSE_FACTOR: u32 = 20;
+
 /// Further blocks go into another revision.
 const BLOCKS_PER_WRITE: usize = 5_000;
 
 /// The content of [`layout::HANDOVER`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Pending {
-    objects: Vec<Value>,
+struct Pending<Object> {
+    objects: Vec<Object>,
+    /// See [`Handover::can_open`].
     can_open: bool,
 }
 
@@ -124,9 +129,14 @@ pub fn save(
     Ok(())
 }
 
-/// Whether a saved handover has no result yet. After a refusal, only a person repeats it, so that no rules appear weeks later.
+/// Whether the cluster may lack objects that this host has brought along.
+pub fn is_pending(data_dir: &Path) -> bool {
+    data_dir.join(layout::HANDOVER).exists()
+}
+
+/// Whether a pending handover was not refused yet. After a refusal, only a person repeats it, so that no rules appear weeks later.
 pub fn is_running(data_dir: &Path) -> bool {
-    data_dir.join(layout::HANDOVER).exists() && !data_dir.join(layout::OWN_RULES).exists()
+    is_pending(data_dir) && !data_dir.join(layout::OWN_RULES).exists()
 }
 
 /// Completes a saved handover after a start.
@@ -134,33 +144,48 @@ pub async fn run(cluster: ClusterHandle, registry: Registry) {
     while is_running(&cluster.data_dir) {
         match complete(&cluster, &registry).await {
             Ok(None) => return,
-            Ok(Some(refusal)) => return tracing::warn!("{refusal}"),
-            Err(error) if may_pass(&error) => {
-                tracing::debug!("cannot write the rules of this host yet: {error}")
+            Ok(Some(refusal)) => {
+                tracing::warn!("{refusal}");
+                break;
             }
-            Err(error) => {
-                return tracing::error!(
-                    "cannot write the rules that this host has brought along, so it keeps its last rules: {error}; repeat the join with --keep-rules or --discard"
-                );
-            }
+            Err(error) => tracing::debug!("cannot write the rules of this host yet: {error}"),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+
+    // An administrator can apply the missing objects on any member, and timed ones expire.
+    while is_pending(&cluster.data_dir) {
+        let start = Instant::now();
+        if let Err(error) = off_runtime(|| finish_if_applied(&cluster, &registry)) {
+            tracing::debug!("cannot search the cluster for the rules of this host: {error}");
+        }
+        tokio::time::sleep(RETRY_PAUSE + start.elapsed() * SEARCH_PAUSE_FACTOR).await;
+    }
 }
 
-/// Writes the saved objects into the cluster. Returns a message if the cluster does not take all of them.
+/// Writes the saved objects into the cluster. Returns a message if that needs a person, and an error if a retry can succeed.
 pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Option<String>, ApiError> {
+    match try_complete(cluster, registry).await {
+        Err(error) if !may_pass(&error) => Ok(Some(format!(
+            "the handover of the host's rules has failed: {error}. Remove the cause, and repeat the join with --keep-rules"
+        ))),
+        result => result,
+    }
+}
+
+/// Gives up the objects that are not written yet.
+pub fn give_up(data_dir: &Path) -> Result<(), FileError> {
+    files::remove(&data_dir.join(layout::HANDOVER)).map(drop)
+}
+
+async fn try_complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Option<String>, ApiError> {
     let _turn = registry.handover.lock().await;
-    let path = cluster.data_dir.join(layout::HANDOVER);
-    if !path.exists() {
+    if !is_pending(&cluster.data_dir) {
         return Ok(None);
     }
 
     registry.wait_until_fresh(Freshness::Latest).await?;
-    let pending = off_runtime(|| read_pending(&path)).map_err(Status::internal)?;
-    let objects: Result<Vec<_>, _> =
-        off_runtime(|| pending.objects.into_iter().map(stored::decode_unstored).collect());
-    let objects = objects.map_err(Status::internal)?;
+    let Pending { objects, can_open } = off_runtime(|| read_pending(&cluster.data_dir, registry))?;
 
     let mut reasons =
         if cluster.restricted { Vec::new() } else { write(cluster, registry, objects.clone()).await? };
@@ -174,7 +199,7 @@ pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     }
 
     if unwritten.is_empty() {
-        finish(cluster, pending.can_open).map_err(Status::internal)?;
+        finish(cluster, can_open).map_err(Status::internal)?;
         return Ok(None);
     }
 
@@ -184,17 +209,34 @@ pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     Ok(Some(refusal(&reasons, &file)))
 }
 
-/// Gives up the objects that are not written yet, and lets the host follow the cluster.
-pub async fn discard(cluster: &ClusterHandle, registry: &Registry) -> Result<(), FileError> {
-    let _turn = registry.handover.lock().await;
-    files::remove(&cluster.data_dir.join(layout::HANDOVER))?;
-    consent::give(&cluster.data_dir, cluster.member)
+fn finish_if_applied(cluster: &ClusterHandle, registry: &Registry) -> Result<(), ApiError> {
+    let _turn = registry.handover.try_lock().map_err(|_| unavailable("a repeated join writes them"))?;
+    let Pending { objects, can_open } = read_pending(&cluster.data_dir, registry)?;
+
+    if missing(cluster, registry, &objects)?.is_empty() {
+        finish(cluster, can_open).map_err(Status::internal)?;
+    }
+    Ok(())
 }
 
-/// With its lists, the file is too large for [`files::read_json`].
-fn read_pending(path: &Path) -> Result<Pending, FileError> {
-    let pending = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-    pending.map_err(files::cannot("read", path))
+fn read_pending(data_dir: &Path, registry: &Registry) -> Result<Pending<AnyResource>, ApiError> {
+    // With its lists, the file is too large for `files::read_json`.
+    let path = data_dir.join(layout::HANDOVER);
+    let saved = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Pending<Value>>(&bytes)?));
+    let saved = saved.map_err(files::cannot("read", &path)).map_err(Status::internal)?;
+
+    // The cluster deletes what has expired, so it would stay missing for ever.
+    let now = prepared::now(registry.reader());
+    let mut objects = Vec::new();
+    for value in saved.objects {
+        let object = stored::decode_unstored(value).map_err(Status::internal)?;
+        if periods::next_end(&object).is_some_and(|end| end <= now) {
+            objects.extend(periods::remainder(object, now));
+        } else {
+            objects.push(object);
+        }
+    }
+    Ok(Pending { objects, can_open: saved.can_open })
 }
 
 /// Returns the reasons of all refusals. Blocks have writes of their own, because an older cluster refuses only them.
@@ -262,7 +304,7 @@ fn refusal(reasons: &[String], file: &Path) -> String {
     if reasons.is_empty() {
         return format!(
             "a restricted host may not write rules, so they are saved in {file}. Copy that file to an unrestricted member, read it, and run there:\n  \
-             appliance ctl apply -f {}\nThen repeat the join with --keep-rules",
+             appliance ctl apply -f {}\nThe host then follows the cluster",
             layout::OWN_RULES
         );
     }

@@ -87,6 +87,7 @@ pub(crate) fn block(
         };
         let earlier_end = Time::of(&earlier.metadata.annotations);
         if lasts(earlier_end, end) && only_host(&earlier.metadata).is_some() {
+            // The ban of one host becomes a ban of all hosts, and must not get shorter.
             end = earlier_end;
         } else if lasts(earlier_end, end) {
             let duration = if end.is_some() && earlier_end.is_none() {
@@ -225,12 +226,14 @@ impl<'a> Blocked<'a> {
             let net = net_text(entry);
             let owner = ban::owner_in_name(&block.meta().name).and_then(|owner| owner.split_once('-'));
 
-            texts.push(match (block.meta().labels.get(LIST), owner) {
+            let text = match (block.meta().labels.get(LIST), owner) {
                 (Some(list), _) => format!("{net} in the list {list}"),
                 (None, Some((_hash, owner))) => format!("{net} (banned by {owner})"),
                 (None, None) if block.key() == key(*entry, None) => format!("{net} (a block of its own)"),
                 (None, None) => format!("{net} in {}", block.key()),
-            });
+            };
+            let place = only_host(block.meta()).map(|host| format!(" (only on {host})"));
+            texts.push(text + &place.unwrap_or_default());
         }
         match entries.len() - texts.len() {
             0 => texts.join(", "),

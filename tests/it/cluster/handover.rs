@@ -2,19 +2,23 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use appliance_tests::closed_port::assert_closed_during;
 use appliance_tests::ctl::CommandOutput;
-use appliance_tests::eventually::eventually_true;
+use appliance_tests::eventually::{eventually_true, within};
 use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::testbed::{BARE, object, policy};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::join_and_leave::{OTHER, TwoClusters};
 
 /// Admits SSH only from `h2`.
 const PROTECT: &str = "protect --ssh-port 22 --ssh-from 172.17.0.3 --yes";
+
+/// A host reports a handover without a result only after 10 s.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(node: &Node, lines: &[&str]) {
     for line in lines {
@@ -30,6 +34,16 @@ impl TwoClusters {
 
     fn x_reaches_h2(&self, port: u16) -> bool {
         packets::tcp(&self.testbed.x.namespace, self.testbed.h2.ipv4.into(), port)
+    }
+
+    fn wait_for_hold(&self) {
+        let preview = || self.other.ctl(&["cluster", "resume"]).err;
+        within(HOLD_TIMEOUT, "h1 to keep its rules", preview, |text| text.contains("On h1"));
+    }
+
+    /// `--wait` returns when each host enforces the change.
+    fn wait_until_following(&self) {
+        run(&self.other, &["block 192.0.2.9"]);
     }
 
     fn saved(&self, name: &str) -> String {
@@ -123,6 +137,12 @@ fn blocks_lists_and_bans_apply_only_to_their_host_and_can_be_ended() {
         assert_eq!(trace.out.contains("block"), is_blocked, "{trace:?}");
     }
 
+    let allowed = two.other.ctl(&["allow", "443/tcp", "--from", "172.17.0.9", "--to", "h2"]);
+    assert!(allowed.err.contains("(only on h1)"), "{allowed:?}");
+
+    run(&two.other, &["unblock 172.17.0.9", "undo --now"]);
+    assert!(!bed.reaches(22) && two.x_reaches_h2(22));
+
     run(&two.other, &["unblock 172.17.0.9", &format!("un{ban}")]);
     assert!(bed.reaches(22) && bed.reaches6(22));
 }
@@ -146,7 +166,7 @@ fn yaml_comes_along_unless_it_is_for_the_whole_cluster() {
 
     let held = two.join(&["--keep-rules"]).failure();
     assert!(
-        held.contains("ClusterAccess(default), which cannot") && held.contains("keeps its last rules"),
+        held.contains("ClusterAccess(default), which cannot") && held.contains("allow rules first"),
         "{held}"
     );
     assert!(!bed.reaches(6443) && two.x_reaches_h2(6443));
@@ -170,6 +190,79 @@ fn restricted_host_keeps_its_last_rules_until_an_administrator_applies_the_file(
     let _ = two.other.ctl_with(&["apply", "-f", "-"], &two.saved("own-rules.yaml")).success();
     let _ = two.join(&["--keep-rules"]).success();
     assert!(bed.reaches(443) && bed.reaches(8056) && !bed.reaches(22) && !two.x_reaches_h2(443));
+}
+
+#[test]
+fn cluster_that_closes_more_closes_no_allowed_port_while_it_lacks_the_rules() {
+    let two = TwoClusters::start();
+    let bed = &two.testbed;
+    run(&bed.node, &["protect --ssh-port 22 --allow 443/tcp --yes", "allow 8056/tcp --for 5s"]);
+
+    let _ = two.join_with_token(&["--restricted", "--label", "role=db"]).failure();
+    two.wait_for_hold();
+    assert!(two.other.ctl(&["status", "h1"]).out.contains("brought along"));
+    assert!(bed.reaches(443));
+
+    // The host does not wait for a rule that has expired.
+    let saved = two.saved("own-rules.yaml");
+    let lasting = Vec::from_iter(saved.split("---\n").filter(|object| !object.contains("8056/tcp")));
+    let _ = two.other.ctl_with(&["apply", "-f", "-"], &lasting.join("---\n")).success();
+    two.wait_until_following();
+
+    let exported = two.other.ctl(&["export"]).success();
+    let _ = two.other.ctl_with(&["sync", "-f", "-", "--yes", "--wait"], &exported).success();
+    assert!(bed.reaches(443));
+
+    run(&two.other, &["allow 443/tcp --to h1 --remove"]);
+    assert!(!bed.reaches(443));
+}
+
+#[test]
+fn failed_handover_is_reported_and_ends_with_resume() {
+    let mut two = TwoClusters::start();
+    run(&two.testbed.node, &[PROTECT, "allow 443/tcp"]);
+    let _ = two.join_with_token(&["--restricted"]).failure();
+
+    let node = &mut two.testbed.node;
+    let pending = node.data_dir().join("handover.json");
+    node.stop();
+    fs::remove_file(node.data_dir().join("own-rules.yaml")).expect("the saved file");
+    fs::write(&pending, "damaged").expect("a file");
+    node.run();
+
+    let failure = two.join(&["--keep-rules"]).failure();
+    assert!(failure.contains("handover.json") && failure.contains("--discard"), "{failure}");
+    two.wait_for_hold();
+    assert!(two.testbed.reaches(443));
+
+    let _ = two.other.ctl(&["cluster", "resume", "--yes"]).success();
+    two.wait_until_following();
+    assert!(!two.testbed.reaches(443) && !two.testbed.reaches(22) && !pending.exists());
+}
+
+#[test]
+fn repeated_discard_does_not_end_a_later_hold() {
+    let mut two = TwoClusters::start();
+    let token = two.other.ctl(&["token", "create", "--restricted"]).success();
+    let join = |node: &Node| node.ctl_with(&["join", OTHER, "--discard"], &token);
+    let _ = join(&two.testbed.node).success();
+    run(&two.other, &["block 172.17.0.9"]);
+
+    // This is the state of a host that has found that its cluster has lost the block.
+    let node = &mut two.testbed.node;
+    node.stop();
+    let _ = two.other.ctl(&["unblock", "172.17.0.9"]).success();
+    let path = node.data_dir().join("dataplane/applied.json");
+    let mut applied: Value = serde_json::from_slice(&fs::read(&path).expect("a file")).expect("JSON");
+    applied["isLost"] = json!(true);
+    fs::write(&path, applied.to_string()).expect("a file");
+    node.run();
+    two.wait_for_hold();
+
+    let held = join(&two.testbed.node).failure();
+    assert!(held.contains("cluster resume"), "{held}");
+    assert!(!held.contains("gives up") && !held.contains("--discard"), "{held}");
+    assert!(!two.testbed.reaches(22));
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::firewall::change;
 /// Release 0.5.0, which has no blocks for one host.
 const RELEASE: &str = "1cf198f1";
 
+/// Ignore this test in CI once 0.5.0 is an older release.
 #[test]
-#[ignore = "needs an older release: make test-all runs it"]
 fn older_cluster_takes_everything_except_blocks() {
     let bed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
     let mut older = Node::prepare(&bed.h2, "h2", &["--advertise-address", "172.17.0.3"]);

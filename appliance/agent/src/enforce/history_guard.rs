@@ -5,11 +5,11 @@
 //! guard before it passes anything on, and tells it what it has passed on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use appliance_analysis::openings::Opening;
-use appliance_cluster::data_dir::consent;
+use appliance_cluster::data_dir::{consent, files, layout};
 use appliance_cluster::host;
 use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord};
 use appliance_dataplane::Update;
@@ -32,6 +32,9 @@ use super::guard_files::GuardFiles;
 use super::guard_recorder::GuardRecorder;
 use super::policy_copy::PolicyCopy;
 use super::stored_history::StoredHistory;
+
+/// What the rules of the cluster would open, in the report of a host that keeps its rules only because of its handover.
+const OPENS_NOTHING: &str = "nothing, but they lack rules that this host has brought along";
 
 /// This node in its cluster.
 #[derive(Clone, Copy)]
@@ -93,9 +96,14 @@ impl HistoryGuard {
         (guard, recorder.run(changes, shutdown))
     }
 
-    /// Whether the node still writes the rules that this host has brought along. A part of them could cut off its clients.
-    pub(crate) fn awaits_handover(&self) -> bool {
+    /// Whether the node still tries to write the rules that this host has brought along.
+    pub(crate) fn is_handover_running(&self) -> bool {
         handover::is_running(&self.data_dir)
+    }
+
+    /// Whether the store may lack some of those rules. Without them, it could cut off the clients and the operator of this host.
+    pub(crate) fn awaits_handover(&self) -> bool {
+        handover::is_pending(&self.data_dir)
     }
 
     /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or with `cluster resume`.
@@ -109,8 +117,16 @@ impl HistoryGuard {
         Ok(applied.is_lost && record.and_then(|record| record.resumed) == Some(applied.last_time()))
     }
 
+    /// Accepts the store as it is. Rules that the host has not handed over must not appear after a later restart.
+    pub(crate) fn on_consent(&self) {
+        if let Err(error) = handover::give_up(&self.data_dir) {
+            tracing::warn!("{error}");
+        }
+        self.accept_store();
+    }
+
     /// Forgets what this host has enforced, so that the next list begins a new history.
-    pub(crate) fn accept_store(&self) {
+    fn accept_store(&self) {
         // The recorder is not told yet. After a crash, the files must still describe the rules in the kernel.
         self.applied.send_if_modified(|applied| {
             *applied = AppliedChanges::new(&self.cluster_id);
@@ -119,12 +135,13 @@ impl HistoryGuard {
     }
 
     /// Checks a list before it is passed on. Returns what the host reports if it must keep its rules instead. `is_current` says that
-    /// a leader has confirmed the revision of the store.
+    /// a leader has confirmed the revision of the store. `awaits_handover` must be read before the list.
     pub(crate) async fn check_list(
         &self,
         records: &[Record],
         bans: &[Update],
         is_current: bool,
+        awaits_handover: bool,
     ) -> Result<Option<LostChanges>, Fatal> {
         let applied = self.applied.borrow().clone();
         if self.is_continued(&applied, is_current)? {
@@ -138,6 +155,7 @@ impl HistoryGuard {
         let now = prepared::now(&self.store.reader);
         match would_open(&self.files, &applied, &next, now).await {
             Some(opens) => self.keep_rules(applied, opens).await.map(Some),
+            None if awaits_handover => self.keep_rules(applied, OPENS_NOTHING.to_owned()).await.map(Some),
             None => {
                 tracing::info!(
                     "the store is new to this host, and closes at least as much as its last rules"
@@ -283,6 +301,14 @@ impl HistoryGuard {
             guests: endpoint.spec.guest_bridges.clone(),
         })
     }
+}
+
+/// Whether this host has ever enforced the rules of its cluster as `member`. From then on, the consent of a join has no effect.
+pub fn has_followed(data_dir: &Path, member: MemberId) -> bool {
+    let path = data_dir.join(layout::DATAPLANE).join(layout::APPLIED);
+    let applied: Option<AppliedChanges> = files::read_json(&path).unwrap_or_default();
+
+    applied.is_some_and(|applied| applied.member == Some(member))
 }
 
 /// What the records of a snapshot would open on this host, whose node is stopped and has the name `node` in them.

@@ -32,6 +32,9 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// How long to wait for a leader before the local state is used. Several elections fit into this time.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// If the handover of a join takes longer, the host reports that it keeps its rules.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Interval of the error log while this node cannot use newer policy.
 const LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
@@ -53,7 +56,7 @@ enum State {
     /// Receives changes.
     Watching { watcher: Watcher },
     /// The guard has refused the list at `revision`, so the kernel keeps its rules. The next list follows after at least `pause`.
-    Holding { revision: Revision, pause: Duration },
+    Holding { revision: Revision, pause: Duration, awaits_handover: bool },
 }
 
 /// Passes the policy from the store to the dataplane.
@@ -110,7 +113,10 @@ impl Syncer {
         if self.wait_until_current().await.is_err() {
             return Ok(());
         }
-        while !self.removed && self.guard.awaits_handover() {
+
+        // An ordinary join must not raise the alarm of a host that keeps its rules.
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        while self.guard.is_handover_running() && Instant::now() < deadline {
             tokio::time::sleep(HOLD_INTERVAL).await;
         }
 
@@ -123,7 +129,9 @@ impl Syncer {
                     Err(_compacted) => State::Empty,
                 }),
                 State::Watching { watcher } => self.watch(watcher).await?,
-                State::Holding { revision, pause } => Some(self.hold(revision, pause).await?),
+                State::Holding { revision, pause, awaits_handover } => {
+                    Some(self.hold(revision, pause, awaits_handover).await?)
+                }
             };
             match next {
                 Some(next) => state = next,
@@ -196,13 +204,15 @@ impl Syncer {
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
+        let awaits_handover = self.guard.awaits_handover();
+
         // A consent follows the writes that protect this host again, and the list must have them.
         if self.guard.has_consent()? {
             if self.wait_until_current().await.is_err() {
                 return Ok(None);
             }
             tracing::warn!("an operator has agreed that the rules of the cluster replace those of this host");
-            self.guard.accept_store();
+            self.guard.on_consent();
         }
 
         // If the addresses or the bans are newer than the revision, the watch repeats their last changes.
@@ -211,8 +221,9 @@ impl Syncer {
         let on_ban = |name: &str, ban| bans.push(Update::Ban { name: name.to_owned(), ban });
         let (revision, records) = off_runtime(|| policy_copy::list(&self.reader, &self.bans, on_ban))?;
 
-        if let Some(lost) = self.guard.check_list(&records, &bans, self.is_current).await? {
-            let holding = State::Holding { revision, pause: start.elapsed() * HOLD_PAUSE_FACTOR };
+        if let Some(lost) = self.guard.check_list(&records, &bans, self.is_current, awaits_handover).await? {
+            let holding =
+                State::Holding { revision, pause: start.elapsed() * HOLD_PAUSE_FACTOR, awaits_handover };
             return Ok(self.report_hold(lost).await.then_some(holding));
         }
         self.held = None;
@@ -273,7 +284,12 @@ impl Syncer {
     }
 
     /// Waits until the guard may decide differently.
-    async fn hold(&mut self, refused: Revision, pause: Duration) -> Result<State, Fatal> {
+    async fn hold(
+        &mut self,
+        refused: Revision,
+        pause: Duration,
+        awaited_handover: bool,
+    ) -> Result<State, Fatal> {
         let start = Instant::now();
         loop {
             tokio::time::sleep(HOLD_INTERVAL).await;
@@ -283,7 +299,8 @@ impl Syncer {
                 .recent_events(refused)
                 .is_none_or(|(_, events)| events.iter().any(|event| is_policy(&event.key)));
             let next_check = if has_changed { pause } else { RECHECK_INTERVAL };
-            if start.elapsed() >= next_check || self.guard.has_consent()? {
+            let has_handed_over = awaited_handover && !self.guard.awaits_handover();
+            if start.elapsed() >= next_check || has_handed_over || self.guard.has_consent()? {
                 return Ok(State::Empty);
             }
         }

@@ -1,6 +1,7 @@
 //! `POST /cluster/switch`: this node joins another cluster, and restarts as its member. The data of its own cluster is deleted,
 //! so the request is refused if that would lose members, or objects that it neither brings along nor discards.
 
+use appliance_agent::enforce::history_guard;
 use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::data_dir::{consent, layout};
 use appliance_cluster::join::switch;
@@ -62,7 +63,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Ok(response::json(StatusCode::OK, &preview));
     }
 
-    // This copy counts after a crash during the join, and then lacks the writes that this node has accepted meanwhile.
+    // This first copy is used only if the node crashes during the join. It may then lack the last writes.
     own.can_open = true;
     let save = |own: Handover| {
         handover::save(&cluster.data_dir, &api.registry, &own, request.keep_rules)
@@ -102,11 +103,17 @@ async fn repeat(api: &Api, request: &Switch) -> Answer {
 
     let member = MemberName { id: cluster.member.to_string(), name: cluster.node_name.clone() };
     let mut switched = Switched { member, ..Switched::default() };
-    if request.keep_rules && !request.dry_run {
+
+    // A script may repeat its join, which must not open a host that keeps its rules because of a later accident.
+    if request.dry_run || history_guard::has_followed(&cluster.data_dir, cluster.member) {
+        return Ok(response::json(StatusCode::OK, &switched));
+    }
+
+    if request.keep_rules {
         switched.refusal = handover::complete(cluster, &api.registry).await?;
-    } else if request.discard && !request.dry_run {
+    } else if request.discard {
         switched.summary = summary(api, request, &Handover::default());
-        handover::discard(cluster, &api.registry).await.map_err(Status::internal)?;
+        consent::give(&cluster.data_dir, cluster.member).map_err(Status::internal)?;
     }
 
     switched.has_consent = consent::is_given(&cluster.data_dir, cluster.member);
@@ -138,7 +145,7 @@ fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, 
     let revision = reader.revision();
     let keys = default_content::differences(reader, &api.options.default_objects)?;
     let mut own = handover::read(cluster, &api.registry, &keys, new_name)?;
-    // In both cases, the host enforces something else than these objects.
+    // In both cases, the host enforces something other than these objects.
     own.can_open |= reader.revision() != revision || keeps_last_rules(api);
 
     if keys.is_empty() || request.keep_rules || request.discard {

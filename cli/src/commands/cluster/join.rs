@@ -108,13 +108,13 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     }
     if let Some(refusal) = &switched.refusal {
         return Err(format!(
-            "{} has joined, but {refusal}.\nThe host keeps its last rules while the cluster would open it. To give up the missing \
+            "{} has joined, but {refusal}.\nUntil the cluster has these rules, the host keeps its last ones. To give up the missing \
              rules, repeat the join with --discard",
             member.name
         )
         .into());
     }
-    let status = wait_until_following(&client, &switched).await?;
+    let status = wait_until_following(&client, &switched, is_new_member).await?;
     drop(activity);
 
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
@@ -194,7 +194,11 @@ async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
 }
 
 /// Fails early if the host keeps its last rules.
-async fn wait_until_following(client: &Client, switched: &Switched) -> Result<ClusterStatus, String> {
+async fn wait_until_following(
+    client: &Client,
+    switched: &Switched,
+    is_new_member: bool,
+) -> Result<ClusterStatus, String> {
     let Switched { member, has_consent, .. } = switched;
     let report_path = object_path(&ResourceKey::global(Kind::NodeReport, &member.name));
     let started = Instant::now();
@@ -210,10 +214,12 @@ async fn wait_until_following(client: &Client, switched: &Switched) -> Result<Cl
         let report = client.get(&report_path).await.unwrap_or_default();
         let Some(opens) = report["status"]["lostChanges"]["opens"].as_str() else { continue };
         if !has_consent && held_since.get_or_insert_with(Instant::now).elapsed() >= COMPARISON_TIME {
+            // `--discard` has no effect on a member that has followed its cluster.
+            let or_discard = if is_new_member { ", or repeat the join with --discard" } else { "" };
             return Err(format!(
-                "{} has joined, but keeps its last rules, because those of the cluster would open {opens}. It follows the cluster when that \
-                 closes as much: run `appliance ctl protect` for it, and add its rules again. To give up its last rules, run \
-                 `appliance ctl cluster resume`, or repeat the join with --discard",
+                "{} has joined, but keeps its last rules, because those of the cluster would open {opens}. It follows the cluster as soon \
+                 as that closes as much, so add its allow rules first. Then add its other rules, and run `appliance ctl protect` for it. \
+                 To give up its last rules, run `appliance ctl cluster resume`{or_discard}",
                 member.name
             ));
         }

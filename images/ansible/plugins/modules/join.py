@@ -13,7 +13,7 @@ module: join
 short_description: Make this host a member of a cluster
 description:
   - Runs C(appliance ctl join) for the role C(appliance.firewall.node).
-  - The join is refused if the node has other members, or if it has rules of its own and O(keep_rules) is false.
+  - The join is refused if the node has other members, or if it has rules of its own and C(keep_rules) is false.
   - The token decides whether the host is restricted.
 author: The appliance project
 options:

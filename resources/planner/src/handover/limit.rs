@@ -223,7 +223,8 @@ impl SingleHost<'_> {
     }
 
     fn rename(&self, name: &str) -> String {
-        let hash = short_hash(&format!("{name} {}", self.cluster));
+        // Clones of one disk have the same cluster id, and a slug cuts off the end of a long name.
+        let hash = short_hash(&format!("{name} {} {}", self.new_name, self.cluster));
         format!("{}-{hash}", slug(&format!("{name} {}", self.new_name)))
     }
 }
@@ -497,6 +498,15 @@ mod tests {
             "  protect new --ssh-port 2222 --ssh-from 10.0.0.0/8\n"
         );
         assert!(!complete.can_open);
+    }
+
+    #[test]
+    fn clones_of_one_host_get_different_names_for_a_list() {
+        let [first, second] = ["web1", "web2"].map(|new_name| {
+            SingleHost { cluster: "1", old_name: "old", new_name, objects: &[], bans: &[] }
+                .rename(&"a".repeat(50))
+        });
+        assert_ne!(first, second);
     }
 
     #[test]

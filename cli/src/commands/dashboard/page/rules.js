@@ -17,7 +17,7 @@ import { portText } from './protocols.js';
  *   withoutRule?: {incoming: Exemption[], outgoing: Exemption[]},
  *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[], expiredTrial?: string}} HostExposure
  */
-/** @typedef {{name: string, list: boolean, entries: number, expires?: string}} Block */
+/** @typedef {{name: string, list: boolean, entries: number, host?: string, expires?: string}} Block */
 /** @typedef {{name: string, changed: string | null, downloaded: string | null, everySeconds: number | null, leftOut: string[], problem: string | null}} ListAge */
 /** @typedef {{hosts: HostExposure[], blocks: Block[], moreBlocks: number, neverBlocked?: string[], lists?: ListAge[]}} Exposures */
 
@@ -76,10 +76,16 @@ function exemptions(title, listed = []) {
 const item = (typed, ...notes) => h('li', code(typed), notes.map(note => note && h('span.dim', note)));
 
 /** @param {Exposures} exposures */
-function blocks({ blocks, moreBlocks, neverBlocked }) {
+function blocks({ hosts, blocks: ofCluster, moreBlocks, neverBlocked }) {
+  const blocks = ofCluster.filter(({ host }) => !host || host === hosts[0].name);
   const more = Math.max(0, blocks.length - BLOCKS_MAX) + moreBlocks;
-  const block = (/** @type {Block} */ { name, list, entries, expires }) =>
-    item(list ? `block --list ${name}` : `block ${name}`, (list || entries > 1) && many(entries, 'entry', 'entries'), expires && `until ${time(new Date(expires))}`);
+  const block = (/** @type {Block} */ { name, list, entries, host, expires }) =>
+    item(
+      list ? `block --list ${name}` : `block ${name}`,
+      (list || entries > 1) && many(entries, 'entry', 'entries'),
+      host && `only on ${host}`,
+      expires && `until ${time(new Date(expires))}`,
+    );
   return station(
     '',
     blocks.length > 0 ? 'deny' : 'pass',

@@ -11,7 +11,7 @@ import { many, number, shellWord, time } from '../format.js';
 import { valuesOf } from '../forms.js';
 import { state, writingButton } from '../frame.js';
 
-/** @typedef {{net: string, list?: string, owner?: string, expires?: string, change?: {revision: number, author: string, time: string, reason?: string}}} Cause */
+/** @typedef {{net: string, list?: string, owner?: string, host?: string, expires?: string, change?: {revision: number, author: string, time: string, reason?: string}}} Cause */
 /** @typedef {{address: string, blocked: boolean, blocks: Cause[], notes?: string[]}} BlockedAddress */
 
 const PAGE = 100;
@@ -31,7 +31,7 @@ export async function blocksView(searched = '') {
   const rows = blocks.slice(offset, offset + PAGE).map(blockRow);
   const content = [
     h('.title', h('h1', { tabindex: -1 }, 'Blocks'), writingButton('Block an address…', () => blockAddress(searched))),
-    h('p.dim', 'A block drops all packets from an address on all hosts, also those for SSH.'),
+    h('p.dim', 'A block drops all packets from an address, also those for SSH. It applies on all hosts, unless it names one.'),
     searchForm(searched),
     h(
       '.stack',
@@ -68,21 +68,25 @@ async function explain(searched) {
   }
 
   const title = [icon(answer.blocked ? 'deny' : 'ok'), ` ${answer.address} is ${answer.blocked ? 'blocked' : 'not blocked'}`];
-  const block = !answer.blocked && writingButton('Block…', () => blockAddress(answer.address), answer.address);
+  const isBlockedEverywhere = answer.blocked && answer.blocks.some(cause => !cause.host);
+  const block = !isBlockedEverywhere && writingButton('Block…', () => blockAddress(answer.address), answer.address);
   return sheet(title, block, answer.blocks.length > 0 && table('.dense', 'Causes', ['Why', 'Ends', ''], answer.blocks.map(causeRow)), answer.notes?.map(note => h('p.dim', note)));
 }
 
 /** @param {Cause} cause */
-function causeRow({ net, list, owner, expires, change }) {
+function causeRow({ net, list, owner, host, expires, change }) {
   const what = list ? ['is in the list ', code(list)] : owner ? ['is banned by ', code(owner)] : 'has a block';
   const origin = change ? `by ${change.author} in change ${change.revision}, ${time(new Date(change.time))}${change.reason ? `: ${change.reason}` : ''}` : 'on trial';
 
-  return row([code(net), ' ', what, h('.dim', origin)], end(expires), h('.do', unblockButton(list ?? net, Boolean(list))));
+  return row([code(net), ' ', what, place(host), h('.dim', origin)], end(expires), h('.do', unblockButton(list ?? net, Boolean(list))));
 }
 
 /** @param {Block} block */
-const blockRow = ({ name, list, entries, expires }) =>
-  row([list && 'the list ', code(name), entries > 1 && h('span.dim', ` ${many(entries, 'entry', 'entries')}`)], end(expires), h('.do', unblockButton(name, list)));
+const blockRow = ({ name, list, entries, host, expires }) =>
+  row([list && 'the list ', code(name), entries > 1 && h('span.dim', ` ${many(entries, 'entry', 'entries')}`), place(host)], end(expires), h('.do', unblockButton(name, list)));
+
+/** @param {string} [host] */
+const place = host => host && `, only on ${host}`;
 
 /** @param {string} [expires] */
 const end = expires => h('span.nw', expires ? time(new Date(expires)) : 'never');
