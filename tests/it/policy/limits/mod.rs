@@ -14,8 +14,8 @@ use appliance_tests::node::Node;
 use appliance_tests::process::peak_rss;
 use appliance_tests::router::Routed;
 
-const NODE_BYTES_MAX: u64 = 280_000_000;
-const NFT_BYTES_MAX: u64 = 120_000_000;
+const NODE_BYTES_MAX: u64 = 335_000_000;
+const NFT_BYTES_MAX: u64 = 65_000_000;
 
 /// A protected router with limited memory. p0 is at eth0, and p1 at eth1.
 fn router() -> Routed {
