@@ -181,7 +181,7 @@ impl Reporter {
             }),
             None if self.report.lost_changes.is_some() => Cow::Owned(Report {
                 state: EnforcementState::WaitingForSync,
-                message: "because the rules of the cluster would open it".to_owned(),
+                message: "because the cluster lacks some of its rules".to_owned(),
                 ..self.report.clone()
             }),
             None => Cow::Borrowed(&self.report),
