@@ -95,11 +95,12 @@ fn steps_for_iptables_keep_the_rules_of_docker() {
 fn steps_for_ufw_keep_the_rules_of_docker() {
     let site = Site::new("nft");
     let of_docker = start(Docker::V26, &site);
-    site.shell("ufw allow 2380/tcp; ufw --force enable");
+    site.shell("echo net/ipv4/ip_forward=1 >>/etc/ufw/sysctl.conf; ufw allow 2380/tcp; ufw --force enable");
     protect_without_import(&site);
 
     assert!(!run_steps(&site).contains("60-forwarding.conf"));
     assert_eq!(listing(&site), of_docker);
+    assert!(!site.shell("cat /etc/sysctl.d/99-ufw.conf").contains("forward"));
     assert_eq!(site.shell("ufw status; grep ^ENABLED /etc/ufw/ufw.conf"), "Status: inactive\nENABLED=no\n");
 
     assert!(site.shell("ufw --force enable; ufw status").contains("2380/tcp"), "the user can go back");

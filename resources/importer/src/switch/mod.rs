@@ -232,6 +232,8 @@ impl Switch {
     }
 
     fn disable_ufw(&mut self, firewall: &Firewall, system: &dyn System) -> Result<(), String> {
+        let has_docker = firewall.tables.iter().any(Table::has_policy_of_docker);
+
         if let Some(defaults) = Input::find(system, &["/etc/default/ufw"])? {
             if defaults.setting("MANAGE_BUILTINS") == Some("yes") {
                 self.step("sed -i 's/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=no/' /etc/default/ufw");
@@ -241,10 +243,13 @@ impl Switch {
                     "cp {} /etc/sysctl.d/99-ufw.conf",
                     quoted(&settings.path.to_string_lossy())
                 ));
+                if has_docker {
+                    self.step("sed -i '/forward/d' /etc/sysctl.d/99-ufw.conf  # Docker sets its policy only if forwarding is off.");
+                }
             }
         }
 
-        if firewall.tables.iter().any(Table::has_policy_of_docker) {
+        if has_docker {
             self.disable_ufw_beside_docker(firewall);
         } else {
             self.step("ufw disable");

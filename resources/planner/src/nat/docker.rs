@@ -116,12 +116,17 @@ fn clients(nat: &Nat, family: Family, interface_flag: &str, address_flag: &str) 
 /// the ports that a container does not publish.
 fn without_containers(patterns: &[String], network: &HostNetwork) -> Vec<String> {
     let bridges = BRIDGES.map(str::to_owned);
+    let uplinks = Family::ALL.map(|family| network.routing.uplinks(family)).concat();
+    let may_have_containers = |name: &str| {
+        let looks_like_docker = BRIDGES.iter().any(|pattern| interface::matches(pattern, name));
+        Bridge::of(name) == Some(Bridge::Containers) || (looks_like_docker && !uplinks.contains(&name))
+    };
 
     let mut narrowed = Vec::new();
     for pattern in patterns {
         if pattern.ends_with('*') && interface::overlap(std::slice::from_ref(pattern), &bridges) {
             let matching = network.interfaces.keys().filter(|name| interface::matches(pattern, name));
-            narrowed.extend(matching.filter(|name| Bridge::of(name) != Some(Bridge::Containers)).cloned());
+            narrowed.extend(matching.filter(|name| !may_have_containers(name)).cloned());
         } else {
             narrowed.push(pattern.clone());
         }
