@@ -41,7 +41,7 @@ impl Conditions {
     pub(super) fn rules(mut self, table: &mut Table<'_>, label: &str, action: &[Expr]) -> Vec<Rule> {
         let checks = self.move_long_lists(table);
 
-        // The members of a set can change between two rules, so a guard with a named port could leave the bit set.
+        // The members of a set can change between two rules, so a guard with a named port or a timer could leave the bit set.
         for excluded in self.excluded_ports {
             let matches = if excluded.set().is_some() { &mut self.tail } else { &mut self.head };
             matches.push(excluded);
@@ -56,7 +56,8 @@ impl Conditions {
 
         let only_ports = self.ports.into_iter().filter(|list| list.len() == 1).flatten();
         let mut guard = self.head;
-        guard.extend(only_ports.filter(|ports| ports.set().is_none()));
+        guard.extend(only_ports);
+        guard.retain(|condition| condition.set().is_none());
 
         let combinations = Combinations { label, guard, matches, action };
         combinations.with_lookups(&self.lookups, &checks, table.structure.settings.marks.pass)
