@@ -43,8 +43,8 @@ fn restore_snapshot(options: &restore::Options) -> Result<Value, Box<dyn Error +
             let files = config.enforcer().guard_files();
             runtime.block_on(history_guard::opened_by_snapshot(&files, node, policy)).map(|opens| {
                 format!(
-                    "this host will keep its last rules, because the snapshot would open: {opens}. Start the node, repeat the changes \
-                     that you need (allow rules first), and then run: appliance ctl cluster resume"
+                    "this host will keep its last rules, because the snapshot would open: {opens}. Start the node, and repeat the changes \
+                     that you need (allow rules first). If the host still keeps its rules then, run: appliance ctl cluster resume"
                 )
             })
         }

@@ -89,7 +89,9 @@ mod tests {
 
     #[test]
     fn data_at_another_address_or_on_other_hardware_may_be_a_copy() {
-        let (own, other) = (["10.0.0.1:2380".to_owned()], ["10.0.0.2:2380".to_owned()]);
+        let own = ["10.0.0.1:2380".to_owned()];
+        let other = ["10.0.0.2:2380".to_owned()];
+
         assert_eq!(copy_wait(&own, &own, false), Duration::ZERO);
         assert_eq!(copy_wait(&own, &own, true), COPY_WAIT_AT_ADDRESS);
         assert_eq!([copy_wait(&own, &other, false), copy_wait(&own, &other, true)], [COPY_WAIT; 2]);

@@ -15,6 +15,7 @@ use appliance_registry::parallel::off_runtime;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::{default_content, handover};
 use appliance_resources::Status;
+use appliance_resources::blocks::LIST;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -195,11 +196,14 @@ fn summary(api: &Api, request: &Switch, own: &Handover) -> String {
         } else {
             format!(
                 "This host brings these rules along, each limited to this host:\n{objects}\
-                 The rules of the cluster apply too, and their `all` includes each protected host.\n"
+                 The cluster's rules apply too. Those with `--to all` or `--from all` will include this host.\n"
             )
         };
     }
 
+    if request.keep_rules && own.objects.iter().any(|object| object.meta().labels.contains_key(LIST)) {
+        text += "The lists get the new names above, so update your scripts. A list with the old name would apply to all hosts.\n";
+    }
     if !own.left.is_empty() {
         text += &format!(
             "The following cannot come along, and is saved in {}:\n{}",

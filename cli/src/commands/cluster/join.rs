@@ -85,7 +85,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
             .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
         if !discard {
             env.console
-                .err("If this host is closed, it keeps its last rules until the cluster closes as much.\n");
+                .err("If this host has earlier rules, it keeps them while the cluster's rules would allow something that they deny.\n");
         }
         return Ok(ExitStatus::Success);
     }
