@@ -316,7 +316,7 @@ fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
 
     let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
     let joined = two.offline(&["ctl", "join", OTHER], &two.token());
-    assert!(joined.code == 0 && joined.err.contains("keeps its last rules"), "{joined:?}");
+    assert!(joined.code == 0 && joined.err.contains("it keeps them"), "{joined:?}");
     assert_eq!(data_dir.join("pki").metadata().expect("keys").permissions().mode() & 0o777, 0o700);
     two.testbed.node.run();
     two.promote();
