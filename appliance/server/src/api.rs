@@ -185,4 +185,9 @@ impl Api {
     pub fn cluster(&self) -> &ClusterHandle {
         &self.options.cluster
     }
+
+    /// Whether this host keeps its last rules instead of enforcing those of the store.
+    pub(crate) fn keeps_last_rules(&self) -> bool {
+        self.options.report.borrow().lost_changes.is_some()
+    }
 }

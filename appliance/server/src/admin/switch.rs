@@ -67,8 +67,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     // This first copy is used only if the node crashes during the join. It may then lack the last writes.
     own.can_open = true;
     let save = |own: Handover| {
-        handover::save(&cluster.data_dir, &api.registry, &own, request.keep_rules)
-            .map(|()| summary(api, &request, &own))
+        handover::save(&cluster.data_dir, &api.registry, &own, request.keep_rules).map(|()| own)
     };
     off_runtime(|| save(own))?;
     let identity = api.options.join.join(&cluster.data_dir, &request).await.map_err(conflict)?;
@@ -77,7 +76,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let address = &request.address;
     let id = identity.member_id;
     let summary = match off_runtime(|| own_objects(api, &request, &name).and_then(save)) {
-        Ok(summary) => summary,
+        Ok(own) => off_runtime(|| summary(api, &request, &own)),
         Err(refusal) => {
             switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
             return Err(conflict(format!(
@@ -147,7 +146,7 @@ fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, 
     let keys = default_content::differences(reader, &api.options.default_objects)?;
     let mut own = handover::read(cluster, &api.registry, &keys, new_name)?;
     // In both cases, the host enforces something other than these objects.
-    own.can_open |= reader.revision() != revision || keeps_last_rules(api);
+    own.can_open |= reader.revision() != revision || api.keeps_last_rules();
 
     if keys.is_empty() || request.keep_rules || request.discard {
         return Ok(own);
@@ -176,17 +175,13 @@ fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn keeps_last_rules(api: &Api) -> bool {
-    api.options.report.borrow().lost_changes.is_some()
-}
-
 /// Says what happens to the objects of this node.
 fn summary(api: &Api, request: &Switch, own: &Handover) -> String {
     let cluster = api.cluster();
     let objects = own.describe_objects(prepared::now(api.registry.reader()));
 
     let mut text = String::new();
-    if request.discard && (cluster.removed || keeps_last_rules(api)) {
+    if request.discard && (cluster.removed || api.keeps_last_rules()) {
         text += "This host gives up its last rules, with any SSH limits, blocks and lists in them.\n";
     }
     if !objects.is_empty() {

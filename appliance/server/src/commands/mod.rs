@@ -157,7 +157,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
 }
 
 fn warn_of_kept_rules(api: &Api, plan: &mut Plan) {
-    if api.options.report.borrow().lost_changes.is_none() {
+    if !api.keeps_last_rules() {
         return;
     }
 
