@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_importer::{Host, Switch, System, read_file, translate};
 use appliance_planner::list_file;
+use appliance_resources::protection::Scope;
 use time::OffsetDateTime;
 
 use crate::args::ConnectionFlags;
@@ -42,7 +43,12 @@ pub fn import(bytes: &[u8]) {
     let system = Everywhere(bytes);
     for firewall in ["rules.v4", SCRIPT].into_iter().flat_map(|name| read_file(&system, Path::new(name))) {
         let _ = translate(&firewall, &host);
-        let _ = Switch::new(&firewall, &[], Path::new("/")).add_steps(&firewall, &system, &host.network);
+        let _ = Switch::new(&firewall, &[], Path::new("/")).add_steps(
+            &firewall,
+            &system,
+            &host.network,
+            &Scope::default(),
+        );
     }
 }
 
