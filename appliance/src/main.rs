@@ -56,6 +56,6 @@ fn exit_code(result: Result<(), Box<dyn std::error::Error>>) -> ExitCode {
 
 fn fail(error: &dyn std::error::Error) -> ExitCode {
     // Not logged: the log level is a setting, but this line must always be printed.
-    let _ = writeln!(stderr(), "appliance: {}", appliance_cli::for_people(&error.to_string()));
+    let _ = writeln!(stderr(), "appliance: {error}");
     ExitCode::FAILURE
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 
-use appliance_cli::for_people;
+use appliance_resources::Message;
 
 /// Upper limit for the length of the answer to a question.
 const ANSWER_BYTES_MAX: u64 = 1_024;
@@ -23,7 +23,7 @@ pub(crate) fn check_root() -> Result<(), CommandError> {
 /// Returns the answer, or `None` without a terminal. An answer that cannot be read is empty.
 pub(crate) fn ask(question: &str) -> Option<String> {
     stdin().is_terminal().then(|| {
-        let _ = write!(stderr(), "{}", for_people(question));
+        let _ = write!(stderr(), "{question}");
         let mut answer = String::new();
         let _ = stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
         answer.trim().to_owned()
@@ -31,11 +31,12 @@ pub(crate) fn ask(question: &str) -> Option<String> {
 }
 
 /// The terminal may be closed, which is no reason to stop halfway.
-pub(crate) fn print(line: &str) {
-    let line = if stdout().is_terminal() { for_people(line) } else { line.into() };
+pub(crate) fn print(line: impl Into<Message>) {
+    let line = line.into();
+    let line = if stdout().is_terminal() { line.for_people() } else { line.to_string() };
     let _ = writeln!(stdout(), "{line}");
 }
 
 pub(crate) fn warn(line: &str) {
-    let _ = writeln!(stderr(), "Warning: {}", for_people(line));
+    let _ = writeln!(stderr(), "Warning: {line}");
 }

@@ -1,5 +1,7 @@
 //! How a command ends: with an exit status, or with an error.
 
+use appliance_resources::Message;
+
 use crate::error::ClientError;
 
 /// The result of a command that has printed its output. `lib.rs` turns it into the exit code.
@@ -21,30 +23,53 @@ pub(crate) enum ExitStatus {
     NoAnswer,
 }
 
-/// The error message of a command that failed.
-#[derive(Debug)]
-pub(crate) struct CommandError(pub(crate) String);
+/// Why a command has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct CommandError {
+    pub(crate) message: Message,
+}
+
+impl CommandError {
+    /// Puts a text before the message.
+    pub(crate) fn context(mut self, start: impl Into<Message>) -> CommandError {
+        self.message = start.into().then(self.message);
+        self
+    }
+
+    /// Appends a text to the message.
+    pub(crate) fn then(mut self, end: impl Into<Message>) -> CommandError {
+        self.message += end;
+        self
+    }
+}
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> CommandError {
-        CommandError(error.to_string())
+        error.to_string().into()
+    }
+}
+
+impl From<Message> for CommandError {
+    fn from(message: Message) -> CommandError {
+        CommandError { message }
     }
 }
 
 impl From<String> for CommandError {
     fn from(text: String) -> CommandError {
-        CommandError(text)
+        Message::from(text).into()
     }
 }
 
 impl From<&str> for CommandError {
     fn from(text: &str) -> CommandError {
-        CommandError(text.to_string())
+        Message::from(text).into()
     }
 }
 
 impl From<CommandError> for ClientError {
-    fn from(CommandError(text): CommandError) -> ClientError {
-        ClientError::Local(text)
+    fn from(error: CommandError) -> ClientError {
+        ClientError::Local(error.to_string())
     }
 }

@@ -75,7 +75,6 @@ pub use completion::{complete, script as completion_script};
 pub use environment::offline::{Offline, RestoreArgs, TriedModule};
 pub use environment::session::ssh_connection;
 pub use usage::help::{MAIN as MAIN_HELP, flag_name, full_flag_text};
-pub use views::words::for_people;
 
 use args::Command;
 use args::rules_file::SyncFile;
@@ -155,8 +154,8 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
         Ok(ExitStatus::Failure) => failure_code,
         Ok(ExitStatus::NotConfirmed) => 3,
         Ok(ExitStatus::NoAnswer) => 4,
-        Err(CommandError(text)) => {
-            env.console.err(&format!("{}\n", text.trim_end_matches('\n')));
+        Err(error) => {
+            env.console.report(&error);
             failure_code
         }
     }
@@ -184,6 +183,6 @@ fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandErro
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
-        runtime.map_err(|error| CommandError(format!("cannot start the async runtime: {error}")))?;
+        runtime.map_err(|error| CommandError::from(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(commands::run(command, env))
 }

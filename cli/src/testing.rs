@@ -10,7 +10,7 @@ use crate::args::Calicoctl;
 use crate::commands;
 use crate::environment::Environment;
 use crate::environment::offline::Offline;
-use crate::exit::{CommandError, ExitStatus};
+use crate::exit::ExitStatus;
 
 const NO_FILES: &str = "this test has no data directory";
 
@@ -52,8 +52,8 @@ pub async fn run(socket: &Path, line: &str, input: &str, now: OffsetDateTime) ->
     let mut env = Environment::captured(&args, input, OFFLINE, now);
     let result = commands::run(args.command.expect("a command"), &mut env).await;
     env.console.print_warnings();
-    if let Err(CommandError(text)) = &result {
-        env.console.err(text);
+    if let Err(error) = &result {
+        env.console.err(&error.message);
     }
     let (out, err) = env.console.take();
     Output { code: u8::from(!matches!(result, Ok(ExitStatus::Success))), out, err }

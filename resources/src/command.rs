@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use crate::name_list::{NAMED_MAX, first_names};
 use crate::schema::empty_lists::EmptyLists;
 use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
-use crate::{Labels, ResourceKey, Rule, TrialDeletion};
+use crate::{Labels, Message, ResourceKey, Rule, TrialDeletion};
 
 /// The name of the kind.
 pub const KIND: &str = "Command";
@@ -356,6 +356,8 @@ object! {
         "reason" => reason: WarningReason,
         /// The cause and the remedy, for people.
         "message" => message: String,
+        /// The same text, with its commands and hints as separate parts.
+        "parts" => parts: Message,
     }
 }
 
@@ -417,7 +419,7 @@ impl Command {
         let message = format!(
             "these lists are empty or null, and count as omitted, which can mean \"all\": {paths}. If you mean that, omit them"
         );
-        Ok(Some(CommandWarning { reason: WarningReason::Other, message }))
+        Ok(Some(CommandWarning::new(WarningReason::Other, message)))
     }
 
     /// Checks the fields of a request. The error names each wrong one.
@@ -436,6 +438,19 @@ impl Command {
     /// The definition in OpenAPI documents.
     pub fn definition() -> Value {
         crate::openapi::value(&Command::SHAPE)
+    }
+}
+
+impl CommandWarning {
+    /// A warning for clients of all versions.
+    pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
+        let parts = message.into();
+        CommandWarning { reason, message: parts.to_string(), parts }
+    }
+
+    /// What a printer shows.
+    pub fn text(&self) -> Message {
+        Message::received(&self.parts, &self.message)
     }
 }
 

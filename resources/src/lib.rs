@@ -45,6 +45,7 @@ pub mod kubectl;
 pub mod labels;
 pub mod managed_fields;
 pub mod manifest;
+pub mod message;
 pub mod meta;
 pub mod name_list;
 pub mod nat;
@@ -102,6 +103,7 @@ pub use crate::kinds::trial::{Trial, TrialDecision, TrialDeletion, TrialPhase, T
 pub use crate::kinds::workload_endpoint::{
     IpNat, WorkloadEndpoint, WorkloadEndpointPort, WorkloadEndpointSpec,
 };
+pub use crate::message::Message;
 pub use crate::meta::api_status::{Reason, Status, StatusCause, StatusDetails};
 pub use crate::meta::key::ResourceKey;
 pub use crate::meta::kind::Kind;

@@ -4,13 +4,18 @@ const assert = require('node:assert/strict');
 const axe = require('axe-core');
 const { chromium } = require('playwright-core');
 
+const { record } = require('./responses.js');
+
 const VIEWS = ['overview', 'hosts', 'hosts/db1', 'map', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'blocks', 'blocks/198.51.100.9', 'changes'];
 const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => ({ width, colorScheme })));
 
 const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
 
-/** Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers. */
-async function open(browser, url, prepare = () => {}) {
+/**
+ * Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers.
+ * A page with its own `prepare` can get altered responses, so these are not recorded.
+ */
+async function open(browser, url, prepare = record) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' });
   page.setDefaultTimeout(60_000);
   page.problems = [];
@@ -90,7 +95,7 @@ const withFleet = count => async page => {
     const ends = { source: address(client), sourceName: `z${client}`, destination: address(server), destinationName: `z${server}`, host: `z${server}` };
     return { ...ends, verdict, direction: 'Incoming', protocol: 6, port: 8000 + (index % 13), count: 1 + (index % 50), answered: 1, open: 0, perMinute: [], firstSecondsAgo: 60, lastSecondsAgo: 1 };
   };
-  await page.route('**/traffics', async route => {
+  await page.route('**/traffics?*', async route => {
     const { limit, verdicts } = route.request().postDataJSON().spec.filter;
     if (limit < 2_000) return route.fallback();
     const json = await (await route.fetch()).json();

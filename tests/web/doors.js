@@ -1,4 +1,5 @@
 // Sends the table in awkward_values.js through the command line, a rules file, the page, Ansible, a manifest and kubectl.
+// It also sends each field of a rule through the form of the page.
 
 const assert = require('node:assert/strict');
 const { execFileSync, spawnSync } = require('node:child_process');
@@ -7,6 +8,7 @@ const { dirname } = require('node:path');
 const { after, before, describe, it } = require('node:test');
 const { isDeepStrictEqual } = require('node:util');
 
+const RULES = require('../data/rules.json');
 const { COMMANDS, OBJECTS, REFUSED, TABLE, WARNED } = require('./awkward_values.js');
 const { launch, open, show } = require('./browser.js');
 const { Cluster, HOSTS } = require('./cluster.js');
@@ -27,6 +29,9 @@ const OPERANDS = ['ports', 'hosts', 'address'];
 
 const MODULES = { allow: 'rule', deny: 'rule', 'port-forward': 'nat', masquerade: 'nat', protect: 'protect' };
 const OPTIONS = { ports: 'port', from: 'from', to: 'to', on: 'interface', 'out-on': 'out_interface', at: 'at', comment: 'comment', limit: 'limit', hosts: 'hosts' };
+
+/** @param {string} name */
+const camelCase = name => name.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
 
 let cluster, browser, page;
 
@@ -108,8 +113,8 @@ async function preview(button, fields) {
 async function sendToPage(one) {
   const [view, button] = { protect: ['hosts', 'Protect…'], block: ['blocks', 'Block an address…'] }[one.command] ?? ['policies', 'Add a rule…'];
   // A field without any text is omitted, as its hint shows. So a blank stands for the empty word.
-  const fields = typed(one).filter(([name]) => name !== 'hosts').map(([name, words]) => [name, words.join(' ') || ' ']);
-  if (view === 'policies') fields.unshift(['kind', one.command]);
+  const fields = typed(one).filter(([name]) => name !== 'hosts').map(([name, words]) => [view === 'policies' ? camelCase(name) : name, words.join(' ') || ' ']);
+  if (view === 'policies') fields.unshift(['kind', camelCase(one.command)]);
 
   await show(page, view);
   const { error, difference } = await preview(button, fields);
@@ -165,6 +170,19 @@ function kubectl(...words) {
   return spawnSync('ip', ['netns', 'exec', 'web1', 'target/tools/usr/bin/kubectl', ...connection, ...words], { encoding: 'utf8' });
 }
 
+/**
+ * Opens the form for a stored rule, and returns the request and the response of its preview.
+ * @param {object} rule
+ * @param {() => Promise<void>} [edit]
+ */
+async function changeOnPage(rule, edit) {
+  await page.evaluate(async rule => (await import('/rule_form.js')).changeRule(rule), rule);
+  await edit?.();
+  const [response] = await Promise.all([page.waitForResponse('**/actions/preview'), page.getByRole('button', { name: 'Preview' }).click()]);
+
+  return { sent: response.request().postDataJSON().command, result: await response.json() };
+}
+
 describe('awkward values', () => {
   // Null and the empty values of YAML are all typed in the same way.
   const typedCases = [...new Map(CASES.map(one => [JSON.stringify([one.name, typed(one)]), one])).values()];
@@ -190,6 +208,22 @@ describe('awkward values', () => {
     await show(page, 'hosts');
     assert.match((await preview('Labels…', [['label', '--remove']])).error, /invalid label/);
     assert.deepEqual(page.problems, []);
+    await page.close();
+  });
+
+  it('in the form for a stored rule, which loses no field', async () => {
+    page = await open(browser, await cluster.dashboard());
+    for (const rule of RULES) assert.deepEqual((await changeOnPage(rule)).sent, { rule, insteadOf: rule });
+
+    const unknown = { ports: ['80/tcp'], ofNewerVersion: ['x'] };
+    const { sent, result } = await changeOnPage({ allow: unknown }, () => page.getByLabel('From').fill('web1'));
+    assert.deepEqual(sent.rule, { allow: { ...unknown, from: ['web1'] } });
+    assert.match(result.error, /cannot set the field "ofNewerVersion"/);
+
+    cluster.ctl('allow 80/tcp --limit 6/30s');
+    const cleared = await changeOnPage({ allow: { ports: ['80/tcp'], limit: '6/30s' } }, () => page.getByLabel('Limit').fill(''));
+    assert.equal(cleared.result.difference.at(-1), '+ allow 80/tcp --to web1');
+    cluster.ctl('allow 80/tcp --remove');
     await page.close();
   });
 

@@ -56,8 +56,11 @@ describe('changes on the page', () => {
     const revision = () => cluster.ctl('export');
     const before = revision();
     const act = (action, body) => viewer.evaluate(async ([action, body]) => (await import('/commands.js')).act(action, body), [action, body]);
-    for (const line of ['protect db1', 'label db1 role=db', 'allow 5432/tcp --to=db1', 'block 203.0.113.9', 'port-forward 81 --to=:80 --at=db1']) {
-      for (const trial of [false, true]) assert.ok((await act('run', { words: line.split(' '), trial })).error, line);
+    const rules = [{ allow: { ports: ['5432/tcp'], to: ['db1'] } }, { portForward: { ports: ['81'], to: [':80'], at: ['db1'] } }];
+    const lines = ['protect db1', 'label db1 role=db', 'block 203.0.113.9'];
+    for (const command of [...rules.map(rule => ({ rule })), ...lines.map(line => ({ words: line.split(' ') }))]) {
+      assert.ok((await act('words', { command })).words, JSON.stringify(command));
+      for (const trial of [false, true]) assert.ok((await act('run', { command, trial })).error, JSON.stringify(command));
     }
     assert.ok((await act('token', { words: [] })).error);
     assert.equal(revision(), before);
@@ -115,6 +118,7 @@ describe('changes on the page', () => {
     await checkLooks('form of a rule', page);
     await preview({ 'Port or service': 'postgresql' });
     await sees('appliance allow postgresql --from role=web --to role=db');
+    await sees(/^Would allow 5432\/tcp from role=web to role=db$/);
     await sees(/^Opens 5432\/tcp on db1 from 10\.0\.1\.11/);
     await save();
 
@@ -170,6 +174,9 @@ describe('changes on the page', () => {
     await expectOpen('laptop', 'web1', 443, false);
 
     await go('Blocks');
+    await page.getByRole('searchbox').fill('10.0.9');
+    await click('Is it blocked?');
+    await sees('10.0.9 is not an IP address.');
     await page.getByRole('searchbox').fill('10.0.9.7');
     await click('Is it blocked?');
     await tableRow('Causes', /10\.0\.9\.7 has a block by root in change \d+.*guesses passwords/);

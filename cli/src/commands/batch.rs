@@ -163,17 +163,18 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds to the error that ended the batch how many resources were handled before it, and which were refused.
-    pub(crate) fn interrupted(&self, CommandError(mut error): CommandError, total: usize) -> CommandError {
+    pub(crate) fn interrupted(&self, mut error: CommandError, total: usize) -> CommandError {
         let refused: Vec<&str> =
             self.results.iter().filter_map(|entry| entry.result.as_ref().err().map(String::as_str)).collect();
         let done = self.results.len() - refused.len();
         if done > 0 {
-            error += &format!("\n{} {done} of {total} resources before this error", self.verb.participle());
+            error.message +=
+                format!("\n{} {done} of {total} resources before this error", self.verb.participle());
         }
         if !refused.is_empty() {
-            error += format!("\nhit error: [{}]\n{}", refused.join(" "), self.places).trim_end();
+            error.message += format!("\nhit error: [{}]\n{}", refused.join(" "), self.places).trim_end();
         }
-        CommandError(error)
+        error
     }
 
     fn print_result(
@@ -190,7 +191,7 @@ impl<'a> Batch<'a> {
             }
             Err(cause) => {
                 let source = source.map(|source| format!("{source}: ")).unwrap_or_default();
-                env.console.err(&format!("{source}{target} failed: {cause}\n"));
+                env.console.err(format!("{source}{target} failed: {cause}\n"));
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         return Err("blame needs a kind and a name".into());
     };
     let client = env.client()?;
-    let failed = |error| CommandError(cause("get", &target, &error));
+    let failed = |error| CommandError::from(cause("get", &target, &error));
     // The version before those that were found. Null if they begin with the creation.
     let mut older = client.get(&object_path(&target)).await.map_err(failed)?;
     let mut versions = Vec::new();

@@ -76,7 +76,7 @@ fn named(args: &Delete) -> Result<Vec<Deletion>, CommandError> {
     let deletions = names.iter().map(|name| {
         Ok(Deletion { target: namespaces.target_of_name(kind, name)?, version: None, origin: None })
     });
-    deletions.collect::<Result<_, String>>().map_err(CommandError)
+    deletions.collect::<Result<_, String>>().map_err(CommandError::from)
 }
 
 /// Deletes the objects that `--all` or `-l` matches, in the listed version. An object that changed meanwhile is kept.

@@ -65,7 +65,9 @@ async fn between_revisions(
                 only_policy = true;
                 continue;
             }
-            Err(error) => return Err(CommandError(cause("list", &ResourceKey::global(kind, ""), &error))),
+            Err(error) => {
+                return Err(CommandError::from(cause("list", &ResourceKey::global(kind, ""), &error)));
+            }
         };
         for target in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let text =
@@ -104,7 +106,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             }
             // A viewer may not write, even in a dry run, but may ask for the impact.
             Err(ClientError::Api(error)) if args.impact && error.code == 403 => {
-                env.console.err(&format!("Warning: the difference is not shown: {}\n", error.message));
+                env.console.err(format!("Warning: the difference is not shown: {}\n", error.message));
                 if status == ExitStatus::Success {
                     status = ExitStatus::Differs;
                 }
@@ -112,7 +114,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             Err(error) if error.is_connection() => return Err(error.into()),
             Err(error) => {
                 let refusal = refusal("apply", &manifest.target, &error);
-                env.console.err(&format!("{}\n", manifest.origin.lines(&refusal)));
+                env.console.err(format!("{}\n", manifest.origin.lines(&refusal)));
                 status = ExitStatus::Failure;
             }
         }

@@ -77,7 +77,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                         env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
                         Ok(not_kept)
                     }
-                    Err(CommandError(error)) => Err(unsaved(&error, file)),
+                    Err(error) => Err(unsaved(&error.to_string(), file)),
                 };
             }
             (Ok(object), None) => {
@@ -142,7 +142,7 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
     if object["kind"] != target.kind.name() || object::key(target.kind, &object) != *target {
         return Err(format!("kind, name and namespace cannot be changed: this is {target}"));
     }
-    warnings.iter().for_each(|warning| console.warn(&format!("{target}: {warning}")));
+    warnings.iter().for_each(|warning| console.warn(format!("{target}: {warning}")));
     // The node finds the empty conditions too.
     console.warnings().ignore(warnings.iter().map(|warning| format!("{target}: {warning}")));
     Ok(object)
@@ -168,7 +168,7 @@ fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) ->
 
 fn unsaved(error: &str, file: NamedTempFile) -> CommandError {
     let place = keep(file).map(|place| format!("; {place}")).unwrap_or_default();
-    CommandError(format!("{error}\nthe object was not changed{place}"))
+    CommandError::from(format!("{error}\nthe object was not changed{place}"))
 }
 
 /// Keeps the text of the operator, and says where it is.

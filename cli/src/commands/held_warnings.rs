@@ -3,6 +3,8 @@
 //! A node judges each object when it writes it. A later object can remove the reason for a warning, for example the endpoint that
 //! follows its policy. So at the end, the node judges all objects again, in a dry run.
 
+use appliance_resources::Message;
+
 use crate::client::Client;
 use crate::commands::transaction::{self, Change};
 use crate::commands::writer::{WriteError, Written};
@@ -13,7 +15,7 @@ use crate::output::summary::Effect;
 
 pub(crate) struct HeldWarnings {
     console: Warnings,
-    texts: Vec<String>,
+    texts: Vec<Message>,
     accepted: Vec<Change>,
 }
 
@@ -41,7 +43,7 @@ impl HeldWarnings {
             self.accepted.len() > 1 && transaction::commit(client, &self.accepted, true).await.is_ok();
         // The dry run changes nothing, so it does not repeat the warnings about a change, such as a broken test.
         if is_judged_again {
-            self.texts.retain(|text| !self.console.is_of_state(text));
+            self.texts.retain(|text| !self.console.is_of_state(&text.to_string()));
         }
         self.console.add(self.texts.into_iter());
     }

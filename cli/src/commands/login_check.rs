@@ -153,7 +153,7 @@ impl Status {
              with a rule",
             servers.join(", ")
         );
-        vec![CommandWarning { reason: WarningReason::CutsOffOperator, message }]
+        vec![CommandWarning::new(WarningReason::CutsOffOperator, message)]
     }
 }
 

@@ -54,11 +54,14 @@ use appliance_planner::suggestion::closest;
 /// Runs one command.
 pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let severs = command.severs();
-    env.console.replacements = advice::replacements(&command);
+    env.console.lacking_flags = advice::lacking_flags(&command);
 
     match run_verb(command, env).await? {
-        ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|CommandError(why)| {
-            format!("the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`").into()
+        ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|why| {
+            format!(
+                "the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`"
+            )
+            .into()
         }),
         _ if severs => Err("no connection was ended, because the change is not complete".into()),
         status => Ok(status),

@@ -38,7 +38,7 @@ pub(crate) async fn find_revision(
     // An older member ignores the parameter.
     let found = found.filter(|(_, made)| parse_time(made, env.now).is_ok_and(|made| made <= time));
     let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
-    env.console.err(&format!("Using revision {number} of {made}.\n"));
+    env.console.err(format!("Using revision {number} of {made}.\n"));
     Ok(number)
 }
 
@@ -129,7 +129,7 @@ impl Revisions<'_> {
 
 async fn list_revisions(client: &Client, query: &[(&str, Option<&str>)]) -> Result<Value, CommandError> {
     let list = client.get(&with_query(&collection_path(Kind::Revision, None), query)).await;
-    list.map_err(|error| CommandError(cause("list", &ResourceKey::global(Kind::Revision, ""), &error)))
+    list.map_err(|error| CommandError::from(cause("list", &ResourceKey::global(Kind::Revision, ""), &error)))
 }
 
 /// The list of a kind at a revision. `parameters` selects objects.

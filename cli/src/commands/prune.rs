@@ -100,7 +100,7 @@ pub(super) async fn find(
     for manifest in manifests {
         if let Some(label) = missing_label(&manifest.object, labels) {
             let (source, target) = (&manifest.origin.source, &manifest.target);
-            env.console.warn(&format!(
+            env.console.warn(format!(
                 "{target} does not have the label {label}, so --prune will never delete it ({source})"
             ));
         }

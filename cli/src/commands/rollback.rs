@@ -65,7 +65,7 @@ async fn last_change(client: &Client, env: &mut Environment) -> Result<u64, Comm
             && spec.action.is_empty()
         {
             let (author, when) = (views::history::who(&spec), since(&spec.time, env.now.into()));
-            env.console.err(&format!("The last change is {}, by {author} ({when}).\n", metadata.name));
+            env.console.err(format!("The last change is {}, by {author} ({when}).\n", metadata.name));
             return Ok(metadata.name.parse().map_err(|_| format!("{:?} is no revision", metadata.name))?);
         }
     }

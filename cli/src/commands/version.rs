@@ -24,14 +24,14 @@ pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
     let client = match env.client() {
         Ok(client) => client,
         // As in calicoctl, this is no failure.
-        Err(CommandError(reason)) => {
+        Err(reason) => {
             env.console.out("Unable to detect installed Calico version\n");
-            env.console.err(&format!("{reason}\n"));
+            env.console.err(format!("{reason}\n"));
             return Ok(ExitStatus::Success);
         }
     };
     let Some(pause) = poll else {
-        let text = cluster_version(&client).await.map_err(CommandError)?;
+        let text = cluster_version(&client).await.map_err(CommandError::from)?;
         env.console.out(&text);
         return Ok(ExitStatus::Success);
     };
@@ -43,7 +43,7 @@ pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
                 last = text;
             }
             Ok(_) => {}
-            Err(error) => env.console.err(&format!("{error}\n")),
+            Err(error) => env.console.err(format!("{error}\n")),
         }
         tokio::time::sleep(pause).await;
     }
@@ -70,5 +70,5 @@ async fn cluster_version(client: &Client) -> Result<String, String> {
 
 fn poll_interval(text: &str) -> Result<Duration, CommandError> {
     let interval = duration::parse(text).ok().filter(|interval| !interval.is_zero());
-    interval.ok_or_else(|| CommandError(format!("invalid poll duration specified: {text}")))
+    interval.ok_or_else(|| CommandError::from(format!("invalid poll duration specified: {text}")))
 }

@@ -60,7 +60,7 @@ impl WriteError {
     /// The error that ends a command about one object. `describe` returns the message for a refused change.
     pub(crate) fn into_command_error(self, describe: impl FnOnce(String) -> String) -> CommandError {
         match self {
-            WriteError::Refused(cause) => CommandError(describe(cause.to_string())),
+            WriteError::Refused(cause) => CommandError::from(describe(cause.to_string())),
             WriteError::Unreachable(error) => error.into(),
         }
     }

@@ -20,7 +20,9 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::message::Flag;
 
 use crate::console::outcome::Outcome;
 use crate::console::progress::Progress;
@@ -29,7 +31,6 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::output::{json, printable};
 use crate::views::page::Page;
 use crate::views::screen::Screen;
-use crate::views::words::for_people;
 
 /// Upper limit for different warnings of one command.
 const WARNINGS_MAX: usize = 64;
@@ -38,9 +39,6 @@ const WARNINGS_MAX: usize = 64;
 const SAVE_CURSOR: &str = "\x1b7";
 const RESTORE_CURSOR: &str = "\x1b8";
 const ERASE_PREVIOUS_LINE: &str = "\x1b[A\r\x1b[K";
-
-/// A part of a message, and the text that replaces it.
-pub(crate) type Replacement = (&'static str, &'static str);
 
 /// The two output streams of a command.
 pub(crate) struct Console {
@@ -54,8 +52,8 @@ pub(crate) struct Console {
     /// Standard output is a terminal.
     pub(crate) terminal: bool,
     pub(crate) screens: Screens,
-    /// Errors and warnings get these instead of the advice that does not fit the command.
-    pub(crate) replacements: Vec<Replacement>,
+    /// Errors and warnings lose their hints about these flags.
+    pub(crate) lacking_flags: &'static [Flag],
 }
 
 /// What the two streams can show.
@@ -103,7 +101,7 @@ impl Console {
             collects_output: false,
             terminal: false,
             screens: Screens::PIPES,
-            replacements: Vec::new(),
+            lacking_flags: &[],
         }
     }
 
@@ -124,22 +122,18 @@ impl Console {
     }
 
     /// Prints sentences to standard output, which are wrapped for a person.
-    pub(crate) fn say(&mut self, text: &str) {
-        self.say_either(text, text);
+    pub(crate) fn say(&mut self, message: impl Into<Message>) {
+        let message = message.into();
+        self.say_either(&message.to_string(), message);
     }
 
     /// Prints one text in a pipe, and another one on a terminal.
-    pub(crate) fn say_either(&mut self, for_programs: &str, for_people: &str) {
+    pub(crate) fn say_either(&mut self, for_programs: &str, for_people: impl Into<Message>) {
         let Some(screen) = self.screen() else { return self.out(for_programs) };
 
         let mut page = Page::new(screen);
         page.prose(for_people);
         self.show(page);
-    }
-
-    /// A text with tables in the words for its reader. Unlike [`Console::say`], this keeps its layout.
-    pub(crate) fn in_words_of_reader(&self, text: &str) -> String {
-        if self.screen().is_some() { for_people(text).into_owned() } else { text.to_owned() }
     }
 
     /// Prints a view to standard output.
@@ -191,22 +185,32 @@ impl Console {
             Ok(ExitStatus::NotConfirmed) => Some("the change was not confirmed".to_owned()),
             Ok(ExitStatus::NoAnswer) => Some("no member answers".to_owned()),
             Ok(_) => Some("the command has failed; standard error has the cause".to_owned()),
-            Err(CommandError(text)) => Some(self.with_fitting_advice(text.trim_end())),
+            Err(error) => Some(self.fitting(&error.message).to_string().trim_end().to_owned()),
         };
         self.out(&json::render(&serde_json::json!(record)));
     }
 
     /// Prints to standard error.
-    pub(crate) fn err(&mut self, text: &str) {
+    pub(crate) fn err(&mut self, message: impl Into<Message>) {
         self.print_warnings();
-        self.print_err(text);
+
+        let message = self.fitting(message);
+        self.print_err(&message.for_people(), |page| page.prose(message));
+    }
+
+    /// Prints the error with which a command ends.
+    pub(crate) fn report(&mut self, error: &CommandError) {
+        let end_of_line = if error.message.for_people().ends_with('\n') { "" } else { "\n" };
+        self.err(error.message.clone().then(end_of_line));
     }
 
     /// Prints those warnings of a node that are not printed yet, and notes their reasons for `--json`.
     pub(crate) fn warn_of<'a>(&mut self, warnings: impl IntoIterator<Item = &'a CommandWarning>) {
         for warning in warnings {
-            self.outcome.record().note_warning(warning.reason, &self.warnings.located(&warning.message));
-            self.warnings.add(std::iter::once(warning.message.clone()));
+            self.outcome
+                .record()
+                .note_warning(warning.reason, &self.warnings.located(warning.text()).to_string());
+            self.warnings.add(std::iter::once(warning.text()));
         }
         self.print_warnings();
     }
@@ -214,22 +218,26 @@ impl Console {
     /// Prints the warnings that arrived since the last output.
     pub(crate) fn print_warnings(&mut self) {
         for warning in self.warnings.take() {
-            self.warn(&warning);
+            self.warn(warning);
         }
     }
 
     /// Prints a warning to standard error.
-    pub(crate) fn warn(&mut self, warning: &str) {
-        if self.collects_output {
-            self.outcome.record().note_warning(WarningReason::Other, warning);
-        }
-        self.print_err(&format!("Warning: {}\n", printable(warning)));
+    pub(crate) fn warn(&mut self, warning: impl Into<Message>) {
+        self.warn_with_reason(WarningReason::Other, warning);
     }
 
     /// Prints a warning that has this reason in the result of `--json`.
-    pub(crate) fn warn_with_reason(&mut self, reason: WarningReason, warning: &str) {
-        self.outcome.record().note_warning(reason, warning);
-        self.warn(warning);
+    pub(crate) fn warn_with_reason(&mut self, reason: WarningReason, warning: impl Into<Message>) {
+        let warning = warning.into();
+        if self.collects_output {
+            self.outcome.record().note_warning(reason, &warning.to_string());
+        }
+
+        let warning = self.fitting(warning);
+        self.print_err(&format!("Warning: {}\n", printable(&warning.for_people())), |page| {
+            page.warning(&warning)
+        });
     }
 
     /// The place where a client adds warnings from nodes.
@@ -237,20 +245,16 @@ impl Console {
         self.warnings.clone()
     }
 
-    fn with_fitting_advice(&self, message: &str) -> String {
-        self.replacements
-            .iter()
-            .fold(message.to_owned(), |text, (advice, fitting)| text.replace(advice, fitting))
+    fn fitting(&self, message: impl Into<Message>) -> Message {
+        message.into().without_flags(self.lacking_flags)
     }
 
-    fn print_err(&mut self, text: &str) {
-        let text = self.with_fitting_advice(text);
-        let text = without_control_characters(&text);
+    fn print_err(&mut self, in_pipe: &str, on_terminal: impl FnOnce(&mut Page)) {
         let text = if self.screens.err == Screen::PLAIN {
-            for_people(&text).into_owned()
+            without_control_characters(in_pipe).into_owned()
         } else {
             let mut page = Page::new(self.screens.err);
-            page.prose(&text);
+            on_terminal(&mut page);
             page.finish()
         };
 
@@ -278,14 +282,7 @@ impl Console {
     pub(crate) fn captured() -> Console {
         Console {
             sink: Sink::Captured { out: String::new(), err: String::new(), prints_left: usize::MAX },
-            closed: false,
-            warnings: Warnings::default(),
-            progress: Progress::default(),
-            outcome: Outcome::default(),
-            collects_output: false,
-            terminal: false,
-            screens: Screens::PIPES,
-            replacements: Vec::new(),
+            ..Console::silent()
         }
     }
 
@@ -323,7 +320,7 @@ pub(crate) struct Warnings(Arc<Mutex<WarningList>>);
 #[derive(Debug, Default)]
 struct WarningList {
     known: BTreeSet<String>,
-    unprinted: Vec<String>,
+    unprinted: Vec<Message>,
     /// The texts that the command prints itself.
     ignored: BTreeSet<String>,
     /// The texts whose cause a later write can remove.
@@ -333,14 +330,12 @@ struct WarningList {
 
 impl Warnings {
     /// Adds the texts that are new.
-    pub(crate) fn add(&self, texts: impl Iterator<Item = String>) {
+    pub(crate) fn add(&self, warnings: impl Iterator<Item = impl Into<Message>>) {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for text in texts {
-            if list.known.len() < WARNINGS_MAX
-                && !list.ignored.contains(&text)
-                && list.known.insert(text.clone())
-            {
-                list.unprinted.push(text);
+        for warning in warnings.map(Into::into) {
+            let text = warning.to_string();
+            if list.known.len() < WARNINGS_MAX && !list.ignored.contains(&text) && list.known.insert(text) {
+                list.unprinted.push(warning);
             }
         }
     }
@@ -355,11 +350,11 @@ impl Warnings {
     }
 
     /// Removes the texts that are not printed yet. They can be added again.
-    pub(crate) fn withdraw(&self) -> Vec<String> {
+    pub(crate) fn withdraw(&self) -> Vec<Message> {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let texts = std::mem::take(&mut list.unprinted);
         texts.iter().for_each(|text| {
-            list.known.remove(text);
+            list.known.remove(&text.to_string());
         });
         texts
     }
@@ -375,12 +370,12 @@ impl Warnings {
     }
 
     /// The text as it will be printed.
-    fn located(&self, text: &str) -> String {
+    fn located(&self, text: Message) -> Message {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).origins.locate(text)
     }
 
-    fn take(&self) -> Vec<String> {
+    fn take(&self) -> Vec<Message> {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut list.unprinted).iter().map(|text| list.origins.locate(text)).collect()
+        std::mem::take(&mut list.unprinted).into_iter().map(|text| list.origins.locate(text)).collect()
     }
 }

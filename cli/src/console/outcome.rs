@@ -79,7 +79,11 @@ impl Record {
     /// A text keeps the reason with which it came first.
     pub(crate) fn note_warning(&mut self, reason: WarningReason, message: &str) {
         if self.warnings.iter().all(|known| known.message != message) {
-            self.warnings.push(CommandWarning { reason, message: message.to_owned() });
+            self.warnings.push(CommandWarning {
+                reason,
+                message: message.to_owned(),
+                ..CommandWarning::default()
+            });
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::Message;
 use appliance_resources::ResourceKey;
 use appliance_resources::manifest::Source;
 use appliance_resources::yaml::Node;
@@ -101,15 +102,16 @@ impl Origins {
 
     /// Adds the position to a warning of a node: that of the first object in the text that is in a file, and of the first of
     /// its fields that the text names.
-    pub(crate) fn locate(&self, warning: &str) -> String {
-        let mut words = warning.split([' ', ':', ',']);
-        let Some(origin) = words.find_map(|word| self.0.get(word)) else { return warning.to_owned() };
+    pub(crate) fn locate(&self, warning: Message) -> Message {
+        let text = warning.to_string();
+        let mut words = text.split([' ', ':', ',']);
+        let Some(origin) = words.find_map(|word| self.0.get(word)) else { return warning };
         let spec = origin.node.member("spec");
         let path =
             words.take_while(|word| !word.ends_with(')')).find_map(|word| match word.starts_with("spec.") {
                 true => Some(word.to_owned()),
                 false => spec?.member(word).map(|_| format!("spec.{word}")),
             });
-        origin.warning(warning, &path.unwrap_or_default())
+        warning.then(origin.warning("", &path.unwrap_or_default()))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn read_files(
         return Ok(vec![("-".to_string(), read_text("-", &mut env.stdin)?)]);
     }
     let fail = |path: &Path, error: &io::Error| {
-        CommandError(format!("failed to execute command: {}", open_error(path, error)))
+        CommandError::from(format!("failed to execute command: {}", open_error(path, error)))
     };
     let metadata = fs::metadata(path).map_err(|error| fail(path, &error))?;
     let files =
@@ -37,7 +37,7 @@ pub(crate) fn read_files(
         let text = read_text(&name, &mut opened)?;
         // Only the content decides, also in a hidden directory: a policy that is left out could open a host.
         if metadata.is_dir() && manifest::is_foreign(&text) {
-            env.console.err(&format!(
+            env.console.err(format!(
                 "Note: skipped {name}: it is not a manifest, because it has no apiVersion, kind or spec\n"
             ));
         } else {
@@ -65,18 +65,20 @@ fn read_text(name: &str, reader: &mut dyn Read) -> Result<String, CommandError> 
     let read = reader.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(|error| format!("failed to execute command: read {name}: {error}"))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(CommandError(format!(
+        return Err(CommandError::from(format!(
             "failed to execute command: {name} is larger than {FILE_BYTES_MAX} bytes; split it"
         )));
     }
-    text::decode(&bytes)
-        .map_err(|error| CommandError(format!("failed to execute command: {name}:{}: {error}", error.line)))
+    text::decode(&bytes).map_err(|error| {
+        CommandError::from(format!("failed to execute command: {name}:{}: {error}", error.line))
+    })
 }
 
 /// The manifest files of a directory in lexical order. Symbolic links to directories are not followed.
 fn manifest_files(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CommandError> {
-    let fail =
-        |error: io::Error| CommandError(format!("failed to execute command: {}", open_error(path, &error)));
+    let fail = |error: io::Error| {
+        CommandError::from(format!("failed to execute command: {}", open_error(path, &error)))
+    };
     let mut entries = fs::read_dir(path).map_err(fail)?.collect::<Result<Vec<_>, _>>().map_err(fail)?;
     entries.sort_by_key(fs::DirEntry::file_name);
     let mut files = Vec::new();

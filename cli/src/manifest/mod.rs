@@ -79,7 +79,7 @@ pub(crate) fn parse(
         }
     }
     if !errors_found.is_empty() {
-        return Err(CommandError(errors::describe(&errors_found)));
+        return Err(CommandError::from(errors::describe(&errors_found)));
     }
     let namespaces = NamespaceFlags::without_all(namespace);
     documents.into_iter().map(|document| manifest_of(document, namespaces)).collect()
@@ -123,7 +123,7 @@ pub(crate) fn warn(manifests: &[Manifest], console: &mut Console) {
     for Manifest { target, resource, origin, empty_fields, .. } in manifests {
         if let Some(earlier) = origins.insert(origin.clone()).filter(|_| !target.name.is_empty()) {
             let (earlier, later) = (earlier.file_and_line(""), origin.file_and_line(""));
-            console.warn(&format!(
+            console.warn(format!(
                 "{target} is twice in the input, and `apply` keeps only the later one ({earlier} and {later})"
             ));
         }

@@ -119,9 +119,7 @@ pub(crate) fn sections(screen: Screen, text: &str) -> Page {
             }
             Some(step) if step.contains("  # ") => page.verbatim(INDENT, &Span::new(step, Tone::Command)),
             Some(sentence) if sentence.ends_with('.') => page.message(INDENT, sentence, Tone::Plain),
-            Some(command) => {
-                page.paragraph(INDENT, &[Span::new(super::words::for_people(command), Tone::Command)])
-            }
+            Some(command) => page.paragraph(INDENT, &[Span::new(command, Tone::Command)]),
         }
     }
     page

@@ -3,12 +3,13 @@
 //! Hosts choose the names of their programs, and users their comments. So a [`Span`] replaces control characters, and only the page adds
 //! escape sequences.
 
+use appliance_resources::Message;
+use appliance_resources::message::Style;
+use appliance_resources::text::printable;
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::{Mark, Screen, Tone};
-use super::words::for_people;
 use crate::output::fact::Fact;
-use crate::output::printable;
 
 /// The indentation of everything below a heading.
 pub(crate) const INDENT: usize = 2;
@@ -22,14 +23,17 @@ const TITLE_WIDTH_MAX: usize = 20;
 /// What a shell needs to continue a command on the next line.
 const CONTINUATION: &str = " \\";
 
-/// The beginnings of the commands for other tools with which a message can end.
-const OTHER_TOOLS: [&str; 3] = [": iptables -", ": ip6tables -", ": sysctl net."];
-
 /// A piece of text with one tone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Span {
     text: String,
     tone: Tone,
+}
+
+/// Neighbouring parts of a message that have the same style.
+struct Run {
+    text: String,
+    style: Style,
 }
 
 /// The text of a view so far.
@@ -56,11 +60,21 @@ impl Span {
         self.text.width()
     }
 
-    /// The parts of a message from the node or from `output`: its sentences, and the commands in them.
-    pub(crate) fn of_message(message: &str, tone: Tone) -> Vec<Span> {
-        let message = for_people(message);
-        let (mut rest, last_command) = split_last_command(&message);
+    /// The sentences of a message in this tone, and its commands in theirs.
+    pub(crate) fn of_message(message: impl Into<Message>, tone: Tone) -> Vec<Span> {
+        Span::of_runs(&runs(&message.into()), tone)
+    }
 
+    fn of_runs(runs: &[Run], tone: Tone) -> Vec<Span> {
+        let spans = runs.iter().flat_map(|run| match run.style {
+            Style::Command => vec![Span::new(&run.text, Tone::Command)],
+            Style::Prose | Style::Verbatim => Span::of_prose(&run.text, tone),
+        });
+        spans.collect()
+    }
+
+    /// Backticks mark a command inside a sentence.
+    fn of_prose(mut rest: &str, tone: Tone) -> Vec<Span> {
         let mut spans = Vec::new();
         while let Some((before, quoted)) = rest.split_once('`')
             && let Some((command, after)) = quoted.split_once('`')
@@ -72,7 +86,6 @@ impl Span {
             rest = &after[punctuation..];
         }
         spans.push(Span::new(rest, tone));
-        spans.extend(last_command.map(|command| Span::new(command, Tone::Command)));
         spans
     }
 }
@@ -99,30 +112,31 @@ impl Page {
     }
 
     /// A message as one paragraph.
-    pub(crate) fn message(&mut self, indent: usize, message: &str, tone: Tone) {
+    pub(crate) fn message(&mut self, indent: usize, message: impl Into<Message>, tone: Tone) {
         self.paragraph(indent, &Span::of_message(message, tone));
     }
 
     /// A text of any number of lines. An indented line is a command or a quotation, and stays as it is. A question keeps the cursor
     /// on its line.
-    pub(crate) fn prose(&mut self, text: &str) {
-        for line in text.split_inclusive('\n') {
-            let content = line.trim_end_matches('\n');
-            if content.starts_with([' ', '\t', '#']) || content.starts_with("appliance ") {
-                let tabs = content.len() - content.trim_start_matches('\t').len();
-                self.text += &content[..tabs];
-                self.push(&printable(&for_people(&content[tabs..])), Tone::Plain);
-            } else if let Some(warning) = content.strip_prefix("Warning: ") {
-                self.write(&[Span::new("Warning: ", Tone::Warning)], 0);
-                self.write(&Span::of_message(warning, Tone::Plain), INDENT);
-            } else {
-                self.write(&Span::of_message(content, Tone::Plain), INDENT);
-            }
-
-            if line.ends_with('\n') {
-                self.end_line();
+    pub(crate) fn prose(&mut self, message: impl Into<Message>) {
+        let mut line = Vec::new();
+        for Run { text, style } in runs(&message.into()) {
+            for piece in text.split_inclusive('\n') {
+                line.push(Run { text: piece.trim_end_matches('\n').to_owned(), style });
+                if piece.ends_with('\n') {
+                    self.write_line(&std::mem::take(&mut line));
+                    self.end_line();
+                }
             }
         }
+        self.write_line(&line);
+    }
+
+    /// A warning as one paragraph.
+    pub(crate) fn warning(&mut self, warning: &Message) {
+        self.write(&[Span::new("Warning: ", Tone::Warning)], 0);
+        self.write_line(&runs(warning));
+        self.end_line();
     }
 
     /// A line that is never wrapped, because a terminal copies a long line more reliably than a continued one.
@@ -202,6 +216,20 @@ impl Page {
         self.blanks = 0;
     }
 
+    fn write_line(&mut self, line: &[Run]) {
+        let text: String = line.iter().map(|run| run.text.as_str()).collect();
+        let stays_whole = text.starts_with([' ', '\t', '#'])
+            || line.first().is_some_and(|run| run.style == Style::Command)
+            || line.iter().any(|run| run.style == Style::Verbatim);
+        if !stays_whole {
+            return self.write(&Span::of_runs(line, Tone::Plain), INDENT);
+        }
+
+        let (tabs, content) = text.split_at(text.len() - text.trim_start_matches('\t').len());
+        self.text += tabs;
+        self.push(&printable(content), Tone::Plain);
+    }
+
     fn write_words(&mut self, text: &str, tone: Tone, indent: usize) {
         for word in text.split_inclusive(' ') {
             let content = word.trim_end_matches(' ');
@@ -274,18 +302,15 @@ impl Page {
     }
 }
 
-/// Splits a message that ends with a command, as in `To keep it: appliance trial confirm`.
-fn split_last_command(message: &str) -> (&str, Option<&str>) {
-    if let Some(colon) = OTHER_TOOLS.iter().find_map(|beginning| message.find(beginning)) {
-        let (sentence, commands) = message.split_at(colon + ": ".len());
-        return (sentence, Some(commands));
-    }
-
-    let Some(colon) = message.rfind(": appliance ") else { return (message, None) };
-    let (sentence, command) = message.split_at(colon + ": ".len());
-
-    let has_more_sentences = [". ", "; ", ", "].iter().any(|end| command.contains(end));
-    if has_more_sentences { (message, None) } else { (sentence, Some(command)) }
+/// Joins the parts with one style, because a line must not break where two of them meet inside a word.
+fn runs(message: &Message) -> Vec<Run> {
+    let groups = message.parts().chunk_by(|left, right| left.style == right.style);
+    groups
+        .map(|parts| Run {
+            text: parts.iter().map(|part| part.text.as_str()).collect(),
+            style: parts[0].style,
+        })
+        .collect()
 }
 
 /// The parts of a command between which a shell accepts a line break. A flag stays with its value, and a comment is not split.
@@ -322,7 +347,7 @@ fn shell_parts(command: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    fn prose(width: usize, text: &str) -> String {
+    fn prose(width: usize, text: impl Into<Message>) -> String {
         let mut page = Page::new(Screen { width, ..Screen::PLAIN });
         page.prose(text);
         page.finish()
@@ -333,7 +358,9 @@ mod tests {
         assert_eq!(
             prose(
                 40,
-                "Warning: web1 is not protected, so the rule has no effect until: appliance ctl protect web1\n"
+                Message::from("Warning: web1 is not protected, so the rule has no effect until: ")
+                    .ctl("protect web1")
+                    .then("\n")
             ),
             "Warning: web1 is not protected, so the\n  rule has no effect until:\n  appliance protect web1\n"
         );
@@ -343,7 +370,7 @@ mod tests {
     fn long_command_is_continued_as_a_shell_expects() {
         let command =
             "appliance allow 5432/tcp --from 2001:db8::/32 --to db1 --comment 'Bob'\\''s orders of today'";
-        let wrapped = prose(40, &format!("To allow it: {command}\n"));
+        let wrapped = prose(40, Message::from("To allow it: ").shell(command).then("\n"));
 
         assert!(wrapped.lines().all(|line| line.len() <= 40), "{wrapped}");
         assert_eq!(
@@ -359,6 +386,13 @@ mod tests {
             prose(10, "  a long quoted line\n\tand another\n"),
             "  a long quoted line\n\tand another\n"
         );
+    }
+
+    #[test]
+    fn text_of_an_older_node_is_printed_as_it_comes() {
+        let text = "it keeps its last policy until: appliance ctl cluster resume\n";
+
+        assert_eq!(prose(20, Message::received(&Message::default(), text)), text);
     }
 
     #[test]

@@ -1,81 +1,9 @@
-//! The words that all views share: times, counts, and the phrases that replace those of Calico.
-//!
-//! Programs read some messages of the node, so the node cannot change their words. `for_people` translates these messages for a person.
+//! The words that all views share: times and counts.
 
-use std::borrow::Cow;
-
-use appliance_analysis::words::command_in_name;
 use appliance_resources::expiry::{EARLIEST, Time};
-
-/// Texts that programs read from a pipe or from the API, and that therefore cannot change, with their words for people. An older node
-/// sends them too.
-const PHRASES: [(&str, &str); 24] = [
-    ("appliance ctl --help", "appliance help all"),
-    ("not policed: no endpoint applies to this connection", "no protected host is on the way"),
-    ("not policed: no endpoint applies to this packet", "the host is not protected"),
-    ("No HostEndpoint applies to it", "It is not protected"),
-    ("no HostEndpoint applies to its interfaces", "all its ports are open"),
-    (
-        ", or write one as in docs/yaml/protect-a-host.md, then: appliance ctl apply -f FILE --confirm 60s",
-        ".",
-    ),
-    ("the command of \"appliance ctl\"", "the command"),
-    ("The policy of this host is", "The rules of this host are"),
-    ("Its Node and its host endpoints", "Its labels and its protection"),
-    ("its Node and its endpoints", "its labels and its protection"),
-    (" (failsafe port)", ""),
-    ("its policy may be old", "its rules may be old"),
-    ("an older policy", "older rules; `appliance cluster status` shows why"),
-    ("the current policy", "the current rules"),
-    ("its last policy", "its last rules"),
-    ("enforcing their policy", "enforcing their rules"),
-    ("keeps its policy", "keeps its rules"),
-    ("policy stays in force", "the rules stay in force"),
-    ("that the policy denies", "that the rules deny"),
-    ("whatever the policy says", "whatever the rules say"),
-    ("only policies with applyOnForward", "only rules with --forward"),
-    ("enforces no policy (Disarmed)", "is disarmed"),
-    ("cannot enforce any policy (Disabled)", "runs with --no-enforce"),
-    ("Its policy is in force", "Its rules are in force"),
-];
-
-/// What stands before each command in such a text.
-const WITH_CTL: &str = "appliance ctl ";
 
 /// Ages below this are "now".
 const NOW_SECONDS: u64 = 5;
-
-/// A message in the words for people. Its commands leave out `ctl`, except for `version`, which has another meaning without it.
-pub fn for_people(message: &str) -> Cow<'_, str> {
-    let mut message = Cow::Borrowed(message);
-    for (of_program, of_person) in PHRASES {
-        if message.contains(of_program) {
-            message = message.replace(of_program, of_person).into();
-        }
-    }
-    if let Some(name) = name_of_rule(&message)
-        && let Some(command) = command_in_name(name)
-    {
-        message = message.replace(name, &format!("\"{command}\"")).into();
-    }
-    if !message.contains(WITH_CTL) {
-        return message;
-    }
-
-    let mut parts = message.split(WITH_CTL);
-    let mut short = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        short += if part.starts_with("version") { WITH_CTL } else { "appliance " };
-        short += part;
-    }
-    short.into()
-}
-
-/// The word after "the rule", which can be the name of a command's policy.
-fn name_of_rule(message: &str) -> Option<&str> {
-    let (_, rest) = message.split_once("the rule ")?;
-    rest.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-').next()
-}
 
 /// `40 s`, `5 min`, `3 h` or `2 d`, as on the web page.
 pub(crate) fn duration(seconds: u64) -> String {
@@ -158,23 +86,6 @@ fn is_set(time: Time) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn commands_leave_out_ctl_where_that_keeps_their_meaning() {
-        assert_eq!(
-            for_people("see `appliance ctl status`, appliance ctl version or appliance ctl --help"),
-            "see `appliance status`, appliance ctl version or appliance help all"
-        );
-    }
-
-    #[test]
-    fn rule_loses_its_hash() {
-        assert_eq!(
-            for_people("so the rule deny-80-tcp-on-eth1-7bf81a6c79, too"),
-            "so the rule \"deny 80 tcp on eth1\", too"
-        );
-        assert_eq!(for_people("so the rule allow-http, too"), "so the rule allow-http, too");
-    }
 
     #[test]
     fn durations_have_one_rounded_unit() {

@@ -3,7 +3,7 @@
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::expiry::Time;
-use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};
+use appliance_resources::{AnyResource, Message, ObjectMeta, ResourceKey};
 
 /// The warnings with one reason. More would hide those with another.
 const WARNINGS_MAX: usize = 16;
@@ -111,7 +111,7 @@ impl Plan {
         self.stated_rules.extend(other.stated_rules);
         self.depends_on_endpoints |= other.depends_on_endpoints;
         for warning in other.warnings {
-            self.warn(warning.reason, warning.message);
+            self.warn(warning.reason, warning.parts);
         }
     }
 
@@ -120,14 +120,17 @@ impl Plan {
     }
 
     /// Adds a warning, unless the plan has it already.
-    pub fn warn(&mut self, reason: WarningReason, message: impl Into<String>) {
-        let mut warning = CommandWarning { reason, message: message.into() };
+    pub fn warn(&mut self, reason: WarningReason, message: impl Into<Message>) {
+        let mut warning = CommandWarning::new(reason, message);
         let count = self.warnings.iter().filter(|known| known.reason == reason).count();
         if count > WARNINGS_MAX || self.warnings.contains(&warning) {
             return;
         }
         if count == WARNINGS_MAX {
-            warning.message += " (further warnings of this kind are left out)";
+            warning = CommandWarning::new(
+                reason,
+                warning.parts.then(" (further warnings of this kind are left out)"),
+            );
         }
         self.warnings.push(warning);
     }

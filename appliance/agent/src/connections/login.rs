@@ -112,7 +112,7 @@ impl LoginHost {
         let of_tunnels = self.describe_tunnels(&before, &after, &access.tunnels);
         for finding in of_logins.into_iter().chain(of_tunnels) {
             let message = format!("{finding}. {remedy}");
-            check.warnings.push(CommandWarning { reason: WarningReason::CutsOffOperator, message });
+            check.warnings.push(CommandWarning::new(WarningReason::CutsOffOperator, message));
         }
         check
     }
@@ -374,7 +374,7 @@ mod tests {
     fn closed_tunnel_is_named_with_its_port_its_peer_and_the_cause() {
         let closed = check(vec![endpoint("eth0"), policy("Allow")], policy("Deny"), &through_tunnel(false));
 
-        let CommandWarning { reason, message } = &closed.warnings[0];
+        let CommandWarning { reason, message, .. } = &closed.warnings[0];
         assert_eq!(*reason, WarningReason::CutsOffOperator);
         assert!(
             message.contains("the tunnel wg0 of your SSH session (51820/udp from 10.0.0.3)"),

@@ -17,13 +17,13 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
             let answer = get(&env.client()?, path::CREDENTIALS).await?;
             let List { items } = decode(&answer)?;
             env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
-            env.console.err(&format!("Each unrestricted host also has an admin.kubeconfig.\n{UNRECORDED}\n"));
+            env.console.err(format!("Each unrestricted host also has an admin.kubeconfig.\n{UNRECORDED}\n"));
         }
         Credential::Revoke(Revoke { id: None, user, host }) => {
             let is_for_user = user.is_some();
             let answer = post(&env.client()?, path::REVOCATIONS, &Revocation { user, host }).await;
             if is_for_user {
-                env.console.err(&format!("{UNRECORDED}\n"));
+                env.console.err(format!("{UNRECORDED}\n"));
             }
             print_message(env, &answer?, "The credentials are revoked.");
         }

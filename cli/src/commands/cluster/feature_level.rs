@@ -17,7 +17,7 @@ pub(crate) async fn run(args: &RaiseFeatureLevel, env: &mut Environment) -> Resu
     };
     let older = members_below_highest_level(&status).join(", ");
     if older.is_empty() {
-        env.console.say(&format!(
+        env.console.say(format!(
             "Nothing to do: the feature level is {level}, and no member keeps it from rising.\n"
         ));
         return Ok(ExitStatus::Success);

@@ -74,7 +74,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         request.keep_rules = ask_for_handover(env, &client, &request).await?;
     }
 
-    env.console.err(&format!("Joining the cluster at {}\n", request.address));
+    env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
     if is_stopped {
         let join = env.offline.join;
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let member = switched.member.clone();
     let is_new_member = earlier.as_ref() != Some(&member.id);
     env.console.outcome().record().changed = is_new_member;
-    env.console.err(&format!("Accepted as {}; waiting for the rules\n", member.name));
+    env.console.err(format!("Accepted as {}; waiting for the rules\n", member.name));
     activity.update("copying the rules of the cluster");
     if request.keep_rules && is_new_member {
         // The new member writes the rules by itself. The repeated request waits for the result.
@@ -176,7 +176,7 @@ async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Op
                 env.console.warn_with_reason(WarningReason::ClosesMore, &warning);
             }
         }
-        Err(CommandError(why)) => env.console.warn(&format!(
+        Err(why) => env.console.warn(format!(
             "cannot check whether the join has closed listening ports: {why}; `appliance ctl status` lists them"
         )),
     }

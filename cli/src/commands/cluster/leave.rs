@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let own = check(&status)?;
     delete_node(&local, own, Some(DryRun::Server))
         .await
-        .map_err(|CommandError(why)| format!("{why}\nnothing was changed"))?;
+        .map_err(|why| format!("{why}\nnothing was changed"))?;
     // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
         true => open(&local, &own.name).await?,
         false => "It keeps its last policy, also after a reboot. To open it: appliance reset --open",
     };
-    env.console.say(&format!("{} has left the cluster. {state}\n", own.name));
+    env.console.say(format!("{} has left the cluster. {state}\n", own.name));
     Ok(ExitStatus::Success)
 }
 
@@ -64,31 +64,31 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
     let name = &own.name;
     cluster_status(other)
         .await
-        .map_err(|CommandError(why)| format!("no other member responds: {why}\nnothing was changed"))?;
+        .map_err(|why| format!("no other member responds: {why}\nnothing was changed"))?;
     if opens {
-        delete_node(local, own, None).await.map_err(|CommandError(why)| match why.contains("require a trial") {
+        delete_node(local, own, None).await.map_err(|why| match why.to_string().contains("require a trial") {
             true => format!(
                 "nothing was changed, because the cluster requires a trial to open {name}. First run: appliance ctl unprotect {name} \
                  --confirm 60s"
             ),
-            false => why,
+            false => why.to_string(),
         })?;
     }
     let removed =
         other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);
-    removed.map_err(|CommandError(why)| match opens {
+    removed.map_err(|why| match opens {
         true => format!("{name} accepts all traffic that is not blocked, but may still be a member: {why}"),
-        false => why,
+        false => why.to_string(),
     })?;
     let rest = match opens {
         true => "\nBlocks may still apply. To open it: appliance reset --open".to_owned(),
         false => format!("\nIts Node is still stored. On a member, run: appliance ctl delete node {name}"),
     };
-    let unfinished = |why| CommandError(format!("{name} is removed, but {why}{rest}"));
+    let unfinished = |why| CommandError::from(format!("{name} is removed, but {why}{rest}"));
     let noticed = wait_for_status(local, WAIT_MAX, ClusterStatus::is_removed).await;
     noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})")))?;
     if !opens {
-        delete_node(other, own, None).await.map_err(|CommandError(why)| unfinished(why))?;
+        delete_node(other, own, None).await.map_err(|why| unfinished(why.to_string()))?;
     }
     Ok(())
 }
@@ -155,7 +155,7 @@ fn ask_whether_to_open(env: &mut Environment, name: &str) -> Result<bool, Comman
     if !env.interactive {
         return Err(format!("{choice}nothing was changed: choose with --closed or --open").into());
     }
-    env.console.err(&format!("{choice}Type closed or open: "));
+    env.console.err(format!("{choice}Type closed or open: "));
     match env.read_line()?.to_lowercase().as_str() {
         "closed" => Ok(false),
         "open" => Ok(true),

@@ -74,7 +74,7 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
     print_message(env, &answer, &format!("{} ({}) is removed.", member.name, member.id));
-    env.console.say(&format!(
+    env.console.say(format!(
         "Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node {}\n",
         member.name
     ));

@@ -110,7 +110,7 @@ pub(super) fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(boo
 /// Prints the message of a response, or `otherwise` if it has none.
 fn print_message(env: &mut Environment, answer: &Value, otherwise: &str) {
     let Message { message } = decode(answer).unwrap_or_default();
-    env.console.say(&format!("{}\n", if message.is_empty() { otherwise } else { &message }));
+    env.console.say(format!("{}\n", if message.is_empty() { otherwise } else { &message }));
 }
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.
@@ -121,7 +121,7 @@ fn confirm(env: &mut Environment, yes: bool, question: &str) -> Result<(), Comma
     if !env.interactive {
         return Err(format!("{question}\nnothing was changed: confirm with --yes").into());
     }
-    env.console.err(&format!("{question}\nContinue? Type yes: "));
+    env.console.err(format!("{question}\nContinue? Type yes: "));
     match env.read_line()?.as_str() {
         "yes" | "y" => Ok(()),
         _ => Err("nothing was changed".into()),
@@ -131,7 +131,7 @@ fn confirm(env: &mut Environment, yes: bool, question: &str) -> Result<(), Comma
 /// The message for an error from `/cluster/…`.
 fn cluster_error(error: ClientError) -> CommandError {
     let ClientError::Api(api) = &error else { return error.into() };
-    CommandError(match api.code {
+    CommandError::from(match api.code {
         401 => format!(
             "connection is unauthorized: {}; the node does not accept these credentials",
             api.message

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     confirm(args, &status, env)?;
     let wanted = Recovery { cluster: status.cluster.clone(), force: args.force };
     post(&client, path::RECOVER, &wanted).await?;
-    env.console.err(&format!("{name} restarts as the only member …\n"));
+    env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
     env.console
         .out(&format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"));

@@ -20,7 +20,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     }
 
     for (host, opens) in opens {
-        env.console.err(&format!("On {host}, the present rules of the cluster would open: {opens}\n"));
+        env.console.err(format!("On {host}, the present rules of the cluster would open: {opens}\n"));
     }
     let question = format!(
         "These hosts will replace their last rules by those that the cluster has now: {}. A protected host stays protected, but each \

@@ -34,7 +34,7 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     if args.file == Path::new("-") {
         let saved = client.download(&path, &mut std::io::stdout().lock()).await.map_err(save_error)?;
         // The snapshot is on standard output, so the message goes to standard error.
-        env.console.err(&format!("revision {}, {} bytes, verified\n", saved.revision, saved.bytes));
+        env.console.err(format!("revision {}, {} bytes, verified\n", saved.revision, saved.bytes));
         return Ok(ExitStatus::Success);
     }
     let mut file = AtomicFile::create(&args.file, args.force)?;

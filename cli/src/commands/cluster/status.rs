@@ -27,7 +27,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     let client = env.client()?;
     let (answer, mut status, without_quorum) = best_status(&client).await?;
     if !without_quorum.is_empty() {
-        env.console.err(&format!(
+        env.console.err(format!(
             "{} has no quorum; this is the status of {}.\n",
             without_quorum.join(", "),
             status.answering_name()
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         OutputFormat::Json | OutputFormat::Yaml => Vec::new(),
     };
     let now = env.now;
-    let text = |wide| env.console.in_words_of_reader(&cluster_status::status(&status, &refused, now, wide));
+    let text = |wide| cluster_status::status(&status, &refused, now, wide);
     let text = render(args.output, &answer, text);
     env.console.out(&text);
     // Scripts use the exit status to check for a quorum.

@@ -111,10 +111,10 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         format!("# Valid for {uses} until {expires}. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n")
     }));
     if is_text {
-        env.console.err(&format!("# {rights}\n"));
+        env.console.err(format!("# {rights}\n"));
     }
     if env.interactive && is_text {
-        env.console.err(&format!("# With the package, its node runs already, so use:\n{command}\n"));
+        env.console.err(format!("# With the package, its node runs already, so use:\n{command}\n"));
     }
     Ok(ExitStatus::Success)
 }

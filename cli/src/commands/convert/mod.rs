@@ -39,7 +39,7 @@ pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
             for old in members(&document.map_err(failed)?) {
                 let (resource, warnings) = convert(old, !args.ignore_validation).map_err(failed)?;
                 for warning in warnings {
-                    env.console.warn(&format!(
+                    env.console.warn(format!(
                         "{}: {warning} ({file}:{})",
                         resource.key(),
                         old.line_of(&warning.path)

@@ -79,7 +79,7 @@ pub(super) fn read(
         list_file::parse(&bytes, FILE_BYTES_MAX, list_file::BadLines::skipped_if(flags.skip_bad_lines))
             .map_err(|error| format!("{}; nothing was changed", error.describe(&name)))?;
     for warning in file.warning.iter().chain(&file.skipped) {
-        env.console.warn(&format!("{name} {warning}"));
+        env.console.warn(format!("{name} {warning}"));
     }
     let private = NetSet::private();
     let nets = if flags.public_only { private.remove_from(file.nets) } else { file.nets };
@@ -89,7 +89,7 @@ pub(super) fn read(
     let own = nets.iter().filter(|net| private.overlaps(net));
     let own = first_names(own.map(net_text), PRIVATE_NETS_MAX);
     if !own.is_empty() {
-        env.console.warn(&format!("{name} has private or reserved networks, which your own machines may use: {own}; --public-only leaves them out"));
+        env.console.warn(format!("{name} has private or reserved networks, which your own machines may use: {own}; --public-only leaves them out"));
     }
     Ok(nets.iter().map(net_text).collect())
 }

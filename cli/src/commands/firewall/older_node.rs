@@ -31,7 +31,7 @@ pub(super) async fn run(
 ) -> Result<CommandStatus, ClientError> {
     let now = spec.now.as_ref().and_then(|now| now.parse().ok()).unwrap_or_default();
     let host = if client.is_local() { client.node() } else { None };
-    let mut request = Request::parse(spec, Defaults { host, now }).map_err(CommandError)?;
+    let mut request = Request::parse(spec, Defaults { host, now }).map_err(CommandError::from)?;
     if spec.local || request.needs_node() {
         return Err(CommandError::from("the node is too old for this command; upgrade all members").into());
     }

@@ -76,7 +76,7 @@ pub(super) async fn run(
             && let Some(name) = &status.trial
         {
             let (seconds, confirm) = (DURATION.as_secs(), command_line(["trial", "confirm", name]));
-            env.console.warn(&format!(
+            env.console.warn(format!(
                 "this is only a trial, which ends in {seconds}s. To keep the protection, log in again and run `{confirm}`. With --now, \
                  protect needs no confirmation"
             ));
@@ -126,7 +126,11 @@ pub(super) async fn show_preview(
     }
 
     let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
-    let print = if change.output.is_some() { Console::err } else { Console::out };
+    let print = if change.output.is_some() {
+        |console: &mut Console, text: &str| console.err(text)
+    } else {
+        Console::out
+    };
     match env.console.screen().filter(|_| change.output.is_none()) {
         Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts, keep)),
         None => print(

@@ -14,7 +14,7 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
     let names = fleet::resolve(&client, &args.hosts).await?;
     let all = status::ask(&client, json!({"hosts": names, "all": names.is_empty()})).await?;
     if let Some(trial) = &all.trial {
-        env.console.warn(&format!("the report includes the open trial {}", trial.name));
+        env.console.warn(format!("the report includes the open trial {}", trial.name));
     }
 
     let mut rows = Vec::new();
@@ -24,7 +24,7 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
 
         for host in status::ask(&client, json!({"hosts": [summary.name], "audit": true})).await?.hosts {
             for problem in output::status::problems(&host) {
-                env.console.warn(&format!("{}: {problem}", host.name));
+                env.console.warn(format!("{}: {problem}", host.name));
             }
             rows.extend(report::of_host(&host, env.now));
         }

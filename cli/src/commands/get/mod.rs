@@ -103,9 +103,9 @@ pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
     env.console.out(&render(&format, &found, &as_number, ExtraColumns::of(args))?);
     if format == Format::Wide {
         let notes: BTreeSet<String> = found.iter().filter_map(|found| found.kind.note()).collect();
-        notes.iter().for_each(|note| env.console.err(&format!("Note: {note}\n")));
+        notes.iter().for_each(|note| env.console.err(format!("Note: {note}\n")));
     }
-    causes.iter().for_each(|cause| env.console.err(&format!("{cause}\n")));
+    causes.iter().for_each(|cause| env.console.err(format!("{cause}\n")));
     Ok(if causes.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
@@ -161,7 +161,7 @@ fn queries(args: &Get, env: &mut Environment) -> Result<Option<Vec<Query>>, Comm
         return Ok(manifests.map(|manifests| manifests.into_iter().map(query).collect()));
     }
     let (word, names) = kind_and_names(&args.words)?;
-    let failed = |cause: String| CommandError(format!("failed to get resources: {cause}"));
+    let failed = |cause: String| CommandError::from(format!("failed to get resources: {cause}"));
     let kind = kind(word).map_err(failed)?;
     if names.is_empty() {
         return Ok(Some(vec![Query::List { kind, namespace: namespaces.namespace_of_list(kind)? }]));
@@ -171,7 +171,7 @@ fn queries(args: &Get, env: &mut Environment) -> Result<Option<Vec<Query>>, Comm
     }
     let named = |name: &String| match namespaces.target_of_name(kind, name) {
         Err(cause) if name.is_empty() => Err(failed(cause)),
-        result => result.map(Query::One).map_err(CommandError),
+        result => result.map(Query::One).map_err(CommandError::from),
     };
     names.iter().map(named).collect::<Result<_, _>>().map(Some)
 }

@@ -41,12 +41,12 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
         let mut words = command.split(' ');
         let mut process = Command::new(words.next().unwrap_or_default());
         if let Err(error) = save(process.args(words), &content.join(name)) {
-            env.console.err(&format!("Failed to run command: {command}\nError: {error}\n"));
+            env.console.err(format!("Failed to run command: {command}\nError: {error}\n"));
         }
     }
     env.console.out("Dumping the state of the cluster\n");
-    if let Err(CommandError(error)) = save_cluster(&content, env).await {
-        env.console.err(&format!("Error: {error}\n"));
+    if let Err(error) = save_cluster(&content, env).await {
+        env.console.err(format!("Error: {error}\n"));
     }
     if log_dir.is_dir() {
         env.console.out("Copying log files\n");
@@ -54,7 +54,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
         if let Err(error) =
             save(copy.arg("-r").arg(log_dir).arg(content.join("logs")), &content.join("copied"))
         {
-            env.console.err(&format!("Error: {error}\n"));
+            env.console.err(format!("Error: {error}\n"));
         }
     }
     let time = env.now.format(format_description!("[year][month][day]_[hour][minute][second]"));

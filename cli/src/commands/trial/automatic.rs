@@ -24,7 +24,7 @@ pub(crate) fn is_possible(env: &Environment, client: &Client) -> bool {
 pub(crate) fn announce(env: &mut Environment, has_now: bool) -> TrialFlags {
     let direct = if has_now { "add --now" } else { "run the command without a terminal, as with </dev/null" };
     env.console
-        .err(&format!("The change can lock you out, so it is a trial. To make it at once, {direct}.\n"));
+        .err(format!("The change can lock you out, so it is a trial. To make it at once, {direct}.\n"));
 
     TrialFlags { confirm: Some(DURATION), ..TrialFlags::default() }
 }

@@ -66,7 +66,7 @@ pub(super) async fn ask(
         }
         match trial.confirm().await {
             Ok(ended) => return Ok(ended),
-            Err(CommandError(why)) => env.console.err(&format!(
+            Err(why) => env.console.err(format!(
                 "{why}\nTo keep the change, run `appliance ctl trial confirm {}` after a new login.\n",
                 trial.name()
             )),

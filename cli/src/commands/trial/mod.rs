@@ -85,7 +85,7 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
 fn ask_to_keep(env: &mut Environment, why: &str) -> Result<(), CommandError> {
     if env.interactive {
         (env.discard_typed)();
-        env.console.err(&format!("Keep the change, although {why}? [y/N] "));
+        env.console.err(format!("Keep the change, although {why}? [y/N] "));
         if ["y", "yes"].contains(&env.read_line()?.to_lowercase().as_str()) {
             return Ok(());
         }
@@ -149,7 +149,7 @@ async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
     if let Ok(State { name, phase, .. }) = find(client, &TrialName { name: None }).await
         && phase == TrialPhase::Open
     {
-        env.console.warn(&format!(
+        env.console.warn(format!(
             "the hosts enforce the open trial {name}, which may differ; repeat this command after its end"
         ));
     }
@@ -246,12 +246,12 @@ fn report(env: &mut Environment, trial: &RunningTrial<'_>, ended: Ended) -> Exit
         }
         Ended::NoAnswer { may_be_confirmed } => {
             let seconds = trial.seconds_left();
-            env.console.err(&format!(
+            env.console.err(format!(
                 "No member answers. Each host reverts the change by itself within {seconds}s.\n"
             ));
             if may_be_confirmed {
                 let name = trial.name();
-                env.console.err(&format!(
+                env.console.err(format!(
                     "The confirmation may still take effect: check with `appliance ctl trial status {name}`.\n"
                 ));
             }

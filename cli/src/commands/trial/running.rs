@@ -153,7 +153,7 @@ pub(super) fn is_outcome_unknown(error: &ClientError) -> bool {
 /// The error for a request that a node refused.
 pub(crate) fn refusal(error: ClientError) -> CommandError {
     match error {
-        ClientError::Api(error) => CommandError(plain_refusal::reason(&error.message)),
+        ClientError::Api(error) => CommandError::from(plain_refusal::reason(&error.message)),
         error => error.into(),
     }
 }

@@ -107,7 +107,7 @@ pub(crate) fn failed(env: &mut Environment, error: ClientError) -> Result<ExitSt
         return Err(refusal(error));
     }
     env.console
-        .err(&format!("{error}\nThe trial may have begun. If it has, each host reverts it by itself.\n"));
+        .err(format!("{error}\nThe trial may have begun. If it has, each host reverts it by itself.\n"));
     Ok(ExitStatus::NoAnswer)
 }
 
@@ -237,11 +237,11 @@ async fn decide_by_probes(
     }
     match trial.confirm().await {
         Ok(ended) => Ok(ended),
-        Err(CommandError(why)) => abort(env, trial, &why).await,
+        Err(why) => abort(env, trial, &why.to_string()).await,
     }
 }
 
 async fn abort(env: &mut Environment, trial: &RunningTrial<'_>, why: &str) -> Result<Ended, CommandError> {
-    env.console.err(&format!("{why}\n"));
+    env.console.err(format!("{why}\n"));
     trial.abort().await
 }

@@ -31,9 +31,9 @@ pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool
         1 => "1 flow that worked before the trial is".to_owned(),
         count => format!("{count} flows that worked before the trial are"),
     };
-    env.console.warn(&format!("{count} denied now"));
+    env.console.warn(format!("{count} denied now"));
     for line in flow_lines(flows) {
-        env.console.warn(&format!("  {line}"));
+        env.console.warn(format!("  {line}"));
     }
     true
 }

@@ -73,5 +73,5 @@ pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool
 pub fn not_checked() -> CommandWarning {
     let message = "the effect of this change was not checked, because the comparison took too long. Before you make a change, \
                    `--impact` checks it for up to 30 seconds";
-    CommandWarning { reason: WarningReason::NotChecked, message: message.to_owned() }
+    CommandWarning::new(WarningReason::NotChecked, message)
 }

@@ -46,7 +46,7 @@ impl Wording<'_> {
             let Some(message) = self.message(finding, *way, connections) else { continue };
             if warnings.iter().all(|known| known.message != message) {
                 let message = if count < WARNINGS_OF_REASON_MAX { message } else { left_out(reason) };
-                warnings.push(CommandWarning { reason, message });
+                warnings.push(CommandWarning::new(reason, message));
             }
         }
         warnings

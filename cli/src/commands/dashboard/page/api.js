@@ -1,4 +1,5 @@
-// The requests to `appliance ctl dashboard`, which forwards them to a node, and the types of the responses.
+// The requests to `appliance dashboard`, which forwards them to a node, and the types of the responses.
+// tests/web/responses.js compares these types with real responses.
 
 /** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
 /** @typedef {{protection: string, gaps?: {kind: string, name?: string, message: string}[], trial?: string, policyMayBeOld?: boolean}} HostState */
@@ -11,11 +12,14 @@
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}}} Node */
 /** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
 /** @typedef {Record<string, unknown>} Rule */
+/** @typedef {Record<string, string[] | string | boolean>} Spec The fields of a rule, also those that the page does not know. */
+/** @typedef {Record<string, Spec>} RuleCommand Its only key is the verb. */
 /** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string}} Decision */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
  *   count: number, answered: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
- *   allowedNow?: boolean, isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string}} Flow
+ *   allowedNow?: boolean, isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string,
+ *   advice?: {command: string, rule?: Spec}}} Flow
  */
 /**
  * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,
@@ -24,13 +28,14 @@
 /** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
  * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, expires?: string | null, revision: number, author: string | null,
- *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[]}} Policy
+ *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[], commandSpec?: RuleCommand | null, title?: string}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
 /**
  * @typedef {{metadata: {name: string}, spec: {time: string, author: string, person?: string, source?: string, reason?: string, action?: string,
  *   commands?: string[], changes?: (Reference & {operation: string})[]}}} Revision
  */
+/** @typedef {{items: Revision[], metadata: {continue?: string}}} Revisions */
 
 const KEY = 'secret';
 
@@ -96,17 +101,17 @@ export const orError = response => response.catch(error => (error instanceof Err
  * @param {{verdicts: string[], limit: number, seconds?: number, scans?: boolean, address?: string, port?: number}} filter Without `seconds`, those of the last 15 minutes.
  * @returns {Promise<Traffic | Error>}
  */
-export const traffic = (hosts, filter) => orError(query('traffics', { hosts, filter: { seconds: 900, ...filter } }));
+export const traffic = (hosts, filter) => orError(query('traffics?advice=true', { hosts, filter: { seconds: 900, ...filter } }));
 
 /**
  * The newest changes of policy.
  * @param {number} limit
  * @param {string} [token] From the previous page.
  * @param {string} [search] Words that each change must have.
- * @returns {Promise<{items: Revision[], metadata: {continue?: string}}>}
+ * @returns {Promise<Revisions>}
  */
 export async function revisions(limit, token = '', search = '') {
-  /** @type {{items: Revision[], metadata: {continue?: string}}} */
+  /** @type {Revisions} */
   const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, search, bans: 'none', commands: 'true' })}`);
   const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
   return { ...list, items: list.items.filter(isPolicy) };

@@ -1,25 +1,29 @@
 // Makes changes. The page only names a command: the node plans it, says what it does, and decides whether it needs a trial.
 
-/** @import {Content} from './dom.js' */
+/** @import {RuleCommand} from './api.js' */
 /** @import {Impact} from './impact.js' */
 
 import { request } from './api.js';
 import { button, code, h, icon } from './dom.js';
-import { commandLine, withoutCtl } from './format.js';
+import { commandLine } from './format.js';
 import { closeDialog, confirmation, readState, say, showDialog, state, writingButton } from './frame.js';
 import { effects } from './impact.js';
 
 /**
- * `undo` replaces the command `undo`, and `back` opens the form again.
- * @typedef {{title: string, words: string[], undo?: string[], back?: () => void}} Proposal
+ * A rule is data, and any other command is its words. In those, typed text follows the `=` of its flag or the word `--`.
+ * @typedef {{rule: RuleCommand, insteadOf?: RuleCommand, lifetime?: string, remove?: boolean} | {words: string[]}} Command
  */
 /**
- * What `ctl --json` prints.
- * @typedef {{error?: string | null, changed?: boolean, output?: string, warnings?: {message: string}[], revision?: number | null,
- *   trial?: string | null, impact?: Impact, needsTrial?: string[]}} Result
+ * `undo` replaces the command `undo`, and `back` opens the form again.
+ * @typedef {{title: string, command: Command, undo?: string[], back?: () => void}} Proposal
+ */
+/**
+ * The response to an action. Most fields are those of `ctl --json`.
+ * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: {message: string}[], revision?: number | null,
+ *   trial?: string | null, impact?: Impact, needsTrial?: string[], words?: string[], joinCommand?: string}} Result
  */
 
-/** The output of these commands says what closes more briefly than a list of ports would. */
+/** The preview of these commands says what closes more briefly than a list of ports would. */
 const WITHOUT_PORTS = ['protect', 'unprotect', 'block', 'unblock'];
 
 /**
@@ -28,6 +32,16 @@ const WITHOUT_PORTS = ['protect', 'unprotect', 'block', 'unblock'];
  * @returns {Promise<Result>}
  */
 export const act = (action, body) => request(`/actions/${action}`, body).catch(error => ({ error: error.message }));
+
+/**
+ * The command as one would type it. It is empty if the page may not run the command.
+ * @param {Command} command
+ */
+export async function typedCommand(command) {
+  const { words } = 'words' in command ? command : await act('words', { command });
+
+  return words ? commandLine(words) : '';
+}
 
 /**
  * A button that shows what a command would do.
@@ -39,29 +53,33 @@ export const proposeButton = (label, proposal, description) => writingButton(lab
 
 /** @param {Proposal} proposal */
 export async function propose(proposal) {
-  const isStillOpen = showDialog(proposal.title, [shownCommand(proposal), h('p.dim', { role: 'status' }, 'The node checks what this would do…')]);
-  const preview = await act('preview', { words: proposal.words });
+  const { title, command } = proposal;
+  const isStillOpen = showDialog(title, h('p.dim', { role: 'status' }, 'The node checks what this would do…'));
+  const [typed, result] = await Promise.all([typedCommand(command), act('preview', { command })]);
 
-  if (isStillOpen()) showPreview(proposal, preview);
+  if (isStillOpen()) showPreview({ ...proposal, typed }, result);
 }
 
-/** @param {Proposal} proposal */
-const shownCommand = ({ words }) => h('p.remedy', code(commandLine(words)));
+/** @typedef {Proposal & {typed: string}} TypedProposal */
+
+/** @param {TypedProposal} proposal */
+const shownCommand = ({ typed }) => typed && h('p.remedy', code(typed));
 
 /**
- * @param {Proposal} proposal
- * @param {Result} preview
+ * @param {TypedProposal} proposal
+ * @param {Result} result
  */
-function showPreview(proposal, { error, changed, output = '', warnings = [], impact, needsTrial = [] }) {
-  const { title, words, back } = proposal;
+function showPreview(proposal, { error, changed, preview = [], warnings = [], impact, needsTrial = [] }) {
+  const { title, command, back } = proposal;
   const backButton = back && button('Back', back);
   if (error) return showDialog(title, [shownCommand(proposal), problem(error)], backButton);
 
+  const hasPorts = 'rule' in command || !WITHOUT_PORTS.includes(command.words[0]);
   const text = [
     shownCommand(proposal),
-    output.trim() && h('pre', output.trim().replaceAll('appliance ctl ', 'appliance ')),
+    preview.length > 0 && h('pre', preview.join('\n')),
     warnings.map(({ message }) => h('p.callout', `Warning: ${message}`)),
-    changed ? impact && effects(impact, { verb: 'would stop', hasPorts: !WITHOUT_PORTS.includes(words[0]) }) : h('p', 'This changes nothing.'),
+    changed ? impact && effects(impact, { verb: 'would stop', hasPorts }) : h('p', 'This changes nothing.'),
     changed && needsTrial.length > 0 && trialNote(needsTrial),
   ];
   const choice = needsTrial.length > 0 ? button('Start the trial', () => save(proposal, true)) : button('Save', () => save(proposal, false));
@@ -69,25 +87,26 @@ function showPreview(proposal, { error, changed, output = '', warnings = [], imp
 }
 
 /** @param {string} message */
-export const problem = message => h('p.problem', { role: 'alert' }, icon('deny'), ' ', withoutCtl(message));
+export const problem = message => h('p.problem', { role: 'alert' }, icon('deny'), ' ', message);
 
 /** @param {string[]} reasons */
 const trialNote = reasons =>
   h('.callout', h('p', `This change needs a trial, because ${reasons.join(', and ')}. It reverts after ten minutes unless you keep it.`), !state.facts.confirmsTrials && confirmation(''));
 
 /**
- * @param {Proposal} proposal
+ * @param {TypedProposal} proposal
  * @param {boolean} trial
  */
 async function save(proposal, trial) {
   showDialog(proposal.title, [shownCommand(proposal), h('p.dim', { role: 'status' }, 'The node makes the change…')]);
-  const result = await act('run', { words: proposal.words, trial });
+  const result = await act('run', { command: proposal.command, trial });
   // The node has found a reason for a trial since the preview.
   if (result.error || result.needsTrial) return void showPreview(proposal, result);
 
   closeDialog();
-  const undo = { title: 'Undo the change', words: proposal.undo ?? ['undo', String(result.revision)] };
-  state.saved = result.changed && !result.trial ? { command: commandLine(proposal.words), undo: () => save(undo, false) } : undefined;
+  const words = proposal.undo ?? ['undo', String(result.revision)];
+  const undo = { title: 'Undo the change', command: { words }, typed: commandLine(words) };
+  state.saved = result.changed && !result.trial ? { command: proposal.typed, undo: () => save(undo, false) } : undefined;
   say(result.trial ? `${result.trial} is on trial` : result.changed ? 'The change is saved' : 'Nothing has changed');
 
   await readState();

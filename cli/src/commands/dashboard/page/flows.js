@@ -4,7 +4,7 @@
 
 import { proposeButton } from './commands.js';
 import { code, h, link, row, svg, table } from './dom.js';
-import { CHECK, ago, commandWords, decisionText, many, number, some } from './format.js';
+import { CHECK, ago, decisionText, many, number, some } from './format.js';
 import { field, listValues, showForm, textFlag } from './forms.js';
 import { state, writingButton } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
@@ -78,13 +78,9 @@ export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flowTex
  * @param {Flow} flow
  */
 export function allowButton(flow) {
-  const command = flow.remedy;
-  if (!command?.startsWith('appliance ctl allow ') || command.split(' ').includes('--remove') || passesNow(flow)) return false;
+  const allow = flow.advice?.rule;
 
-  const typed = commandWords(command).slice(2);
-  const isValue = (/** @type {number} */ index) => Boolean(typed[index - 1]?.startsWith('--')) && !typed[index]?.startsWith('--') && index < typed.length;
-  const words = typed.flatMap((word, index) => (isValue(index) ? [] : [isValue(index + 1) ? `${word}=${typed[index + 1]}` : word]));
-  return proposeButton('Allow…', { title: 'Allow this flow', words }, flowText(flow));
+  return allow && !passesNow(flow) && proposeButton('Allow…', { title: 'Allow this flow', command: { rule: { allow } } }, flowText(flow));
 }
 
 /** @param {string} address */
@@ -96,7 +92,7 @@ export const blockAddress = address =>
       field(values, 'address', 'Address or network', { hint: '203.0.113.7', required: true }),
       h('.halves', field(values, 'reason', 'Reason'), field(values, 'for', 'Ends after', { hint: 'never, or 2h' })),
     ],
-    words: values => ['block', ...textFlag(values, 'for'), ...textFlag(values, 'reason'), '--', ...listValues(values.address)],
+    command: values => ({ words: ['block', ...textFlag(values, 'for'), ...textFlag(values, 'reason'), '--', ...listValues(values.address)] }),
   });
 
 /**

@@ -85,12 +85,6 @@ export const isDefault = policy => DEFAULTS.has(policy);
 export const policyText = name => DEFAULTS.get(name) ?? name;
 
 /**
- * A command of the node as the user would type it.
- * @param {string} command
- */
-export const withoutCtl = command => command.replaceAll('appliance ctl ', 'appliance ');
-
-/**
  * The first command of a change. A node of an older version names only the objects.
  * @param {Revision} revision
  */
@@ -111,12 +105,6 @@ export const who = ({ author, person }) => (person && person !== author ? `${per
  * @param {string} text
  */
 export const shellWord = (text) => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
-
-/**
- * The words of a command that the node has quoted for a shell.
- * @param {string} command
- */
-export const commandWords = command => (command.match(/(?:'[^']*'|\\.|[^\s'\\])+/g) ?? []).map(word => word.replace(/'([^']*)'|\\(.)/g, '$1$2'));
 
 /**
  * A command of the page as one would type it. The page joins each flag and its value with `=`, and puts the operands after `--`.

@@ -1,17 +1,16 @@
 // The fields of the forms in the dialog, and the values that they complete.
 
+/** @import {Command} from './commands.js' */
 /** @import {Content} from './dom.js' */
 
-import { propose } from './commands.js';
+import { propose, typedCommand } from './commands.js';
 import { code, h } from './dom.js';
-import { commandLine } from './format.js';
 import { showDialog, state } from './frame.js';
 
 /** @typedef {Record<string, string>} Values The text of each field by its name. A checked box has `on`. */
 
 /**
- * In `words`, the text of a field follows the `=` of its flag or the word `--`, so that it cannot become a flag.
- * @typedef {{title: string, values?: Values, fields: (values: Values) => Content, words: (values: Values) => string[],
+ * @typedef {{title: string, values?: Values, fields: (values: Values) => Content, command: (values: Values) => Command,
  *   undo?: (values: Values) => string[], redrawnBy?: string}} Form
  */
 
@@ -65,19 +64,28 @@ export const valuesOf = form => Object.fromEntries([...new FormData(form)].map((
  * @param {Form} form
  */
 export function showForm(form) {
-  const { title, values = {}, fields, words, undo, redrawnBy } = form;
-  const command = h('p.remedy', code(commandLine(words(values))));
-  const element = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields(values), command));
+  const { title, values = {}, fields, command, undo, redrawnBy } = form;
+  const line = code('appliance');
+  const element = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields(values), h('p.remedy', line)));
+
+  // The responses for two keys can arrive in the wrong order.
+  let latest = values;
+  const showCommand = async (/** @type {Values} */ typed) => {
+    latest = typed;
+    const text = await typedCommand(command(typed));
+    if (typed === latest) line.textContent = text;
+  };
+  showCommand(valuesOf(element));
 
   element.oninput = event => {
     const typed = valuesOf(element);
     if (event.target instanceof HTMLSelectElement && event.target.name === redrawnBy) showForm({ ...form, values: typed });
-    else command.replaceChildren(code(commandLine(words(typed))));
+    else showCommand(typed);
   };
   element.onsubmit = event => {
     event.preventDefault();
     const typed = valuesOf(element);
-    propose({ title, words: words(typed), undo: undo?.(typed), back: () => showForm({ ...form, values: typed }) });
+    propose({ title, command: command(typed), undo: undo?.(typed), back: () => showForm({ ...form, values: typed }) });
   };
   showDialog(title, element, h('button', { type: 'submit', form: 'form' }, 'Preview'));
 }

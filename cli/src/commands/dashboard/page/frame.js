@@ -10,6 +10,9 @@ import { duration, many, time, who } from './format.js';
 /** @typedef {Member & {icon: Icon, text: string}} Host */
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
 /** @typedef {{confirmsTrials: boolean, earlierTrial: string | null, services: string[]}} Facts What `appliance dashboard` knows about itself. */
+/** @typedef {{userInfo: {username: string, groups: string[]}}} Identity */
+/** @typedef {{trial?: {name: string, secondsLeft: number}}} OpenTrial */
+/** @typedef {{metadata: {resourceVersion: string}, status: {startedBy: string}}} StoredTrial */
 
 /** After this time without a response, the page is marked as old. */
 const SILENCE_MS = 5000;
@@ -73,7 +76,7 @@ export async function readState() {
 const hostStates = cluster => JSON.stringify(cluster.members.map(member => member.hostState));
 
 async function readUser() {
-  /** @type {{status: {userInfo: {username: string, groups: string[]}}}} */
+  /** @type {{status: Identity}} */
   const { status } = await request('/apis/authentication.k8s.io/v1/selfsubjectreviews', {});
   const role = status.userInfo.groups.find(group => group.startsWith('appliance:')) ?? '';
   return { name: status.userInfo.username, role: role.replace('appliance:', '') };
@@ -91,13 +94,13 @@ async function readEndpoints() {
 }
 
 async function readTrial() {
-  /** @type {{trial?: {name: string, secondsLeft: number}}} */
+  /** @type {OpenTrial} */
   const { trial } = await query('exposures', {});
   if (!trial) return void (state.trial = undefined);
   // The node sends the time that is left, because the clocks differ.
   const ends = performance.now() + trial.secondsLeft * 1000;
   if (trial.name === state.trial?.name) return void (state.trial.ends = ends);
-  /** @type {{metadata: {resourceVersion: string}, status: {startedBy: string}}} */
+  /** @type {StoredTrial} */
   const { metadata, status } = await request(`/apis/appliance/v1/trials/${trial.name}?resourceVersion=0`);
   /** @type {Revision | undefined} */
   const start = await request(`/apis/appliance/v1/revisions/${metadata.resourceVersion}`).catch(() => undefined);
@@ -203,10 +206,11 @@ export function writingButton(label, onclick, description) {
  */
 export async function runAction(action, target) {
   closeDialog();
-  /** @type {{output?: string, error?: string}} */
-  const { output = '', error } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
+  /** @type {import('./commands.js').Result} */
+  const { trial, error } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
   if (error) showDialog('That did not work', [h('p', error), action === 'keep' && confirmation(target.name)]);
-  else say(output.split('\n')[0]);
+  else if (action === 'enforce') say(trial ? `${trial} is on trial` : 'Nothing has changed');
+  else say(`${target.name} is ${action === 'keep' ? 'kept' : 'reverted'}`);
 
   await readState();
   state.refresh();

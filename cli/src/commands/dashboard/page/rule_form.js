@@ -1,93 +1,92 @@
-// The form for a rule or a port forward. Each of its fields is a flag of the command.
+// The form for a rule or a port forward. It changes only the fields in FIELDS, and returns all others as they came.
 
+/** @import {RuleCommand, Spec} from './api.js' */
 /** @import {Values} from './forms.js' */
 
 import { h } from './dom.js';
-import { commandWords } from './format.js';
-import { checkbox, field, hostChoices, listFlags, menu, showForm, switchFlag, textFlag } from './forms.js';
+import { checkbox, field, hostChoices, listValues, menu, showForm } from './forms.js';
 import { state } from './frame.js';
 
 /** @type {[string, string][]} */
-const KINDS = [['allow', 'Allow'], ['deny', 'Deny'], ['port-forward', 'Forward a port'], ['masquerade', 'Masquerade']];
+const KINDS = [['allow', 'Allow'], ['deny', 'Deny'], ['portForward', 'Forward a port'], ['masquerade', 'Masquerade']];
 
 /** @type {[string, string][]} */
 const DIRECTIONS = [['', 'incoming'], ['out', 'outgoing'], ['forward', 'forwarded']];
 
-const LISTS = ['from', 'to', 'on', 'out-on', 'at'];
-const SWITCHES = ['out', 'forward', 'reject', 'masquerade'];
+/** @type {Record<string, 'ports' | 'list' | 'text' | 'switch' | 'direction'>} The fields of a rule, each with its kind of input. */
+const FIELDS = {
+  ports: 'ports',
+  out: 'direction',
+  forward: 'direction',
+  from: 'list',
+  to: 'list',
+  on: 'list',
+  outOn: 'list',
+  at: 'list',
+  limit: 'text',
+  comment: 'text',
+  reject: 'switch',
+  masquerade: 'switch',
+};
 
 /** The fields below "More options", which is open if one of them has a value. */
-const RARE = ['direction', 'on', 'out-on', 'at', 'limit', 'reject', 'masquerade'];
+const RARE = ['direction', 'on', 'outOn', 'at', 'limit', 'reject', 'masquerade'];
 
-export const addRule = () => showForm({ title: 'Add a rule', values: { kind: 'allow' }, fields, words, redrawnBy: 'kind' });
+export const addRule = () => showForm({ title: 'Add a rule', values: { kind: 'allow' }, fields, command: values => toCommand(values, {}), redrawnBy: 'kind' });
 
 /**
- * @param {string} command
+ * @param {RuleCommand} stored
  * @param {string | null} [expires]
  */
-export function changeRule(command, expires) {
-  const values = parse(command);
+export function changeRule(stored, expires) {
+  const [[kind, spec]] = Object.entries(stored);
+  const values = toValues(kind, spec);
   if (expires) values.for = `${Math.max(1, Math.round((Date.parse(expires) - Date.now()) / 60000))}m`;
 
-  showForm({ title: 'Change a rule', values, fields, words: typed => words(typed, [...clearedComment(values, typed), `--instead-of=${command}`]), redrawnBy: 'kind' });
+  showForm({ title: 'Change a rule', values, fields, command: typed => ({ ...toCommand(typed, spec), insteadOf: stored }), redrawnBy: 'kind' });
 }
 
 /**
- * The command that takes a rule back.
- * @param {string} command
+ * @param {string} kind
+ * @param {Spec} spec
  */
-export function removal(command) {
-  const values = parse(command);
-  for (const option of ['comment', 'limit', 'reject', 'masquerade']) delete values[option];
-
-  return words(values, ['--remove']);
-}
-
-/**
- * The fields of a command that the node has printed.
- * @param {string} command
- */
-export function parse(command) {
-  const [kind, ...rest] = commandWords(command);
+function toValues(kind, spec) {
   /** @type {Values} */
   const values = { kind };
 
-  while (rest.length > 0) {
-    const word = rest.shift() ?? '';
-    const name = word.slice(2);
-    if (!word.startsWith('--')) values.ports = word;
-    else if (name === 'out' || name === 'forward') values.direction = name;
-    else if (SWITCHES.includes(name)) values[name] = 'on';
-    else values[name] = [values[name], rest.shift()].filter(Boolean).join(' ');
+  for (const [name, input] of Object.entries(FIELDS)) {
+    if (!spec[name]) continue;
+    if (input === 'direction') values.direction = name;
+    else values[name] = [spec[name]].flat().join(' ');
   }
   return values;
 }
 
 /**
  * @param {Values} values
- * @param {string[]} [moreFlags]
+ * @param {Spec} stored
  */
-function words(values, moreFlags = []) {
-  const { kind, ports = '', direction } = values;
-  const port = ports.trim().replace(/\s*,\s*/g, ',');
+function toCommand(values, stored) {
+  const { kind, direction } = values;
+  const spec = { ...stored };
 
-  return [
-    kind,
-    ...(direction && ['allow', 'deny'].includes(kind) ? [`--${direction}`] : []),
-    ...LISTS.flatMap(name => listFlags(values, name)),
-    ...['limit', 'comment', 'for'].flatMap(name => textFlag(values, name)),
-    ...['reject', 'masquerade'].flatMap(name => switchFlag(values, name)),
-    ...moreFlags,
-    ...(ports && kind !== 'masquerade' ? ['--', port] : []),
-  ];
+  for (const [name, input] of Object.entries(FIELDS)) {
+    const text = values[name];
+    if (name === direction) spec[name] = true;
+    else if (!text) delete spec[name];
+    else if (input === 'ports') spec[name] = [text.trim().replace(/\s*,\s*/g, ',')];
+    else if (input === 'list') spec[name] = listValues(text);
+    else if (input === 'switch') spec[name] = true;
+    else if (text !== stored[name]) spec[name] = text.trim();
+  }
+
+  // A command keeps a stored option unless it resets that option. A limit cannot be removed for a time.
+  if (stored.comment) spec.comment ??= '';
+  if (stored.reject && kind === 'deny') spec.reject ??= false;
+  if (stored.limit && kind === 'allow' && !values.for) spec.limit ??= 'none';
+
+  return { rule: { [kind]: spec }, lifetime: values.for ? values.for.trim() : undefined };
 }
-
-/**
- * A command without a comment keeps the stored one.
- * @param {Values} before
- * @param {Values} after
- */
-const clearedComment = (before, after) => (before.comment && !after.comment ? ['--comment='] : []);
 
 /** @param {Values} values */
 function fields(values) {
@@ -95,7 +94,7 @@ function fields(values) {
   const port = field(values, 'ports', 'Port or service', { hint: 'https, 8080/tcp or any', choices: state.facts.services, required: true });
   const networks = field(values, 'from', 'From', { hint: 'anywhere' });
   const on = field(values, 'on', 'Arriving at the interface', { hint: 'any' });
-  const outOn = field(values, 'out-on', 'Leaving at the interface', { hint: 'eth0', required: values.kind === 'masquerade' });
+  const outOn = field(values, 'outOn', 'Leaving at the interface', { hint: 'eth0', required: values.kind === 'masquerade' });
   const at = field(values, 'at', 'At the hosts', { hint: 'this host', choices: hosts });
 
   let usual = [port, field(values, 'from', 'From', { hint: 'anywhere', choices: hosts }), field(values, 'to', 'To', { hint: 'this host', choices: hosts })];
@@ -105,7 +104,7 @@ function fields(values) {
     h('fieldset.form', h('legend', 'For forwarded connections'), outOn, at),
     values.kind === 'allow' ? field(values, 'limit', 'Limit for each address', { hint: '6/30s' }) : checkbox(values, 'reject', 'Answer with an error'),
   ];
-  if (values.kind === 'port-forward') {
+  if (values.kind === 'portForward') {
     usual = [port, field(values, 'to', 'Target', { hint: '10.0.0.5:80', required: true }), at];
     rare = [networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host')];
   } else if (values.kind === 'masquerade') {

@@ -47,7 +47,8 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
 fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandError> {
     let (mut texts, mut addresses) = (Vec::new(), Vec::new());
     for (file, text) in manifest::read_files(&args.input, env)? {
-        let export = calico_export::split(&text).map_err(|why| CommandError(format!("{file} {why}")))?;
+        let export =
+            calico_export::split(&text).map_err(|why| CommandError::from(format!("{file} {why}")))?;
         addresses.extend(export.addresses);
         texts.push((file, export.manifests.to_owned()));
     }

@@ -138,8 +138,10 @@ async fn import(
     protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
     let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
     let result = protect::run(command, env, &args.change, needs_trial).await;
-    result.map(|exit| (exit, import.nat)).map_err(|CommandError(why)| {
-        why.replace(TOO_LARGE, "that is too large for a trial, so check the result, and add --now").into()
+    result.map(|exit| (exit, import.nat)).map_err(|why| {
+        why.to_string()
+            .replace(TOO_LARGE, "that is too large for a trial, so check the result, and add --now")
+            .into()
     })
 }
 

@@ -69,14 +69,14 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
         }
 
         let place = format!("{name}, line {number}");
-        match words.map_err(CommandError).and_then(|words| parser.line(&words, &place, env)) {
+        match words.map_err(CommandError::from).and_then(|words| parser.line(&words, &place, env)) {
             Ok(line) => {
                 addresses += count_addresses(&line);
                 lines.push(SyncLine { number, ..line });
             }
-            Err(CommandError(why)) => {
+            Err(why) => {
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-                errors.push(format!("{name}, {}{hint}\n", at_line(number, &why)));
+                errors.push(format!("{name}, {}{hint}\n", at_line(number, &why.to_string())));
             }
         }
     }

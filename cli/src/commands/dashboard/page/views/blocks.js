@@ -3,7 +3,7 @@
 /** @import {Page} from '../app.js' */
 /** @import {Block, Exposures} from '../rules.js' */
 
-import { orError, query } from '../api.js';
+import { Refusal, orError, query } from '../api.js';
 import { proposeButton } from '../commands.js';
 import { address, code, h, icon, pages, row, sheet, table } from '../dom.js';
 import { blockAddress } from '../flows.js';
@@ -64,7 +64,9 @@ async function explain(searched) {
   /** @type {BlockedAddress | Error} */
   const answer = await orError(query('exposures', { address: searched }));
   if (answer instanceof Error) {
-    return sheet('No answer', null, h('p', /IP address syntax/.test(answer.message) ? `${searched} is not an IP address.` : answer.message));
+    // The address is the only field of the request.
+    const isInvalid = answer instanceof Refusal && answer.status === 400;
+    return sheet('No answer', null, h('p', isInvalid ? `${searched} is not an IP address.` : answer.message));
   }
 
   const title = [icon(answer.blocked ? 'deny' : 'ok'), ` ${answer.address} is ${answer.blocked ? 'blocked' : 'not blocked'}`];
@@ -98,5 +100,5 @@ const end = expires => h('span.nw', expires ? time(new Date(expires)) : 'never')
 function unblockButton(name, isList) {
   const what = isList ? `the list ${name}` : name;
 
-  return proposeButton('Unblock…', { title: `Unblock ${what}`, words: ['unblock', isList ? `--list=${name}` : name] }, what);
+  return proposeButton('Unblock…', { title: `Unblock ${what}`, command: { words: ['unblock', isList ? `--list=${name}` : name] } }, what);
 }

@@ -12,7 +12,12 @@ import { many, summary, time, who } from '../format.js';
 import { obstacle, state } from '../frame.js';
 import { effects } from '../impact.js';
 
-/** @typedef {{differences: {object: string, lines: string[], moreLines: number}[], moreObjects: number, commands?: string[], impact: {objects: object[], delete: object[]}}} Change */
+/** @typedef {{kind: 'Equal' | 'Removed' | 'Added' | 'Omitted', text: string}} Line */
+/**
+ * @typedef {{differences: {object: string, lines: Line[], moreLines: number}[], moreObjects: number, commands: string[],
+ *   needsManifest: boolean, impact: {objects: object[], delete: object[]}}} Change
+ */
+/** @typedef {{flows: Traffic}} TrialImpact */
 
 const PAGE = 50;
 
@@ -71,15 +76,15 @@ async function describe(id, heading) {
   const [change, revision] = await Promise.all([request(`/changes/${id}`), trial ? undefined : request(`/apis/appliance/v1/revisions/${id}`)]);
   const [isPolicy, key] = [change.impact.objects.length + change.impact.delete.length > 0, `${id} ${state.cluster.revision} ${state.cluster.quorum}`];
   if (isPolicy && last?.key !== key) last = { key, impact: orError(query('impacts', change.impact)) };
-  /** @type {Promise<{flows: Traffic} | Error> | undefined} */
+  /** @type {Promise<TrialImpact | Error> | undefined} */
   const ofTrial = trial && orError(query('impacts', { trial: id }));
   const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
   const origin = revision ? `${who(revision.spec)}, ${time(new Date(revision.spec.time))}` : trial?.author;
-  const commands = revision?.spec.commands ?? change.commands ?? [];
+  const commands = revision?.spec.commands ?? change.commands;
   const [reason, title] = revision ? [revision.spec.reason, code(summary(revision))] : [trial?.reason, commands.length === 1 ? code(commands[0]) : 'A change on trial'];
   const differences = h('ul.diff', change.differences.map(difference), change.moreObjects > 0 && line('.head', '', `and ${many(change.moreObjects, 'more object')}`));
   // Only the objects show what a manifest has changed.
-  const hasManifest = commands.length === 0 || commands.some(command => /^(apply|delete) /.test(command));
+  const hasManifest = commands.length === 0 || change.needsManifest;
   return [
     h(heading, { tabindex: -1 }, title),
     h('p.dim', `${label(id)}, ${origin}`),
@@ -93,8 +98,8 @@ async function describe(id, heading) {
     revision &&
       h(
         '.acts',
-        isPolicy && proposeButton(`Undo ${label(id)}…`, { title: `Undo ${label(id)}`, words: ['undo', id] }),
-        proposeButton(`Return to ${label(id)}…`, { title: `Return to the rules after ${label(id)}`, words: ['rollback', id] }),
+        isPolicy && proposeButton(`Undo ${label(id)}…`, { title: `Undo ${label(id)}`, command: { words: ['undo', id] } }),
+        proposeButton(`Return to ${label(id)}…`, { title: `Return to the rules after ${label(id)}`, command: { words: ['rollback', id] } }),
         h('span.dim', obstacle()),
       ),
   ];
@@ -110,9 +115,9 @@ const line = (classes, sign, text) => h(`li${classes}`, h('span', [sign]), h('sp
 /** @param {Change['differences'][number]} difference */
 function difference({ object, lines, moreLines }) {
   const sign = (/** @type {string} */ symbol, /** @type {string} */ word) => [h('span', { 'aria-hidden': 'true' }, symbol), h('span.hide', word)];
-  const changed = (/** @type {string} */ text) => {
-    if (text.startsWith('-')) return line('.minus', sign('−', 'removed'), text.slice(1));
-    return text.startsWith('+') ? line('.plus', sign('+', 'added'), text.slice(1)) : line('', '', text.startsWith('@') ? '…' : text.slice(1));
+  const changed = (/** @type {Line} */ { kind, text }) => {
+    if (kind === 'Removed') return line('.minus', sign('−', 'removed'), text);
+    return kind === 'Added' ? line('.plus', sign('+', 'added'), text) : line('', '', text);
   };
   return [line('.head', '', object), lines.map(changed), moreLines > 0 && line('', '', `and ${many(moreLines, 'more line')}`)];
 }

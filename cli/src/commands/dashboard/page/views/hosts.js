@@ -8,7 +8,7 @@
 import { orError, query } from '../api.js';
 import { act, problem, proposeButton } from '../commands.js';
 import { button, code, h, icon, link, pages, row, search, table } from '../dom.js';
-import { ago, many, some, withoutCtl } from '../format.js';
+import { ago, many, some } from '../format.js';
 import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from '../forms.js';
 import { hosts, showDialog, state, writingButton } from '../frame.js';
 import { portText } from '../protocols.js';
@@ -148,7 +148,7 @@ const protect = ({ name }) =>
       field(values, 'ssh-from', 'SSH only from', { hint: 'anywhere' }),
       checkbox(values, 'observe', 'Close nothing yet, and only record what would be denied'),
     ],
-    words: values => ['protect', name, ...['allow', 'label', 'ssh-from'].flatMap(flag => listFlags(values, flag)), ...switchFlag(values, 'observe')],
+    command: values => ({ words: ['protect', name, ...['allow', 'label', 'ssh-from'].flatMap(flag => listFlags(values, flag)), ...switchFlag(values, 'observe')] }),
   });
 
 /**
@@ -160,12 +160,12 @@ function label({ name }) {
   const present = state.labels.get(name) ?? new Map();
   const restore = (/** @type {string} */ key) => (present.has(key) ? ['label', name, `${key}=${present.get(key)}`] : ['label', name, key, '--remove']);
   const item = (/** @type {[string, string]} */ [key, value]) =>
-    h('li.title', code(`${key}=${value}`), proposeButton('Remove…', { title, words: ['label', name, key, '--remove'], undo: restore(key) }, `${key}=${value}`));
+    h('li.title', code(`${key}=${value}`), proposeButton('Remove…', { title, command: { words: ['label', name, key, '--remove'] }, undo: restore(key) }, `${key}=${value}`));
 
   showForm({
     title,
     fields: values => [present.size > 0 && h('ul.form', [...present].map(item)), field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true })],
-    words: ({ label = '' }) => ['label', '--', name, label.trim()].filter(Boolean),
+    command: ({ label = '' }) => ({ words: ['label', '--', name, label.trim()].filter(Boolean) }),
     undo: ({ label }) => restore(label.trim().split('=')[0]),
   });
 }
@@ -184,19 +184,8 @@ function addHost() {
 
   form.onsubmit = async event => {
     event.preventDefault();
-    const { error, output = '' } = await act('token', { words: tokenFlags(valuesOf(form)) });
-    showDialog(title, error ? problem(error) : joinCommand(output));
+    const { error, joinCommand } = await act('token', { words: tokenFlags(valuesOf(form)) });
+    showDialog(title, error ? problem(error) : [h('p', 'On the new host, run this as root within an hour:'), h('pre', joinCommand)]);
   };
   showDialog(title, form, h('button', { type: 'submit', form: 'form' }, 'Get the command'));
-}
-
-/**
- * In a pipe, `token create` prints a command that starts a node. The package has started one already, which needs `join`.
- * @param {string} output
- */
-function joinCommand(output) {
-  const [, flags] = /^appliance run --join (.*)$/m.exec(output) ?? [];
-  if (!flags) return h('pre', withoutCtl(output));
-
-  return h('', h('p', 'On the new host, run this as root within an hour:'), h('pre', `appliance join ${flags}`));
 }

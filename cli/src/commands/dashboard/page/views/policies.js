@@ -8,7 +8,7 @@ import { proposeButton } from '../commands.js';
 import { code, h, icon, link, pages, row, search, segments, sheet, station, table } from '../dom.js';
 import { ago, duration, isDefault, many, number, policyText, ruleText, time } from '../format.js';
 import { runAction, state, writingButton } from '../frame.js';
-import { addRule, changeRule, parse, removal } from '../rule_form.js';
+import { addRule, changeRule } from '../rule_form.js';
 
 const PAGE = 100;
 const UNUSED_SECONDS = 30 * 86400;
@@ -54,17 +54,17 @@ export async function policies(linked = '') {
 
 /** @param {Policy} policy */
 function commandRow(policy) {
-  const { name, command, expires, hosts, author } = policy;
-  // The node prints the comment last.
-  const rule = command?.split(' --comment ')[0] ?? policyText(name);
-  const buttons = command && [
-    writingButton('Change…', () => changeRule(command, expires), rule),
-    proposeButton('Remove…', { title: 'Remove a rule', words: removal(command) }, rule),
+  const { name, title, command, commandSpec, expires, hosts, author } = policy;
+  const rule = title ?? command ?? policyText(name);
+  const [spec] = Object.values(commandSpec ?? {});
+  const buttons = commandSpec && [
+    writingButton('Change…', () => changeRule(commandSpec, expires), rule),
+    proposeButton('Remove…', { title: 'Remove a rule', command: { rule: commandSpec, remove: true } }, rule),
   ];
 
   return row(
     [code(rule), expires && h('.dim', `until ${time(new Date(expires))}`)],
-    (command && parse(command).comment) ?? '',
+    String(spec?.comment ?? ''),
     h('td.nw', hosts > 0 ? many(hosts, 'host') : 'none protected'),
     author ?? '',
     h('td.nw', lastUse(policy)),

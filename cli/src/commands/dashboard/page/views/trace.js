@@ -7,13 +7,13 @@
 import { orError, query, traffic } from '../api.js';
 import { address, code, h, icon, link, select, station } from '../dom.js';
 import { DENIED, allowButton, ends, passesNow, service, tracePath } from '../flows.js';
-import { CHECK, decisionText, policyText, ruleText, shellWord, tierText, withoutCtl } from '../format.js';
+import { CHECK, decisionText, policyText, ruleText, shellWord, tierText } from '../format.js';
 import { state } from '../frame.js';
 import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string, command?: string}} Step */
 /** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, steps: Step[]}} Half */
-/** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
+/** @typedef {{verdict?: string, halves: Half[], notes: string[], remarks?: {kind: string, text: string}[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
 
 /** The last steps of one endpoint that are drawn. */
@@ -105,7 +105,9 @@ const deciding = half => ({ ...(half.steps.filter(step => step.action).at(-1) ??
  */
 function explain({ from, to, protocol, port }, answer, stored, flow) {
   if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
-  const notes = answer.notes.filter(note => !note.startsWith('not policed')).map(note => h('p.dim.foot', `Note: ${note}`));
+  // The verdict says already that no protected host is on the way. An older node sends only the notes.
+  const texts = answer.remarks?.filter(({ kind }) => kind !== 'Unprotected').map(({ text }) => text) ?? answer.notes;
+  const notes = texts.map(note => h('p.dim.foot', `Note: ${note}`));
   if (!answer.verdict && !answer.choices) return [verdict('none', 'No host is known to be on the way'), notes];
   if (!answer.verdict) {
     const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
@@ -125,7 +127,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
     before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
     flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied', because(flow), '. A limit, or an earlier rule, does not show here.'),
-    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(withoutCtl(flow.remedy)), allowButton(flow)),
+    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(flow.advice ? `appliance ${flow.advice.command}` : flow.remedy), allowButton(flow)),
     h('.stack', answer.halves.map(known => hop(known, known === half))),
     notes,
   ];

@@ -1,0 +1,216 @@
+//! A text for people, whose commands and hints are separate parts.
+//!
+//! A printer colours a command, keeps it in a form that can be pasted, and omits a hint that does not fit the user's command. It finds
+//! them by their type and never by their words, so every sentence can be reworded.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::schema::{FieldType, Shape, object, string_enum};
+
+/// An error, a warning or a note. `Display` gives the released text, which programs read from a pipe or from the API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message(Vec<Part>);
+
+object! {
+    /// A part of a message. The texts of all parts, without anything between them, are the message for people.
+    #[derive(Eq)]
+    pub struct Part {
+        /// The text for people.
+        "text" => text: String,
+        /// What the text is. If omitted, Prose. Later versions can have more styles.
+        "style" => style: Style,
+        /// The text for programs, if it differs.
+        "released" => released: Option<String>,
+        /// The flag that the text advises.
+        "flag" => flag: Option<Flag>,
+        /// The text for a command that lacks this flag.
+        "withoutFlag" => without_flag: String,
+    }
+}
+
+string_enum! {
+    /// How a terminal lays out a part.
+    #[derive(Default)]
+    pub enum Style {
+        /// A command that the user can paste.
+        Command,
+        /// A text whose structure is unknown. It is not wrapped, because it can contain a command.
+        Verbatim,
+        /// Sentences, which are wrapped. As in Markdown, a text in backticks and an indented line stay whole.
+        #[default]
+        #[serde(other)]
+        Prose,
+    }
+
+    /// A flag that a hint advises, and that only some commands have.
+    pub enum Flag {
+        /// `--local`.
+        Local,
+        /// `--now` of `undo` and `rollback`.
+        Now,
+        /// `--confirm`.
+        Confirm,
+        /// `--from` of a rule.
+        From,
+        /// `--ssh-on`.
+        SshOn,
+        /// A flag of a later version.
+        #[serde(other)]
+        Other,
+    }
+}
+
+impl Message {
+    /// The message in a response. An older node sends only the text, which is then printed as it comes.
+    pub fn received(parts: &Message, text: &str) -> Message {
+        if parts.is_empty() { Message(vec![Part::new(text, Style::Verbatim)]) } else { parts.clone() }
+    }
+
+    /// Appends a text or another message.
+    pub fn then(mut self, rest: impl Into<Message>) -> Message {
+        self += rest;
+        self
+    }
+
+    /// Appends a command of `ctl` for the user to paste. The arguments must be quoted for the shell.
+    pub fn ctl(self, arguments: impl fmt::Display) -> Message {
+        let command = Part::new(format!("appliance {arguments}"), Style::Command);
+        self.with(Part { released: Some(format!("appliance ctl {arguments}")), ..command })
+    }
+
+    /// Appends any other command for the user to paste.
+    pub fn shell(self, command: impl Into<String>) -> Message {
+        self.with(Part::new(command, Style::Command))
+    }
+
+    /// Appends a command of `ctl` in backticks, inside a sentence.
+    pub fn mention(self, arguments: impl fmt::Display) -> Message {
+        self.either(format!("`appliance ctl {arguments}`"), format!("`appliance {arguments}`"))
+    }
+
+    /// Appends words that scripts read from a pipe, and for which people get better ones.
+    pub fn either(self, released: impl Into<String>, for_people: impl Into<String>) -> Message {
+        self.with(Part { released: Some(released.into()), ..Part::new(for_people, Style::Prose) })
+    }
+
+    /// Appends the advice to use a flag. A command that lacks the flag prints `without_flag` instead, which can be empty.
+    pub fn hint(self, flag: Flag, text: impl Into<String>, without_flag: impl Into<String>) -> Message {
+        self.with(Part {
+            flag: Some(flag),
+            without_flag: without_flag.into(),
+            ..Part::new(text, Style::Prose)
+        })
+    }
+
+    /// The messages with a separator between them.
+    pub fn join(messages: impl IntoIterator<Item = impl Into<Message>>, separator: &str) -> Message {
+        let messages = messages.into_iter().map(Into::into);
+        messages.reduce(|joined: Message, next| joined.then(separator).then(next)).unwrap_or_default()
+    }
+
+    /// The message for a command that lacks these flags.
+    pub fn without_flags(mut self, lacking: &[Flag]) -> Message {
+        for part in &mut self.0 {
+            if part.flag.is_some_and(|flag| lacking.contains(&flag)) {
+                *part = Part::new(&part.without_flag, part.style);
+            }
+        }
+        self
+    }
+
+    /// The text for people, without layout.
+    pub fn for_people(&self) -> String {
+        self.0.iter().map(|part| part.text.as_str()).collect()
+    }
+
+    /// The parts in their order.
+    pub fn parts(&self) -> &[Part] {
+        &self.0
+    }
+
+    /// Whether the message has no part.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn with(mut self, part: Part) -> Message {
+        self.0.push(part);
+        self
+    }
+}
+
+impl Part {
+    fn new(text: impl Into<String>, style: Style) -> Part {
+        Part { text: text.into(), style, ..Part::default() }
+    }
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|part| formatter.write_str(part.released.as_ref().unwrap_or(&part.text)))
+    }
+}
+
+impl<T: AsRef<str>> From<T> for Message {
+    fn from(text: T) -> Message {
+        match text.as_ref() {
+            "" => Message::default(),
+            text => Message(vec![Part::new(text, Style::Prose)]),
+        }
+    }
+}
+
+impl From<&Message> for Message {
+    fn from(message: &Message) -> Message {
+        message.clone()
+    }
+}
+
+impl<T: Into<Message>> std::ops::AddAssign<T> for Message {
+    fn add_assign(&mut self, rest: T) {
+        self.0.extend(rest.into().0);
+    }
+}
+
+impl FieldType for Message {
+    const SHAPE: Shape = Vec::<Part>::SHAPE;
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_command_of_ours_differs_between_people_and_programs() {
+        let message =
+            Message::from("\"appliance ctl x\" stays: ").ctl("allow 80 --comment 'appliance ctl x'");
+
+        assert_eq!(
+            message.for_people(),
+            "\"appliance ctl x\" stays: appliance allow 80 --comment 'appliance ctl x'"
+        );
+        assert_eq!(
+            message.to_string(),
+            "\"appliance ctl x\" stays: appliance ctl allow 80 --comment 'appliance ctl x'"
+        );
+    }
+
+    #[test]
+    fn hint_needs_its_flag() {
+        let message = Message::from("no quorum").hint(Flag::Local, "; add --local", "; wait");
+
+        assert_eq!(message.clone().without_flags(&[Flag::Now]).for_people(), "no quorum; add --local");
+        assert_eq!(message.without_flags(&[Flag::Local]).for_people(), "no quorum; wait");
+    }
+
+    #[test]
+    fn part_of_a_later_version_keeps_its_text() {
+        let later = json!([{"text": "add --soon", "style": "Link", "flag": "Soon", "more": 1}]);
+
+        assert_eq!(Message::deserialize(later).unwrap().for_people(), "add --soon");
+    }
+}
