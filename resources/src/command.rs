@@ -4,6 +4,7 @@
 
 use serde_json::{Map, Value};
 
+use crate::command_result::{DifferenceLine, ResultLine};
 use crate::name_list::{NAMED_MAX, first_names};
 use crate::schema::empty_lists::EmptyLists;
 use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
@@ -13,6 +14,9 @@ use crate::{Labels, Message, ResourceKey, Rule, TrialDeletion};
 pub const KIND: &str = "Command";
 /// Where a client posts a command.
 pub const PATH: &str = "/apis/appliance/v1/commands";
+
+/// Upper limit for the warnings with one reason. More would hide those with another.
+const WARNINGS_MAX: usize = 16;
 
 object! {
     /// A command and its result.
@@ -336,10 +340,14 @@ object! {
         "revision" => revision: u64,
         /// What the command has done, for people.
         "messages" => messages: Vec<String>,
+        /// The same as data, with one entry for each message. An export has none.
+        "results" => results: Vec<ResultLine>,
         /// Why the effect can differ from what the command says.
         "warnings" => warnings: Vec<CommandWarning>,
         /// The commands that end (-), begin (+) or get another content (~). An object that no command writes has its kind and name.
         "difference" => difference: Vec<String>,
+        /// The same as data.
+        "differenceLines" => difference_lines: Vec<DifferenceLine>,
         /// The objects that are created or replaced.
         "written" => written: Vec<ObjectName>,
         /// The objects that are deleted.
@@ -441,11 +449,42 @@ impl Command {
     }
 }
 
+impl CommandStatus {
+    /// Adds a result and its message.
+    pub fn report(&mut self, result: ResultLine) {
+        self.messages.push(result.to_string());
+        self.results.push(result);
+    }
+
+    /// Adds the warnings that are new.
+    pub fn warn(&mut self, warnings: impl IntoIterator<Item = CommandWarning>) {
+        warnings.into_iter().for_each(|warning| warning.add_to(&mut self.warnings));
+    }
+}
+
 impl CommandWarning {
     /// A warning for clients of all versions.
     pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
         let parts = message.into();
         CommandWarning { reason, message: parts.to_string(), parts }
+    }
+
+    /// Adds the warning to a list, unless the list has it already, or has too many with its reason.
+    pub fn add_to(mut self, warnings: &mut Vec<CommandWarning>) {
+        let count = warnings.iter().filter(|known| known.reason == self.reason).count();
+        if count > WARNINGS_MAX
+            || warnings.iter().any(|known| known.reason == self.reason && known.message == self.message)
+        {
+            return;
+        }
+
+        if count == WARNINGS_MAX {
+            self = CommandWarning::new(
+                self.reason,
+                self.text().then(" (further warnings of this kind are left out)"),
+            );
+        }
+        warnings.push(self);
     }
 
     /// What a printer shows.

@@ -14,7 +14,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::write::command::Done;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{Reason, Status, StatusCause};
+use appliance_resources::{FailureCause, Reason, Status};
 use time::OffsetDateTime;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -93,7 +93,7 @@ impl<'a> Refresh<'a> {
             }
             Err(error) if error.is_temporary() => {}
             // A recorded failure would cause an early retry, which does not know the client's address.
-            Err(error) if self.followed.is_some() && error.status().has_cause(StatusCause::LOCK_OUT) => {
+            Err(error) if self.followed.is_some() && error.status().cause() == FailureCause::LockOut => {
                 let remedy = command_line(["never-block", "ADDRESS"]);
                 let message =
                     format!("{error}. The next automatic download will block it. To prevent that: {remedy}");

@@ -111,7 +111,7 @@ async fn restore(
                     (false, false) => "Returning to",
                 };
                 page.message(0, &format!("{verb} change {revision}:"), Tone::Strong);
-                views::change::difference(&mut page, &status.difference);
+                views::change::difference(&mut page, status);
                 env.console.show(page);
             }
             None => {

@@ -1,45 +1,12 @@
 //! The result of a command that changes something, the rules that differ, and the steps of an import.
 
+use appliance_resources::command::CommandStatus;
+use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
 use appliance_resources::expiry::Time;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
 use super::words::left;
-
-/// How each result of the node begins, and how it reads after a change and after a dry run.
-const RESULTS: [(&str, &str, &str); 17] = [
-    ("Imported:", "Imported", "Would import"),
-    ("Protected:", "Protected", "Would protect"),
-    ("Observed:", "Observing", "Would observe"),
-    ("Not protected any more:", "Opened all ports of", "Would open all ports of"),
-    ("Allowed:", "Allowed", "Would allow"),
-    ("Denied:", "Denied", "Would deny"),
-    ("Forwarded:", "Forwarded", "Would forward"),
-    ("Masqueraded:", "Masquerading", "Would masquerade"),
-    ("Replaced:", "Replaced the rule", "Would replace the rule"),
-    ("Removed:", "Removed the rule", "Would remove the rule"),
-    ("Blocked:", "Blocked", "Would block"),
-    ("Unblocked:", "Unblocked", "Would unblock"),
-    ("Never blocked:", "Will never block", "Would never block"),
-    ("Can be blocked:", "Allowed blocks of", "Would allow blocks of"),
-    ("Taken out of:", "Took it out of", "Would take it out of"),
-    ("List", "Stored the list", "Would store the list"),
-    ("The cluster follows the file:", "The cluster follows the file:", "The cluster would follow the file:"),
-];
-
-/// The beginnings of the results for the rules of an import.
-const IMPORTED_RULES: [&str; 10] = [
-    "Allowed:",
-    "Denied:",
-    "Blocked:",
-    "Forwarded:",
-    "Masqueraded:",
-    "Already allowed:",
-    "Already denied:",
-    "Already forwarded:",
-    "Already masqueraded:",
-    "Ordered rules:",
-];
 
 /// Whether a change is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,43 +16,113 @@ pub(crate) enum Made {
     DryRun,
 }
 
-/// The messages of the node about a command.
-pub(crate) fn results(screen: Screen, messages: &[String], made: Made, now: Time) -> Page {
-    let mut page = Page::new(screen);
-    for message in messages {
-        let message = with_end_last(message, now);
-        let known =
-            RESULTS.iter().find_map(|(start, done, would)| Some((done, would, message.strip_prefix(start)?)));
+impl Made {
+    /// What follows each message of the node, which does not say whether the change is stored.
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Made::Stored => "",
+            Made::OnTrial => " (on trial)",
+            Made::DryRun => " (dry run)",
+        }
+    }
+}
 
-        match (known, made) {
-            (None, _) => page.message(0, &message, Tone::Plain),
-            (Some((_, would, rest)), Made::DryRun) => page.message(0, &format!("{would}{rest}"), Tone::Plain),
-            (Some((done, _, rest)), Made::OnTrial) => {
-                done_line(&mut page, &format!("{done}{rest} (on trial)"))
-            }
-            (Some((done, _, rest)), Made::Stored) => done_line(&mut page, &format!("{done}{rest}")),
+/// What a command has done.
+pub(crate) fn results(screen: Screen, status: &CommandStatus, made: Made, now: Time) -> Page {
+    let mut page = Page::new(screen);
+    for (index, message) in status.messages.iter().enumerate() {
+        // An older node sends only the messages.
+        let Some(result) = status.results.get(index) else {
+            page.message(0, format!("{message}{}", made.suffix()), Tone::Plain);
+            continue;
+        };
+
+        let text = sentence(result, made, now).unwrap_or_else(|| message.clone());
+        if made != Made::DryRun && verbs(result).is_some() {
+            done_line(&mut page, &(text + made.suffix()));
+        } else {
+            page.message(0, text, Tone::Plain);
         }
     }
     page
 }
 
-/// A message of the node as it reads before the change is made.
-pub(crate) fn as_preview(message: &str) -> String {
-    let reworded =
-        |(start, _, would): &(&str, &str, &str)| Some(format!("{would}{}", message.strip_prefix(start)?));
+/// The sentences of a dry run, without layout.
+pub(crate) fn preview(status: &CommandStatus, now: Time) -> Vec<String> {
+    let mut lines = status.messages.clone();
+    for (line, result) in lines.iter_mut().zip(&status.results) {
+        if let Some(text) = sentence(result, Made::DryRun, now) {
+            *line = text;
+        }
+    }
+    lines
+}
 
-    RESULTS.iter().find_map(reworded).unwrap_or_else(|| message.to_owned())
+pub(crate) fn as_preview(message: &str) -> String {
+    message.to_owned()
+}
+
+/// `None` if the message of the node needs no other words.
+fn sentence(result: &ResultLine, made: Made, now: Time) -> Option<String> {
+    let details = result.details(&|end| match end.parse().ok().and_then(|end| left(end, now)) {
+        Some(left) => format!("for {left}"),
+        None => format!("until {end}"),
+    });
+    let has_end = result.periods.iter().any(|period| period.end.is_some());
+
+    match verbs(result) {
+        Some((_, would)) if made == Made::DryRun => Some(format!("{would} {details}")),
+        Some((done, _)) => Some(format!("{done} {details}")),
+        None if has_end && result.action != ResultAction::Other => {
+            Some(format!("{}: {details}", result.label()))
+        }
+        None => None,
+    }
+}
+
+/// How a result begins after a change and after a dry run. `None` for a note, and if the message says that there was nothing to do.
+fn verbs(result: &ResultLine) -> Option<(&'static str, &'static str)> {
+    Some(match result.action {
+        ResultAction::StoreList => ("Stored the list", "Would store the list"),
+        ResultAction::BlockList => ("Blocked", "Would block"),
+        ResultAction::Exempt => ("Will never block", "Would never block"),
+        ResultAction::EndExemption => ("Allowed blocks of", "Would allow blocks of"),
+        _ if !result.changed => return None,
+        ResultAction::Protect => ("Protected", "Would protect"),
+        ResultAction::Observe => ("Observing", "Would observe"),
+        ResultAction::Unprotect => ("Opened all ports of", "Would open all ports of"),
+        ResultAction::Allow => ("Allowed", "Would allow"),
+        ResultAction::Deny => ("Denied", "Would deny"),
+        ResultAction::Forward => ("Forwarded", "Would forward"),
+        ResultAction::Masquerade => ("Masquerading", "Would masquerade"),
+        ResultAction::Replace => ("Replaced the rule", "Would replace the rule"),
+        ResultAction::Remove => ("Removed the rule", "Would remove the rule"),
+        ResultAction::Block => ("Blocked", "Would block"),
+        ResultAction::Unblock => ("Unblocked", "Would unblock"),
+        ResultAction::TakeOut => ("Took it out of", "Would take it out of"),
+        ResultAction::Import => ("Imported", "Would import"),
+        ResultAction::Sync => ("The cluster follows the file:", "The cluster would follow the file:"),
+        ResultAction::Other => return None,
+    })
 }
 
 /// An import has listed its rules before it asks, so its result only says that they are there.
-pub(crate) fn without_imported_rules(messages: &[String]) -> Vec<String> {
-    let is_rule = |message: &&String| IMPORTED_RULES.iter().any(|start| message.starts_with(start));
+pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
+    use ResultAction::{Allow, Block, BlockList, Deny, Forward, Import, Masquerade};
 
-    let mut shown = Vec::from_iter(messages.iter().filter(|message| !is_rule(message)).cloned());
-    if messages.iter().filter(is_rule).any(|message| !message.starts_with("Already")) {
-        shown.push("Imported: the rules above".to_owned());
+    let is_rule = |result: &ResultLine| {
+        matches!(result.action, Allow | Deny | Block | BlockList | Forward | Masquerade | Import)
+    };
+    let has_new_rule = status.results.iter().any(|result| is_rule(result) && result.changed);
+
+    let mut results = status.results.iter();
+    status.messages.retain(|_| !results.next().is_some_and(is_rule));
+    status.results.retain(|result| !is_rule(result));
+
+    if has_new_rule {
+        status.messages.push("Imported: the rules above".to_owned());
+        status.results.push(ResultLine::new(Import, "the rules above", true));
     }
-    shown
 }
 
 /// One sentence about something that has succeeded.
@@ -94,15 +131,22 @@ pub(crate) fn done_line(page: &mut Page, text: &str) {
 }
 
 /// The commands that end (`-`), begin (`+`) and change (`~`).
-pub(crate) fn difference(page: &mut Page, lines: &[String]) {
-    for line in lines {
-        let (sign, command) = line.split_at_checked(2).unwrap_or(("", line));
+pub(crate) fn difference(page: &mut Page, status: &CommandStatus) {
+    // An older node sends only the text.
+    if status.difference_lines.is_empty() {
+        status.difference.iter().for_each(|line| page.verbatim(INDENT, &Span::plain(line)));
+    }
+
+    for DifferenceLine { sign, subject } in &status.difference_lines {
         let tone = match sign {
-            "+ " => Tone::Good,
-            "- " => Tone::Bad,
-            _ => Tone::Warning,
+            Sign::Added => Tone::Good,
+            Sign::Removed => Tone::Bad,
+            Sign::Changed => Tone::Warning,
         };
-        page.paragraph(INDENT, &[Span::new(sign, tone), Span::new(command, Tone::Command)]);
+        page.paragraph(
+            INDENT,
+            &[Span::new(format!("{} ", sign.symbol()), tone), Span::new(subject, Tone::Command)],
+        );
     }
 }
 
@@ -125,68 +169,71 @@ pub(crate) fn sections(screen: Screen, text: &str) -> Page {
     page
 }
 
-/// Turns `Blocked until TIME: 192.0.2.1` into `Blocked: 192.0.2.1 for 1 h`, and each other end into the time that is left.
-fn with_end_last(message: &str, now: Time) -> String {
-    let Some((before, after)) = message.split_once(" until ") else { return message.to_owned() };
-    let (time, rest) = after.split_at(after.find('Z').map_or(0, |position| position + 1));
-    let Some(left) = time.parse().ok().and_then(|end| left(end, now)) else {
-        return before.to_owned()
-            + &if rest.starts_with(':') {
-                format!("{rest} until {time}")
-            } else {
-                format!(" until {after}")
-            };
-    };
-
-    let rest = with_end_last(rest, now);
-    if rest.starts_with(':') {
-        format!("{before}{rest} for {left}")
-    } else {
-        format!("{before} for {left}{rest}")
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
+    use super::ResultAction::{Allow, Block, Protect, Remove};
     use super::*;
 
-    fn check(message: &str, made: Made, expected: &str) {
-        let now = "2027-01-01T12:00:00Z".parse().unwrap();
-        assert_eq!(
-            results(Screen::PLAIN, &[message.to_owned()], made, now).finish(),
-            format!("{expected}\n")
-        );
+    /// 2027-01-01T12:00:00Z.
+    const NOW: Time = Time(1_798_804_800);
+    const IN_AN_HOUR: Option<Time> = Some(Time(NOW.0 + 3_601));
+
+    fn shown(status: &CommandStatus, made: Made) -> String {
+        results(Screen::PLAIN, status, made, NOW).finish()
+    }
+
+    fn check(result: ResultLine, made: Made, expected: &str) {
+        let mut status = CommandStatus::default();
+        status.report(result);
+
+        assert_eq!(shown(&status, made), format!("{expected}\n"));
     }
 
     #[test]
     fn dry_run_says_would() {
-        check("Protected: web1", Made::DryRun, "Would protect web1");
-        check("Blocked until 2027-01-01T13:00:01Z: 192.0.2.1", Made::DryRun, "Would block 192.0.2.1 for 1 h");
-        check("Already protected: web1", Made::DryRun, "Already protected: web1");
+        check(ResultLine::new(Protect, "web1", true), Made::DryRun, "Would protect web1");
+        check(ResultLine::new(Protect, "web1", false), Made::DryRun, "Already protected: web1");
     }
 
     #[test]
-    fn comment_after_a_command_is_not_wrapped_into_a_second_command() {
-        let comment = "# Do not stop it, which would delete the tables of all programs.";
-        let shown = sections(Screen::PLAIN, &format!("  systemctl disable nftables  {comment}")).finish();
+    fn end_is_relative_until_it_has_passed() {
+        let block = |changed, end| ResultLine::new(Block, "192.0.2.1", changed).until(end);
 
-        assert!(shown.contains(comment), "{shown}");
-
-        let whole_line = format!("  {comment} {comment}\n");
-        assert_eq!(sections(Screen::PLAIN, &whole_line).finish(), whole_line);
+        check(
+            ResultLine::new(Allow, "80", true).until(IN_AN_HOUR),
+            Made::OnTrial,
+            "* Allowed 80, for 1 h (on trial)",
+        );
+        check(block(true, IN_AN_HOUR), Made::DryRun, "Would block 192.0.2.1 for 1 h");
+        check(block(false, IN_AN_HOUR), Made::Stored, "Already blocked: 192.0.2.1 for 1 h");
+        check(block(true, Some(NOW)), Made::Stored, "* Blocked 192.0.2.1 until 2027-01-01T12:00:00Z");
     }
 
     #[test]
-    fn end_of_a_rule_is_relative() {
-        check(
-            "Allowed: 80/tcp from anywhere to web1, until 2027-01-01T14:00:00Z",
-            Made::Stored,
-            "* Allowed 80/tcp from anywhere to web1, for 2 h",
-        );
-        check(
-            "Blocked until 2026-01-01T00:00:00Z: 192.0.2.1",
-            Made::Stored,
-            "* Blocked 192.0.2.1 until 2026-01-01T00:00:00Z",
-        );
+    fn subject_arrives_unchanged() {
+        let subject = "a until 2027-01-01T14:00:00Z: appliance ctl # b.";
+
+        check(ResultLine::new(Remove, subject, true), Made::Stored, &format!("* Removed the rule {subject}"));
+    }
+
+    #[test]
+    fn message_of_another_version_is_printed_as_it_comes() {
+        let older = json!({"messages": ["Allowed: 80"]});
+        let later = json!({"messages": ["Paused: 80"], "results": [{"action": "Pause", "subject": "80", "changed": true}]});
+
+        assert_eq!(shown(&serde_json::from_value(older).unwrap(), Made::DryRun), "Allowed: 80 (dry run)\n");
+        assert_eq!(shown(&serde_json::from_value(later).unwrap(), Made::Stored), "Paused: 80\n");
+    }
+
+    #[test]
+    fn import_has_one_line_for_its_rules() {
+        let mut status = CommandStatus::default();
+        status.report(ResultLine::new(Allow, "80", true));
+        status.report(ResultLine::new(Protect, "web1", false));
+        summarise_imported_rules(&mut status);
+
+        assert_eq!(shown(&status, Made::Stored), "Already protected: web1\n* Imported the rules above\n");
     }
 }

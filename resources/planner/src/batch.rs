@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::command::{BatchSpec, WarningReason};
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{FORWARD_TIER, FORWARD_TIER_ORDER, IMPORTED, short_hash};
 use appliance_resources::{
@@ -64,7 +65,7 @@ impl Batch {
     pub(crate) fn plan(&self, fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
         for block in &self.blocks {
             let mut planned = block.plan(fleet.source, fleet.now)?;
-            plan.messages.append(&mut planned.messages);
+            plan.results.append(&mut planned.results);
             plan.append(planned);
         }
         for list in &self.lists {
@@ -110,10 +111,11 @@ impl Batch {
             metadata.labels.insert(IMPORTED.to_owned(), id.clone());
             let spec =
                 PolicySpec { selector: selector.clone(), order: Some(ORDER + f64::from(number)), ..spec };
-            if plan.put(GlobalNetworkPolicy { metadata, spec }.into(), stored.as_ref()) && stored.is_some() {
+            let is_changed = plan.put(GlobalNetworkPolicy { metadata, spec }.into(), stored.as_ref());
+            if is_changed && stored.is_some() {
                 plan.warn(WarningReason::Replaced, "this replaces the ordered rules of an earlier import");
             }
-            plan.say(format!("Ordered rules: policy {name}"));
+            plan.report(ResultLine::new(ResultAction::Import, format!("policy {name}"), is_changed));
         }
         for policy in &unused {
             plan.delete(policy);

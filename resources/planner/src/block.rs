@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::blocks::ban;
 use appliance_resources::blocks::{BLOCK, LIST, ONLY_ON, only_host};
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine, ResultPeriod};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::cidr::net_text;
@@ -17,7 +18,7 @@ use crate::nets::{NetSet, entries};
 use crate::never_block::warn_of_ssh_clients;
 use crate::plan::{Plan, lasts, metadata};
 use crate::source::{PlanError, Source};
-use crate::text::{NAMED_MAX, slug, until};
+use crate::text::{NAMED_MAX, slug};
 
 /// The kernel has one set for all blocks with the same end. So an end is rounded up to one of these numbers of seconds, and to at
 /// most a sixtieth of the time.
@@ -90,13 +91,13 @@ pub(crate) fn block(
             // The ban of one host becomes a ban of all hosts, and must not get shorter.
             end = earlier_end;
         } else if lasts(earlier_end, end) {
-            let duration = if end.is_some() && earlier_end.is_none() {
-                " without an end".to_owned()
-            } else {
-                until(earlier_end)
-            };
+            let mut result = ResultLine::new(ResultAction::Block, text, false).until(earlier_end);
+            if end.is_some() && earlier_end.is_none() {
+                // The user has asked for an end, so the result says that there is none.
+                result.periods.push(ResultPeriod::default());
+            }
             plan.keep(stored);
-            plan.say(format!("Already blocked{duration}: {text}"));
+            plan.report(result);
             return Ok(());
         }
         spec = earlier.spec.clone();
@@ -105,7 +106,7 @@ pub(crate) fn block(
     metadata.annotations.remove(ONLY_ON);
     Purpose::Block { end }.mark(&mut metadata);
     plan.put(GlobalNetworkSet { metadata, spec }.into(), stored.as_ref());
-    plan.say(format!("Blocked{}: {text}", until(end)));
+    plan.report(ResultLine::new(ResultAction::Block, text, true).until(end));
     Ok(())
 }
 
@@ -149,7 +150,7 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
         let (text, was_blocked) = (net_text(net), ended.contains(net));
         let remaining = blocked.describe(blocked.nets.overlapping(net));
         if remaining.is_empty() {
-            plan.say(format!("{}: {text}", if was_blocked { "Unblocked" } else { "Not blocked" }));
+            plan.report(ResultLine::new(ResultAction::Unblock, &text, was_blocked));
             if by.is_some() {
                 warn_of_other_owners(source, &mut plan, *net, by, now)?;
             }

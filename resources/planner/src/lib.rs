@@ -35,10 +35,7 @@
 //! 5. Check `appliance/registry/src/write/command.rs`, which has special cases for `protect`, `unprotect`, `sync` and `refresh`.
 //! 6. Add cases to `testdata`, and an action with its model to `tests/commands`.
 //!
-//! # Adding a flag to `allow`
-//!
-//! The compiler does not find the places that need the flag, so search for an existing one, such as `out-on`, `out_on` and `outOn`.
-//! The places are `resources/src/command.rs`, this crate (`request/fields.rs`, `rule/id.rs`, `text.rs`), the importer and `cli`.
+//! `CONTRIBUTING.md` has the steps for a new flag of a rule.
 
 pub mod as_command;
 mod batch;
@@ -61,6 +58,7 @@ mod replacement;
 pub mod request;
 pub mod rollback;
 pub mod rule;
+pub mod rule_command;
 pub mod rules_file;
 mod sharp_change;
 pub mod sites;

@@ -5,6 +5,7 @@
 
 use appliance_resources::blocks::{BLOCK, LIST, ONLY_ON, only_host};
 use appliance_resources::command::{DownloadSpec, WarningReason};
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::validate::name;
@@ -20,7 +21,7 @@ use crate::never_block::{Omission, warn_of_ssh_clients};
 use crate::plan::{Plan, lasts, metadata};
 use crate::sharp_change;
 use crate::source::{PlanError, Source};
-use crate::text::{command_line, until};
+use crate::text::command_line;
 
 /// The average number of entries in a part is at most this. With the longest entries, it has about half of the limit for objects.
 pub(crate) const PART_ENTRIES: usize = 40_000;
@@ -120,12 +121,17 @@ impl List {
         }
         let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
         before.sort_unstable();
+
+        let earlier_changes = plan.changes().count();
         let followed = list_source::find(source, name)?;
         let download = self.origin.plan(name, followed.as_ref(), plan)?;
         let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before)?;
         self.check_change(&before, &nets, followed.as_ref(), plan)?;
-        plan.say(self.describe(&before, &nets, purpose));
-        self.write_parts(source, plan, purpose, &nets, &stored)
+        self.write_parts(source, plan, purpose, &nets, &stored)?;
+
+        let is_changed = plan.changes().count() > earlier_changes;
+        plan.report(self.result(&before, &nets, purpose, is_changed));
+        Ok(())
     }
 
     /// Nobody checks a download, so it leaves out more than a file.
@@ -239,13 +245,17 @@ impl List {
         Ok(())
     }
 
-    fn describe(&self, before: &[IpNet], after: &[IpNet], purpose: Purpose) -> String {
-        let state = match purpose {
-            Purpose::Rules => "List".to_owned(),
-            Purpose::Block { end } => format!("Blocked{}: list", until(end)),
-        };
-        let (added, removed) = (difference(after, before, "added"), difference(before, after, "removed"));
-        format!("{state} {} with {} entries: {added}, {removed}", self.name, after.len())
+    fn result(&self, before: &[IpNet], after: &[IpNet], purpose: Purpose, is_changed: bool) -> ResultLine {
+        let added = difference(after, before, "added");
+        let removed = difference(before, after, "removed");
+        let subject = format!("{} with {} entries: {added}, {removed}", self.name, after.len());
+
+        match purpose {
+            Purpose::Rules => ResultLine::new(ResultAction::StoreList, subject, is_changed),
+            Purpose::Block { end } => {
+                ResultLine::new(ResultAction::BlockList, format!("list {subject}"), is_changed).until(end)
+            }
+        }
     }
 }
 
@@ -273,12 +283,9 @@ pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<Plan, PlanError
         let first = part_key(name, 0);
         plan.depend_on(first.clone(), source.get(&first)?.as_ref());
     }
-    if parts.is_empty() && followed.is_none() {
-        plan.say(format!("Not blocked: list {name}"));
-    } else {
-        parts.iter().for_each(|part| plan.delete(part));
-        plan.say(format!("Unblocked: list {name}"));
-    }
+    parts.iter().for_each(|part| plan.delete(part));
+
+    plan.report(ResultLine::new(ResultAction::Unblock, format!("list {name}"), plan.is_change()));
     Ok(plan)
 }
 

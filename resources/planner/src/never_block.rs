@@ -1,7 +1,10 @@
 //! The addresses that blocks leave out: `never-block`, and what a blocked list omits.
 
+use std::collections::BTreeSet;
+
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
 use appliance_resources::protection::Ssh;
 use appliance_resources::rule::cidr::net_text;
@@ -33,20 +36,21 @@ impl NeverBlock {
             ..SafetySettings::default()
         });
         let mut nets = next.spec.never_blocked();
+        let earlier = BTreeSet::from_iter(nets.clone());
         nets.retain(|net| self.nets.binary_search(net).is_err());
         let others = NetSet::new(nets.clone());
         for net in &self.nets {
             let text = net_text(net);
             if !self.removes {
                 nets.push(*net);
-                plan.say(format!("Never blocked: {text}"));
+                plan.report(ResultLine::new(ResultAction::Exempt, text, !earlier.contains(net)));
             } else if let Some(other) = others.overlapping(net).first() {
                 plan.warn(
                     WarningReason::Kept,
                     format!("{text} overlaps {}, which is still never blocked", net_text(other)),
                 );
             } else {
-                plan.say(format!("Can be blocked: {text}"));
+                plan.report(ResultLine::new(ResultAction::EndExemption, text, earlier.contains(net)));
             }
         }
         nets.sort_unstable();

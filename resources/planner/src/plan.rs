@@ -2,11 +2,9 @@
 
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
+use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Message, ObjectMeta, ResourceKey};
-
-/// The warnings with one reason. More would hide those with another.
-const WARNINGS_MAX: usize = 16;
 
 /// The result of planning. It holds only while each of its objects has the version that was read.
 #[derive(Debug, Default)]
@@ -16,13 +14,15 @@ pub struct Plan {
     /// Whether the plan also requires that no HostEndpoint is written meanwhile.
     pub depends_on_endpoints: bool,
     /// What the command does.
-    pub messages: Vec<String>,
+    pub results: Vec<ResultLine>,
+    /// For `export`: the lines of the rules file.
+    pub exported: Vec<String>,
     /// Why its effect can differ from that.
     pub warnings: Vec<CommandWarning>,
-    /// The rules of `allow` and `deny` whose effect the messages announce. The node checks that with the evaluator.
+    /// The rules of `allow` and `deny` whose effect the results announce. The node checks that with the evaluator.
     pub stated_rules: Vec<StatedRule>,
     /// What ends and begins, as commands. It is complete when [`crate::request::Request::plan`] returns.
-    pub difference: Vec<String>,
+    pub difference: Vec<DifferenceLine>,
 }
 
 /// What a command says about one of its rules.
@@ -115,24 +115,18 @@ impl Plan {
         }
     }
 
-    pub(crate) fn say(&mut self, message: String) {
-        self.messages.push(message);
+    pub(crate) fn report(&mut self, result: ResultLine) {
+        self.results.push(result);
+    }
+
+    /// Adds a result that only explains the others.
+    pub(crate) fn note(&mut self, text: String) {
+        self.report(ResultLine::new(ResultAction::Other, text, false));
     }
 
     /// Adds a warning, unless the plan has it already.
     pub fn warn(&mut self, reason: WarningReason, message: impl Into<Message>) {
-        let mut warning = CommandWarning::new(reason, message);
-        let count = self.warnings.iter().filter(|known| known.reason == reason).count();
-        if count > WARNINGS_MAX || self.warnings.contains(&warning) {
-            return;
-        }
-        if count == WARNINGS_MAX {
-            warning = CommandWarning::new(
-                reason,
-                warning.parts.then(" (further warnings of this kind are left out)"),
-            );
-        }
-        self.warnings.push(warning);
+        CommandWarning::new(reason, message).add_to(&mut self.warnings);
     }
 
     /// The steps that write or delete.
@@ -149,11 +143,14 @@ impl Plan {
     pub fn into_status(self, shows_objects: bool) -> CommandStatus {
         let mut status = CommandStatus {
             changed: Some(self.is_change()),
-            messages: self.messages,
+            messages: self.exported,
             warnings: self.warnings,
-            difference: self.difference,
+            difference: self.difference.iter().map(ToString::to_string).collect(),
+            difference_lines: self.difference,
             ..CommandStatus::default()
         };
+        self.results.into_iter().for_each(|result| status.report(result));
+
         for Step { key, operation, .. } in &self.steps {
             match operation {
                 Operation::Put(_) => status.written.push(key.into()),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::address::Family;
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -188,13 +189,8 @@ impl Protect {
         let configuration = protection::configuration(host, &labels, &stored.configurations, &ssh);
         let has_new_ports = plan.put(configuration.into(), own.cloned().map(AnyResource::from).as_ref());
         let has_new_endpoint = plan.put(endpoint.into(), old.cloned().map(AnyResource::from).as_ref());
-        let state = match (has_new_ports || has_new_endpoint, self.observe) {
-            (true, true) => "Observed",
-            (true, false) => "Protected",
-            (false, true) => "Already observed",
-            (false, false) => "Already protected",
-        };
-        plan.say(format!("{state}: {host}"));
+        let action = if self.observe { ResultAction::Observe } else { ResultAction::Protect };
+        plan.report(ResultLine::new(action, host, has_new_ports || has_new_endpoint));
         Ok(())
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError
     added.steps.retain(|step| removal.steps.iter().all(|other| other.key != step.key));
 
     if removal.is_change() {
-        added.messages.splice(..0, removal.messages);
+        added.results.splice(..0, removal.results);
         removal.warnings.into_iter().for_each(|warning| added.warn(warning.reason, warning.message));
     }
     added.steps.append(&mut removal.steps);

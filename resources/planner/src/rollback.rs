@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
@@ -252,7 +253,7 @@ impl Rollback {
             let stored = now.get(key).copied();
             if stored.is_none_or(|stored| !is_same(stored, object)) {
                 plan.put(object.clone(), stored);
-                plan.say(format!("restore {key}"));
+                plan.report(ResultLine::new(ResultAction::Other, format!("restore {key}"), true));
                 if RuleId::of_unedited(object).is_some() {
                     plan.stated_rules.push(StatedRule::Added { policy: key.clone(), sets_option: false });
                 }
@@ -268,7 +269,7 @@ impl Rollback {
         // Policies go before their tiers.
         for (key, stored) in in_order(now).rev().filter(|(key, _)| !after.contains_key(key)) {
             plan.delete(stored);
-            plan.say(format!("delete {key}"));
+            plan.report(ResultLine::new(ResultAction::Other, format!("delete {key}"), true));
             // A trial cannot show this danger, because each login works on an open host.
             if key.kind == Kind::HostEndpoint {
                 let revision = self.revision;

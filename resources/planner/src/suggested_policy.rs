@@ -204,7 +204,8 @@ mod tests {
             let policy = suggested(ingress, egress);
             let enforcement =
                 Enforcement::new(self, &Peers::host("db1".to_owned()), &policy, Time(0)).unwrap();
-            let mut lines = as_command::difference(&enforcement.plan, Time(0));
+            let difference = as_command::difference(&enforcement.plan, Time(0));
+            let mut lines = Vec::from_iter(difference.iter().map(ToString::to_string));
             lines.retain(|line| !line.starts_with("- protect"));
             lines
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, protection};
 
 use crate::plan::Plan;
@@ -52,7 +53,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
             return Err(format!("there is no host {host}; `appliance ctl status --all` lists them").into());
         }
         plan.depend_on(key, stored.as_ref());
-        plan.say(format!("Not protected: {host}"));
+        plan.report(ResultLine::new(ResultAction::Unprotect, host, false));
         return Ok(());
     };
     plan.delete(&endpoint.clone().into());
@@ -63,7 +64,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
             plan.delete(&stored);
         }
     }
-    plan.say(format!("Not protected any more: {host}"));
+    plan.report(ResultLine::new(ResultAction::Unprotect, host, true));
     if !endpoint.spec.guest_bridges.is_empty() {
         let protect = command_line(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);
         plan.warn(

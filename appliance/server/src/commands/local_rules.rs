@@ -55,8 +55,8 @@ pub(crate) async fn run(
     let earlier_rules = api.registry.local_rules().changes();
     let LocalDone { mut plan, commands } = api.write(call, author.clone()).local_command(command)?;
     if !command.duration.is_zero() {
-        for message in &mut plan.messages {
-            *message += &format!(", only on this host, for {}", text::duration(command.duration.as_secs()));
+        for result in &mut plan.results {
+            result.local_for = Some(text::duration(command.duration.as_secs()));
         }
     }
     if !command.dry_run && !commands.is_empty() {

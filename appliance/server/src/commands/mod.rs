@@ -33,9 +33,10 @@ use appliance_registry::write::local::LocalCommand;
 use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, CommandWarning, WarningReason};
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::{Kind, ResourceKey, Status, StatusCause};
+use appliance_resources::{FailureCause, Kind, ResourceKey, Status};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
 use serde_json::json;
@@ -181,7 +182,7 @@ fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> 
         return error;
     }
     let mut status = error.status().clone();
-    if status.has_cause(StatusCause::NO_QUORUM)
+    if status.cause() == FailureCause::NoQuorum
         && let Some(details) = &mut status.details
     {
         details.retry_after_seconds = None;
@@ -326,7 +327,7 @@ async fn correct_blocks(api: &Api, done: &mut Done) {
         Ok(blocks) if blocks.is_empty() => {}
         Ok(blocks) => {
             let names = first_names(blocks.iter().map(|key| &key.name), NAMED_MAX);
-            plan.messages.push(format!("Taken out of: {names}"));
+            plan.results.push(ResultLine::new(ResultAction::TakeOut, names, true));
         }
         Err(error) => plan.warn(
             WarningReason::Kept,

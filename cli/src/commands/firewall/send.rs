@@ -180,7 +180,7 @@ impl Command {
     /// A terminal shows each rule of an import once. Scripts read the result of each rule from a pipe.
     fn without_listed_rules(&self, env: &Environment, mut status: CommandStatus) -> CommandStatus {
         if is_import(&self.spec) && env.console.screen().is_some() {
-            status.messages = views::change::without_imported_rules(&status.messages);
+            views::change::summarise_imported_rules(&mut status);
         }
         status
     }
@@ -338,16 +338,16 @@ fn check_unblocked(status: &CommandStatus) -> Result<(), CommandError> {
 
 /// With `-o`, standard output has only the objects.
 pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &CommandStatus) {
-    let (made, suffix) = match (&status.trial, flags.is_dry_run()) {
-        (Some(_), _) => (Made::OnTrial, " (on trial)"),
-        (None, true) => (Made::DryRun, " (dry run)"),
-        (None, false) => (Made::Stored, ""),
+    let made = match (&status.trial, flags.is_dry_run()) {
+        (Some(_), _) => Made::OnTrial,
+        (None, true) => Made::DryRun,
+        (None, false) => Made::Stored,
     };
     if let (Some(screen), None) = (env.console.screen(), flags.output) {
-        return env.console.show(views::change::results(screen, &status.messages, made, env.now.into()));
+        return env.console.show(views::change::results(screen, status, made, env.now.into()));
     }
 
-    let text: String = status.messages.iter().map(|line| format!("{line}{suffix}\n")).collect();
+    let text: String = status.messages.iter().map(|line| format!("{line}{}\n", made.suffix())).collect();
     let Some(format) = flags.output else { return env.console.out(&text) };
     env.console.err(&text);
     env.console.out(&match format {

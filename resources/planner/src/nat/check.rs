@@ -236,7 +236,7 @@ impl Check<'_> {
         }
 
         if self.nat.needs_forwarding(Family::V4) && !self.network.forwards_ipv4 {
-            self.say(format!("Forwarding: {host} switches IPv4 forwarding on, only for its NAT rules"));
+            self.note(format!("Forwarding: {host} switches IPv4 forwarding on, only for its NAT rules"));
         }
         if self.network.lacks_ipv6_forwarding(self.nat) {
             let message = format!(
@@ -336,7 +336,7 @@ impl Check<'_> {
         }
 
         let is_uplink = self.network.routing.uplinks(Family::of_address(target)).contains(&leaving);
-        self.say(if forward.masquerades {
+        self.note(if forward.masquerades {
             format!("Replies: {target} sees the address of {host} instead of that of the client")
         } else if is_uplink {
             format!("Replies: {target} is behind {leaving}, so it sees the address of {host} instead of that of a client on {leaving}")
@@ -381,9 +381,9 @@ impl Check<'_> {
     }
 
     /// The rules of one command have much in common.
-    fn say(&mut self, message: String) {
-        if !self.plan.messages.contains(&message) {
-            self.plan.say(message);
+    fn note(&mut self, message: String) {
+        if self.plan.results.iter().all(|result| result.subject != message) {
+            self.plan.note(message);
         }
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod rule;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::admission;
 use appliance_resources::packet::TCP;
@@ -121,9 +122,9 @@ fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&st
     }
 
     let is_changed = plan.put(rule.object(comment, stored.as_ref()), stored.as_ref());
-    plan.say(rule.result(is_changed));
+    plan.report(rule.result(is_changed));
     for earlier in replaced.iter().filter(|earlier| earlier.nat.action != rule.nat.action) {
-        plan.say(format!("Replaced: {}", earlier.command()));
+        plan.report(ResultLine::new(ResultAction::Replace, earlier.command(), true));
     }
 
     if let Some(policy) = admission::key(&key) {
@@ -149,12 +150,12 @@ fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), Pl
         }
 
         plan.delete(&stored);
-        plan.say(format!("Removed: {}", earlier.as_ref().unwrap_or(rule).command()));
+        plan.report(ResultLine::new(ResultAction::Remove, earlier.as_ref().unwrap_or(rule).command(), true));
         is_found = true;
     }
 
     if !is_found {
-        plan.say(format!("No such rule: {}", rule.command()));
+        plan.report(ResultLine::new(ResultAction::Remove, rule.command(), false));
         others.extend(rule.similar(source)?.iter().map(|other| format!("`{}`", other.command())));
         others.sort();
         others.dedup();

@@ -21,15 +21,13 @@ use crate::protect::Protect;
 use crate::rollback::Rollback;
 use crate::rule::Rules;
 use crate::rule::id::RuleId;
+pub use crate::rule_command::NO_LIMIT;
 use crate::rules_file::{RulesFile, export};
 use crate::source::{PlanError, Source};
 use crate::{as_command, list_source, local, replacement, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
-
-/// The value of `limit` that removes a limit.
-pub const NO_LIMIT: &str = "none";
 
 /// A command.
 #[derive(Debug)]

@@ -14,6 +14,7 @@ pub(crate) mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::{
     COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER,
@@ -190,7 +191,7 @@ impl Rules {
                 PolicyType::Egress => "with all other sites on the same addresses",
                 PolicyType::Ingress => "at the addresses that each host looks up",
             };
-            plan.say(format!("From DNS: {}, {effect}", first_names(domains, NAMED_MAX)));
+            plan.note(format!("From DNS: {}, {effect}", first_names(domains, NAMED_MAX)));
         }
         for name in self
             .common
@@ -200,9 +201,9 @@ impl Rules {
             .filter(|name| domain::is_name(name) && domains.binary_search(name).is_err())
         {
             if !hosts.contains(name) {
-                plan.say(format!("Not from DNS: {name} is a list of the cluster"));
+                plan.note(format!("Not from DNS: {name} is a list of the cluster"));
             } else if !domains.is_empty() {
-                plan.say(format!("Not from DNS: {name} is a host of the cluster"));
+                plan.note(format!("Not from DNS: {name} is a host of the cluster"));
             }
         }
     }
@@ -370,13 +371,12 @@ fn add(
     let has_comment = stored.as_ref().is_some_and(|stored| stored.meta().annotations.contains_key(COMMENT));
     let comment = if has_comment { wanted.comment } else { wanted.comment.or(wanted.default_comment) };
     let is_changed = plan.put(policy(id, ends, &periods, comment, stored.as_ref())?, stored.as_ref());
-    let verb = match (is_changed, id.action) {
-        (true, Action::Allow) => "Allowed",
-        (true, _) => "Denied",
-        (false, Action::Allow) => "Already allowed",
-        (false, _) => "Already denied",
-    };
-    plan.say(format!("{verb}: {id}{periods}"));
+    let action = if id.action == Action::Allow { ResultAction::Allow } else { ResultAction::Deny };
+    plan.report(ResultLine {
+        periods: periods.for_result(),
+        ..ResultLine::new(action, id.to_string(), is_changed)
+    });
+
     if wanted.option.is_none()
         && let Some(flag) = periods.flag_without_option()
     {
@@ -410,10 +410,10 @@ pub(crate) fn policy(
 fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanError> {
     if let Some(stored) = source.get(&id.key())? {
         plan.delete(&stored);
-        plan.say(format!("Removed: {}", id.command()));
+        plan.report(ResultLine::new(ResultAction::Remove, id.command(), true));
     } else {
         plan.depend_on(id.key(), None);
-        plan.say(format!("No such rule: {}", id.command()));
+        plan.report(ResultLine::new(ResultAction::Remove, id.command(), false));
     }
     Ok(())
 }

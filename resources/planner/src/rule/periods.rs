@@ -3,8 +3,7 @@
 //! A command with `--for` leaves the earlier state when it ends, also on a host without a quorum. So the policy has its rules once
 //! for each period, in the order of their ends, and the first rule that has not ended decides.
 
-use std::fmt;
-
+use appliance_resources::command_result::ResultPeriod;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::COMMAND;
 use appliance_resources::rule::options::{Limit, RuleOptions};
@@ -150,20 +149,13 @@ impl Periods {
             _ => Some(LIMIT_ORDER),
         }
     }
-}
 
-/// The end of a message about the rule: `, rejected, until TIME; then without an option`.
-impl fmt::Display for Periods {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, options) in self.options().enumerate() {
-            match (index, options == RuleOptions::default()) {
-                (0, true) => {}
-                (0, false) => write!(formatter, ", {options}")?,
-                (_, true) => formatter.write_str("; then without an option")?,
-                (_, false) => write!(formatter, "; then {options}")?,
-            }
-        }
-        Ok(())
+    pub(crate) fn for_result(&self) -> Vec<ResultPeriod> {
+        let period = |options: RuleOptions| ResultPeriod {
+            option: RuleOptions { expires: None, ..options }.to_string(),
+            end: options.expires.map(|end| end.to_string()),
+        };
+        self.options().map(period).collect()
     }
 }
 

@@ -15,22 +15,23 @@ const HEAD: &str = "# The rules of the cluster. To apply them: appliance ctl syn
 /// Objects that a comment names.
 const COMMENT_OBJECTS_MAX: usize = 50;
 
-/// A plan without a change, whose messages are the lines of the file.
+/// A plan without a change, which has the lines of the file.
 pub(crate) fn plan(source: &dyn Source) -> Result<Plan, PlanError> {
     let (objects, unchanged) = (Objects::read(source)?, Plan::default());
     let state = objects.state(&unchanged);
     let lines = state.lines();
-    let mut plan = Plan { messages: vec![HEAD.to_owned()], ..Plan::default() };
+    let mut plan = Plan::default();
+    plan.exported.push(HEAD.to_owned());
     let notes = notes(&state, &|list| lines.sources.contains(list));
     for (title, lines) in [("Hosts", &lines.hosts), ("Rules", &lines.rules), ("Blocks", &lines.blocks)] {
         if !lines.is_empty() {
-            plan.messages.extend([String::new(), format!("# {title}")]);
-            plan.messages.extend(lines.iter().cloned());
+            plan.exported.extend([String::new(), format!("# {title}")]);
+            plan.exported.extend(lines.iter().cloned());
         }
     }
     if !notes.is_empty() {
-        plan.messages.push(String::new());
-        plan.messages.extend(notes.iter().map(|note| format!("# {note}")));
+        plan.exported.push(String::new());
+        plan.exported.extend(notes.iter().map(|note| format!("# {note}")));
     }
     if !source.on_trial().is_empty() {
         plan.warn(WarningReason::Kept, "the file lacks the changes of the open trial");

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::admission;
 use appliance_resources::protection::{self, COMMENT, Ssh};
@@ -161,7 +162,7 @@ impl<'a> Planner<'a> {
             on_line(*line, list.replace(self.source, &mut planned, *purpose))?;
             if planned.is_change() {
                 self.lines_of_changed_lists.insert(*line);
-                self.new_contents.append(&mut planned.messages);
+                self.new_contents.extend(planned.results.iter().map(ToString::to_string));
                 self.plan.append(planned);
             }
         }
@@ -405,14 +406,14 @@ impl<'a> Planner<'a> {
         left_alone.extend(kept_lists::warnings(self.file, &after));
         // A download can have another content each time, and its URL is in a line of its own.
         if let Some(agreed) = &self.file.agreed
-            && let Some(line) = difference.iter().find(|line| !agreed.contains(*line))
+            && let Some(line) = difference.iter().find(|line| !agreed.contains(&line.to_string()))
         {
             return Err(format!(
                 "the cluster has changed since the difference was shown, and this is new: {line}"
             )
             .into());
         }
-        difference.extend(self.new_contents.iter().map(|content| format!("~ {content}")));
+        difference.extend(self.new_contents.iter().map(|content| Sign::Changed.line(content)));
         for message in left_alone {
             self.plan.warn(WarningReason::Kept, message);
         }
@@ -420,12 +421,9 @@ impl<'a> Planner<'a> {
             self.plan
                 .warn(WarningReason::Kept, "the changes of the open trial are not compared with the file");
         }
-        let count = |sign| difference.iter().filter(|line| line.starts_with(sign)).count();
-        self.plan.messages = vec![if self.plan.is_change() {
-            format!("The cluster follows the file: {} added, {} removed", count('+'), count('-'))
-        } else {
-            "The cluster is equal to the file".to_owned()
-        }];
+        let count = |sign| difference.iter().filter(|line| line.sign == sign).count();
+        let counts = format!("{} added, {} removed", count(Sign::Added), count(Sign::Removed));
+        self.plan.results = vec![ResultLine::new(ResultAction::Sync, counts, self.plan.is_change())];
         self.plan.difference = difference;
         Ok(self.plan)
     }
@@ -449,13 +447,12 @@ fn protection_of(protect: &Protect, earlier: &Ssh) -> Protection {
 }
 
 /// The lines that only one of two states has.
-fn difference(before: &State<'_>, after: &State<'_>) -> Vec<String> {
+fn difference(before: &State<'_>, after: &State<'_>) -> Vec<DifferenceLine> {
     let (before, after) = (before.lines(), after.lines());
     let mut difference = Vec::new();
-    for (sign, these, those) in [('-', &before, &after), ('+', &after, &before)] {
+    for (sign, these, those) in [(Sign::Removed, &before, &after), (Sign::Added, &after, &before)] {
         let those: BTreeSet<&String> = those.all().collect();
-        difference
-            .extend(these.all().filter(|line| !those.contains(line)).map(|line| format!("{sign} {line}")));
+        difference.extend(these.all().filter(|line| !those.contains(line)).map(|line| sign.line(line)));
     }
     difference
 }

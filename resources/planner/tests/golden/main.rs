@@ -6,6 +6,7 @@ mod cluster;
 mod command_line;
 mod host;
 mod print;
+mod rule_fields;
 mod script;
 mod session;
 

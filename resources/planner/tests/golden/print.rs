@@ -13,7 +13,8 @@ const ITEMS_MAX: usize = 12;
 
 /// What a command tells the user.
 pub(crate) fn statements(plan: &Plan) -> Vec<String> {
-    let messages = plan.messages.iter().map(|message| format!("> {message}"));
+    let results = plan.results.iter().map(ToString::to_string);
+    let messages = results.chain(plan.exported.clone()).map(|message| format!("> {message}"));
     let warnings = plan
         .warnings
         .iter()

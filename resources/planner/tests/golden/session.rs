@@ -108,7 +108,7 @@ impl Case {
         let mut output = [print::statements(&plan), print::steps(&plan, &cluster.objects)].concat();
 
         if spec.export {
-            self.exported = plan.messages.join("\n");
+            self.exported = plan.exported.join("\n");
         } else if spec.local {
             let keys: Vec<ResourceKey> = self.local.keys().chain(changes.keys()).cloned().collect();
             cluster.commit(changes);
@@ -262,7 +262,7 @@ impl Case {
     /// The objects that a `sync` of an `export` would change. There should be none in any state.
     fn sync_of_export(&self) -> Result<Vec<String>, String> {
         let export = self.plan(&CommandSpec { export: true, ..CommandSpec::default() }, &self.cluster)?;
-        let spec = decode(&command_line::parse_sync("", &export.messages.join("\n")))?;
+        let spec = decode(&command_line::parse_sync("", &export.exported.join("\n")))?;
         if spec.sync.as_ref().is_some_and(|sync| sync.lines.is_empty()) {
             return Ok(Vec::new());
         }

@@ -33,7 +33,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         env.console.err(&text(&planned.difference));
     } else if let Some(screen) = env.console.screen() {
         let mut page = Page::new(screen);
-        views::change::difference(&mut page, &planned.difference);
+        views::change::difference(&mut page, &planned);
         env.console.show(page);
     } else {
         env.console.out(&text(&planned.difference));
