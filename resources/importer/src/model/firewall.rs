@@ -211,6 +211,12 @@ impl Chain {
     }
 }
 
+impl Rule {
+    pub(crate) fn has_unknown_match(&self) -> bool {
+        self.conditions.contains(&Condition::Unknown)
+    }
+}
+
 impl Recent {
     pub(crate) fn list(&self) -> &str {
         match self {

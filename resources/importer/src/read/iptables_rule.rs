@@ -76,9 +76,7 @@ pub(super) fn parse(
         }
     }
     // A damaged option can be the target.
-    if rule.conditions.contains(&Condition::Unknown)
-        && parser.flag(&["-j", "--jump", "-g", "--goto"]).is_none()
-    {
+    if rule.has_unknown_match() && parser.flag(&["-j", "--jump", "-g", "--goto"]).is_none() {
         rule.target = Target::Unknown;
     }
     if let Some(name) = parser.value(&["--match-set"]) {

@@ -179,8 +179,7 @@ fn add_rules(
         }
         let mut origin = Origin { place: format!("table {table}, chain {chain}"), text };
         let rules = nft_rule::parse(&object["expr"], &matcher);
-        let is_unknown =
-            |rule: &Rule| rule.target == Target::Unknown || rule.conditions.contains(&Condition::Unknown);
+        let is_unknown = |rule: &Rule| rule.target == Target::Unknown || rule.has_unknown_match();
         if searches < SEARCHES_MAX && rules.iter().any(is_unknown) {
             searches += 1;
             origin.place = most_similar(script, &origin.text).unwrap_or(origin.place);

@@ -41,6 +41,7 @@ pub(super) enum Verdict {
     },
     /// Drops the packets beyond the limit, and decides nothing about the others.
     Throttle(Limit),
+    /// The packets leave their chain. With a limit, only those within the limit do.
     Return(Option<Limit>),
     Translate(Translation),
     Masquerade,
@@ -99,6 +100,10 @@ impl Decision {
 
     pub(super) fn denies(&self) -> bool {
         matches!(self.verdict, Verdict::Deny { .. })
+    }
+
+    pub(super) fn returns(&self) -> bool {
+        matches!(self.verdict, Verdict::Return(_))
     }
 
     pub(super) fn with(&self, packets: Packets) -> Decision {

@@ -8,7 +8,7 @@ use appliance_resources::protection::{Bridge, DNS_PORT};
 use super::decision::{Decision, Direction, Verdict, reached};
 use super::hooks;
 use super::host::{Findings, Host};
-use super::walk::Route;
+use super::route::Route;
 use crate::model::addresses::multicast;
 use crate::model::firewall::{Firewall, Phase, SIX_TO_FOUR_NOTE};
 use crate::model::interfaces;

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict, reached};
 use super::host::Findings;
 use super::merge;
-use super::walk::{Route, Walk};
+use super::route::Route;
+use super::walk;
 use crate::model::firewall::{Base, Chain, Firewall, Hook, Origin, Phase, Table};
 
 /// The priority of DNAT. Earlier chains see the original destination.
@@ -39,9 +40,8 @@ pub(super) fn decide(
             let is_before_nat = route.phase == Phase::Translated
                 && *hook == Hook::Prerouting
                 && base.priority < DNAT_PRIORITY;
-            let mut decisions =
-                Walk::new(if is_before_nat { &original } else { route }, table, base, findings)
-                    .chain(chain, 0)?;
+            let seen = if is_before_nat { &original } else { route };
+            let mut decisions = walk::flatten(seen, table, chain, base, findings)?;
             decisions.push(Decision {
                 origin: policy_of(table, base),
                 ..Decision::new(
@@ -72,7 +72,7 @@ fn report_denials_beside_nat(
     }
 
     let as_filter = Base { is_nat: false, ..base };
-    let decisions = Walk::new(route, table, as_filter, &mut Findings::default()).chain(chain, 0)?;
+    let decisions = walk::flatten(route, table, chain, as_filter, &mut Findings::default())?;
     findings.unknown.extend(decisions.into_iter().filter(Decision::denies).map(|denial| denial.origin));
     Ok(())
 }

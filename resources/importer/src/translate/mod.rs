@@ -1,6 +1,7 @@
 //! From tables and chains to `protect` with its rules. Each direction and IP version is translated on its own.
 //!
-//! 1. [`walk`] follows the jumps of a base chain, and [`hooks`] combines the chains into one list of [`decision`]s.
+//! 1. [`walk`] flattens a base chain for the packets of a [`route`], of which [`conditions`] finds those that a rule matches.
+//!    [`hooks`] combines the chains into one list of [`decision`]s.
 //! 2. [`published`] adds those for DNAT, and [`differences`] makes the intended changes.
 //! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing. It lets
 //!    [`narrow`] reduce the end of a zone to the packets that a later rule would allow.
@@ -9,6 +10,7 @@
 
 mod blocks;
 mod commands;
+mod conditions;
 mod decision;
 mod differences;
 mod hooks;
@@ -19,6 +21,7 @@ mod narrow;
 mod nat;
 mod ordered;
 mod published;
+mod route;
 mod services;
 mod simplify;
 mod ssh;
@@ -34,7 +37,7 @@ use self::lists::Lists;
 pub use self::nat::ConvertedNat;
 use self::nat::{Conversion, Filter};
 use self::published::Published;
-use self::walk::Route;
+use self::route::Route;
 use crate::model::firewall::Firewall;
 
 /// Unknown rules that an error names.

@@ -9,7 +9,7 @@ use appliance_resources::protection::Bridge;
 use super::commands::has_flags;
 use super::decision::{Decision, Decisions, Kind, Verdict};
 use super::host::Findings;
-use super::walk::Route;
+use super::route::Route;
 use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 

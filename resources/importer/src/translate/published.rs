@@ -7,7 +7,8 @@ use appliance_resources::protection::Bridge;
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
 use super::host::Findings;
-use super::walk::{Route, Walk};
+use super::route::Route;
+use super::walk;
 use super::{hooks, services};
 use crate::model::firewall::{Firewall, Hook, Phase, Translation};
 use crate::model::interfaces;
@@ -33,7 +34,7 @@ impl Published {
             .filter(|(_, _, base)| base.is_nat)
         {
             let mut exempt = Decisions::default();
-            for decision in Walk::new(route, table, base, findings).chain(chain, 0)? {
+            for decision in walk::flatten(route, table, chain, base, findings)? {
                 match decision.verdict {
                     Verdict::Allow(None) if decision.doubt.is_none() => exempt.push(decision),
                     Verdict::Translate(to)

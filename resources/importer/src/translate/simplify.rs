@@ -5,8 +5,8 @@ use appliance_resources::packet::{TCP, UDP};
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
 use super::host::Findings;
+use super::route::Route;
 use super::services::PROTOCOLS_MAX;
-use super::walk::Route;
 use super::{hooks, merge, narrow, published};
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets};

@@ -1,305 +1,265 @@
-//! Follows the jumps of one base chain for one kind of packet, and turns its rules into decisions.
+//! Flattens a base chain and the chains that it calls into one list of decisions, because our rules can neither jump nor return.
+//!
+//! ```text
+//! -A INPUT -p tcp --dport 80 -j web
+//! -A web   -s 10.0.0.7       -j RETURN
+//! -A web   -s 10.0.0.0/24    -j ACCEPT   ──►   allow 80/tcp from 10.0.0.0/24 except 10.0.0.7
+//! -A INPUT -p tcp            -j DROP     ──►   deny all of TCP
+//! ```
+//!
+//! A jump becomes the decisions of the called chain, limited to the packets of the jump. A return takes its packets out of the later
+//! decisions of its chain. An unknown match is no error here: its decisions get a *doubt*, and the caller checks whether that matters.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::other_firewalls::owner_of;
-use appliance_resources::rule::options::Limit;
 
-use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
-use super::host::{Findings, Host};
+use super::conditions::Matcher;
+use super::decision::{Decision, Decisions, Kind, Verdict};
+use super::host::Findings;
 use super::merge;
-use crate::model::addresses::multicast;
-use crate::model::firewall::{AddressType, Base, Chain, Condition, Hook, Phase, Rule, Table, Target};
+use super::route::Route;
+use crate::model::firewall::{Base, Chain, Condition, Hook, Phase, Rule, Table, Target};
 use crate::model::packets::{Field, Packets};
 
 /// Upper limit for the levels of jumps. nftables allows 16.
 const JUMPS_MAX: usize = 32;
 
-/// The packets of a walk.
-#[derive(Clone)]
-pub(super) struct Route<'a> {
-    pub(super) host: &'a Host,
-    pub(super) family: Family,
-    pub(super) direction: Direction,
-    pub(super) phase: Phase,
-    /// The packets as they arrive.
-    pub(super) packets: Packets,
-    /// The fields that DNAT has given one value. The decisions are about the values before it.
-    pub(super) translated: BTreeMap<Field, u128>,
-    /// The program that has written that DNAT rule.
-    pub(super) publisher: Option<&'static str>,
-}
-
-impl Route<'_> {
-    /// All new connections of one IP version in one direction.
-    pub(super) fn of_all(host: &Host, family: Family, direction: Direction) -> Route<'_> {
-        let packets = Packets::all(family);
-
-        Route {
-            host,
-            family,
-            direction,
-            phase: Phase::New,
-            packets,
-            translated: BTreeMap::new(),
-            publisher: None,
-        }
-    }
-}
-
-pub(super) struct Walk<'a> {
+/// The state while one base chain is flattened for one route.
+struct Walk<'a> {
     route: &'a Route<'a>,
     table: &'a Table,
     base: Base,
     findings: &'a mut Findings,
-    known: BTreeMap<&'a str, Rc<[Decision]>>,
+    /// The decisions of the called chains, by name. They are for the whole route, so all jumps to a chain share them.
+    flattened: BTreeMap<&'a str, Rc<[Decision]>>,
+}
+
+/// What a rule does with the packets that it matches.
+enum Effect<'a> {
+    /// The packets go on to the next rule.
+    Nothing,
+    Decide(Verdict),
+    /// A jump or a `goto` to the chain with this name.
+    Call(&'a str),
+}
+
+/// The decisions of a base chain for the packets of a route. The packets that reach the chain's policy have no decision.
+pub(super) fn flatten(
+    route: &Route<'_>,
+    table: &Table,
+    chain: &Chain,
+    base: Base,
+    findings: &mut Findings,
+) -> Result<Vec<Decision>, String> {
+    Walk { route, table, base, findings, flattened: BTreeMap::new() }.flatten_chain(chain, 0)
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(
-        route: &'a Route<'a>,
-        table: &'a Table,
-        base: Base,
-        findings: &'a mut Findings,
-    ) -> Walk<'a> {
-        Walk { route, table, base, findings, known: BTreeMap::new() }
-    }
-
-    /// The decisions of a chain. The packets that return have none.
-    pub(super) fn chain(&mut self, chain: &'a Chain, depth: usize) -> Result<Vec<Decision>, String> {
-        let mut with_returns = Decisions::default();
+    /// The result has no returns. `depth` is the number of jumps that lead to the chain.
+    fn flatten_chain(&mut self, chain: &'a Chain, depth: usize) -> Result<Vec<Decision>, String> {
+        let mut decisions = Decisions::default();
         for rule in &chain.rules {
-            let found = self.rule(rule, depth)?;
-            self.findings.count(found.len(), &rule.origin)?;
+            let of_rule = self.flatten_rule(rule, depth)?;
+            self.findings.count(of_rule.len(), &rule.origin)?;
 
-            for decision in found {
+            for decision in of_rule {
                 // No packet returns from a `goto` to a zone that decides about all. Such a return would split all later rules.
-                if !matches!(decision.verdict, Verdict::Return(_)) || !with_returns.covers(&decision.packets)
-                {
-                    with_returns.push(decision);
+                let is_unreachable_return = decision.returns() && decisions.covers(&decision.packets);
+                if !is_unreachable_return {
+                    decisions.push(decision);
                 }
             }
         }
 
-        let (mut decisions, mut returns) = (Vec::new(), Decisions::default());
-        for decision in merge::neighbours(with_returns.into_vec()) {
-            if matches!(decision.verdict, Verdict::Return(_)) {
-                returns.push(decision);
-                continue;
-            }
-            let mut parts = vec![decision.clone()];
-            for earlier in returns.overlapping(&decision.packets) {
-                parts = parts.iter().flat_map(|part| after_return(part, earlier)).collect();
-                self.findings.count(parts.len(), &earlier.origin)?;
-            }
-            decisions.append(&mut parts);
-        }
-        Ok(decisions)
+        without_returns(merge::neighbours(decisions.into_vec()), self.findings)
     }
 
-    fn rule(&mut self, rule: &'a Rule, depth: usize) -> Result<Vec<Decision>, String> {
-        let Some(packets) = self.matched(rule) else { return Ok(Vec::new()) };
-        let is_unknown = rule.conditions.contains(&Condition::Unknown);
-        if !self.route.host.skipped.is_empty() && self.route.host.skipped.contains(&rule.origin.id()) {
-            self.findings.note(format!("Skipped: {}", rule.origin));
+    fn flatten_rule(&mut self, rule: &'a Rule, depth: usize) -> Result<Vec<Decision>, String> {
+        let matcher = Matcher { route: self.route, base: self.base };
+        let Some(packets) = matcher.packets_of(rule, self.findings) else { return Ok(Vec::new()) };
+        if self.leaves_out(rule) {
             return Ok(Vec::new());
         }
-        // Programs use marks and statistics for their published ports.
-        if rule.owner.is_some() && is_unknown && !self.base.is_nat && self.route.publisher != rule.owner {
-            if rule.target == Target::Accept {
-                self.findings
-                    .note(format!("What this rule accepts can need an `allow`: {}", rule.origin.text));
-            }
-            return Ok(Vec::new());
-        }
-        let mut decisions = self.target(rule, packets, depth)?;
+
+        let mut decisions = match self.effect_of(&rule.target) {
+            Effect::Nothing => Vec::new(),
+            Effect::Decide(verdict) => vec![decision_of(rule, packets, verdict)],
+            Effect::Call(name) => self.flatten_call(rule, packets, name, depth)?,
+        };
+
+        // A program such as fail2ban keeps its rules after the switch, so we must not copy what it denies.
         if rule.owner.is_some() {
-            // The owner goes on denying.
-            decisions.retain(|decision| {
-                decision.owner().is_none() || !(decision.denies() || decision.verdict == Verdict::Unknown)
-            });
+            let may_deny = |decision: &Decision| decision.denies() || decision.verdict == Verdict::Unknown;
+            decisions.retain(|decision| decision.owner().is_none() || !may_deny(decision));
         }
+
         for decision in &mut decisions {
-            if is_unknown && rule.owner.is_none() {
+            if rule.owner.is_none() && rule.has_unknown_match() {
                 decision.doubt = Some(rule.origin.clone());
             }
-            for condition in &rule.conditions {
-                if let Condition::Rate { limit, is_over, is_shared } = *condition {
-                    apply_rate(decision, rule, limit, is_over);
-                    if is_shared && decision.doubt.is_none() {
-                        self.findings.note(format!(
-                            "A rate that all sources share counts for each source: {}",
-                            rule.origin.text
-                        ));
-                    }
-                }
-            }
+            apply_rates(decision, rule, self.findings);
         }
         Ok(decisions)
     }
 
-    fn target(&mut self, rule: &'a Rule, packets: Packets, depth: usize) -> Result<Vec<Decision>, String> {
-        let is_specific = |condition: &Condition| {
-            matches!(condition, Condition::In(Field::Port | Field::Source | Field::Destination, _))
-        };
-        let kind = match rule.owner {
-            Some(owner) => Kind::Owned(owner),
-            None if rule.conditions.iter().any(is_specific) => Kind::Explicit,
-            None => Kind::Remainder,
-        };
-        let decide = |verdict| Decision {
-            packets: packets.clone(),
-            verdict,
-            origin: rule.origin.clone(),
-            comment: rule.comment.clone(),
-            doubt: None,
-            kind,
-        };
-        let name = match &rule.target {
-            Target::Masquerade if self.base.is_nat => return Ok(vec![decide(Verdict::Masquerade)]),
+    /// Whether the import ignores a rule. If the user must know that, it adds a note.
+    fn leaves_out(&mut self, rule: &Rule) -> bool {
+        // The id is a hash, which most imports need not calculate.
+        let skipped = &self.route.host.skipped;
+        if !skipped.is_empty() && skipped.contains(&rule.origin.id()) {
+            self.findings.note(format!("Skipped: {}", rule.origin));
+            return true;
+        }
+
+        // A program recognises its published ports by matches that we do not know, such as marks. Its filter rules with such a match
+        // therefore count only for the ports that it has published itself.
+        let is_of_other_program = rule.owner.is_some() && rule.owner != self.route.publisher;
+        let is_left_out = is_of_other_program && rule.has_unknown_match() && !self.base.is_nat;
+        if is_left_out && rule.target == Target::Accept {
+            self.findings.note(format!("What this rule accepts can need an `allow`: {}", rule.origin.text));
+        }
+        is_left_out
+    }
+
+    fn effect_of(&self, target: &'a Target) -> Effect<'a> {
+        let Base { is_nat, hook, .. } = self.base;
+        // A file can jump to a chain that a program such as Docker creates later.
+        let is_chain = |name: &str| self.table.chains.contains_key(name) || owner_of(name).is_some();
+
+        match target {
+            Target::Accept => Effect::Decide(Verdict::ALLOW),
+            Target::Return => Effect::Decide(Verdict::Return(None)),
+            Target::Deny { rejects } if !is_nat => Effect::Decide(Verdict::Deny { rejects: *rejects }),
+            Target::Jump(name) | Target::Goto(name) if is_chain(name) => Effect::Call(name),
+
+            Target::Translate(to) if is_nat => Effect::Decide(Verdict::Translate(*to)),
+            Target::Masquerade if is_nat => Effect::Decide(Verdict::Masquerade),
             // This can be SNAT, after which a packet meets no further rule.
-            Target::Modify if self.base.is_nat && self.base.hook == Hook::Postrouting => {
-                return Ok(vec![decide(Verdict::Unknown)]);
-            }
-            Target::Continue | Target::Modify | Target::Masquerade => return Ok(Vec::new()),
-            Target::Accept => return Ok(vec![decide(Verdict::ALLOW)]),
-            Target::Return => return Ok(vec![decide(Verdict::Return(None))]),
-            Target::Deny { rejects } if !self.base.is_nat => {
-                return Ok(vec![decide(Verdict::Deny { rejects: *rejects })]);
-            }
-            Target::Translate(to) if self.base.is_nat => return Ok(vec![decide(Verdict::Translate(*to))]),
-            Target::Jump(name) | Target::Goto(name)
-                if self.table.chains.contains_key(name) || owner_of(name).is_some() =>
-            {
-                name
-            }
-            _ => return Ok(vec![decide(Verdict::Unknown)]),
-        };
+            Target::Modify if is_nat && hook == Hook::Postrouting => Effect::Decide(Verdict::Unknown),
+
+            Target::Continue | Target::Modify | Target::Masquerade => Effect::Nothing,
+            _ => Effect::Decide(Verdict::Unknown),
+        }
+    }
+
+    /// The decisions of the chain `name` for the packets that a rule sends there. Those without a comment get that of the rule.
+    fn flatten_call(
+        &mut self,
+        rule: &Rule,
+        packets: Packets,
+        name: &'a str,
+        depth: usize,
+    ) -> Result<Vec<Decision>, String> {
         if depth == JUMPS_MAX {
             return Err(rule.origin.error(format!("the jumps have a loop, or more than {JUMPS_MAX} levels")));
         }
-        let mut decisions: Vec<Decision> =
-            self.jump(name, depth + 1)?.iter().filter_map(|inner| inner.within(&packets)).collect();
+
+        let of_chain = self.called_chain(name, depth + 1)?;
+        let mut decisions = Vec::from_iter(of_chain.iter().filter_map(|decision| decision.within(&packets)));
         for decision in decisions.iter_mut().filter(|decision| decision.comment.is_none()) {
             decision.comment.clone_from(&rule.comment);
         }
+
+        // A `goto` is a jump that is followed by a return.
         if matches!(rule.target, Target::Goto(_)) {
-            decisions.push(decide(Verdict::Return(None)));
+            decisions.push(decision_of(rule, packets, Verdict::Return(None)));
         }
         Ok(decisions)
     }
 
-    fn jump(&mut self, name: &'a str, depth: usize) -> Result<Rc<[Decision]>, String> {
-        // That chain has the addresses of the present containers, which matter only behind their published ports.
-        let is_direct_access = name == "DOCKER" && !self.base.is_nat && self.route.phase == Phase::New;
-        if is_direct_access {
+    /// The decisions of a chain for the whole route.
+    fn called_chain(&mut self, name: &'a str, depth: usize) -> Result<Rc<[Decision]>, String> {
+        let Some(chain) = self.table.chains.get(name) else { return Ok(Rc::default()) };
+
+        // Docker's filter chain has the addresses of the present containers, which matter only after the DNAT of a published port.
+        if name == "DOCKER" && !self.base.is_nat && self.route.phase == Phase::New {
             return Ok(Rc::default());
         }
-        let Some(chain) = self.table.chains.get(name) else {
-            return Ok(Rc::default());
-        };
-        if !self.known.contains_key(name) {
-            let decisions = self.chain(chain, depth)?;
-            self.known.insert(name, decisions.into());
-        }
-        Ok(self.known[name].clone())
-    }
 
-    /// The packets for which the known conditions of a rule hold.
-    fn matched(&mut self, rule: &Rule) -> Option<Packets> {
-        let mut packets = self.route.packets.clone();
-        for condition in &rule.conditions {
-            let holds = match condition {
-                Condition::In(field, values) => self.restrict(&mut packets, *field, values),
-                Condition::Type(field, types) => {
-                    self.restrict(&mut packets, *field, &self.addresses(*field, types))
-                }
-                Condition::Original(field, values) => {
-                    packets[*field] = packets[*field].and(values);
-                    !packets[*field].is_empty()
-                }
-                Condition::During(phases) => phases.contains(&self.route.phase),
-                Condition::ReversePath(holds) => {
-                    if self.route.family == Family::V4 {
-                        self.findings.note("The check of the reverse path is left out. The sysctl rp_filter does the same for IPv4.");
-                    } else if self.route.host.may_use_ipv6() {
-                        self.findings.note("The check of the reverse path is left out for IPv6, so packets with a forged source can pass.");
-                    }
-                    *holds
-                }
-                Condition::Rate { .. } | Condition::Unknown => true,
-            };
-            if !holds {
-                return None;
-            }
+        if !self.flattened.contains_key(name) {
+            let decisions = self.flatten_chain(chain, depth)?;
+            self.flattened.insert(name, decisions.into());
         }
-        Some(packets)
-    }
-
-    /// Returns whether packets are left.
-    fn restrict(&self, packets: &mut Packets, field: Field, values: &Ranges) -> bool {
-        let has_no_interface = match field {
-            Field::Arriving => self.route.direction == Direction::Outgoing,
-            Field::Leaving => matches!(self.base.hook, Hook::Prerouting | Hook::Input),
-            _ => false,
-        };
-        if has_no_interface {
-            return values.has(0_u8);
-        }
-        if let Some(value) = self.route.translated.get(&field) {
-            return values.has(*value);
-        }
-        packets[field] = packets[field].and(values);
-        !packets[field].is_empty()
-    }
-
-    fn addresses(&self, field: Field, types: &[AddressType]) -> Ranges {
-        let Route { family, direction, host, .. } = *self.route;
-        let is_own_end = matches!(
-            (field, direction),
-            (Field::Source, Direction::Outgoing) | (Field::Destination, Direction::Incoming)
-        );
-        let is_usual = types.contains(if is_own_end { &AddressType::Local } else { &AddressType::Remote });
-        let mut exceptions = Vec::new();
-        if field == Field::Destination && direction != Direction::Forwarded && !self.base.is_nat {
-            if types.contains(&AddressType::Multicast) != is_usual {
-                exceptions.push(multicast(family));
-            }
-            if types.contains(&AddressType::Broadcast) != is_usual && family == Family::V4 {
-                let links = host
-                    .network
-                    .links()
-                    .filter(|(_, net)| net.prefix_len() < 31 && !net.addr().is_loopback());
-                exceptions.push(Ranges::of(
-                    links.filter_map(|(_, net)| family.number(net.broadcast())).chain([u32::MAX.into()]),
-                ));
-            }
-        }
-        Ranges::union(&exceptions).negated_if(is_usual)
+        Ok(self.flattened[name].clone())
     }
 }
 
-fn apply_rate(decision: &mut Decision, rule: &Rule, limit: Limit, is_over: bool) {
-    match (decision.verdict, is_over) {
-        (Verdict::Deny { .. }, true) => decision.verdict = Verdict::Throttle(limit),
-        (Verdict::Allow(None), false) => decision.verdict = Verdict::Allow(Some(limit)),
-        (Verdict::Return(None), false) => decision.verdict = Verdict::Return(Some(limit)),
-        _ => decision.doubt = Some(rule.origin.clone()),
+fn decision_of(rule: &Rule, packets: Packets, verdict: Verdict) -> Decision {
+    let names_port_or_address = |condition: &Condition| {
+        matches!(condition, Condition::In(Field::Port | Field::Source | Field::Destination, _))
+    };
+    let kind = match rule.owner {
+        Some(owner) => Kind::Owned(owner),
+        None if rule.conditions.iter().any(names_port_or_address) => Kind::Explicit,
+        None => Kind::Remainder,
+    };
+
+    Decision {
+        packets,
+        verdict,
+        origin: rule.origin.clone(),
+        comment: rule.comment.clone(),
+        doubt: None,
+        kind,
     }
+}
+
+/// Moves the rates of a rule into the verdict of its decision. Our limits cannot express other uses of a rate, so these get a doubt.
+fn apply_rates(decision: &mut Decision, rule: &Rule, findings: &mut Findings) {
+    for condition in &rule.conditions {
+        let Condition::Rate { limit, is_over, is_shared } = *condition else { continue };
+
+        match decision.verdict {
+            Verdict::Deny { .. } if is_over => decision.verdict = Verdict::Throttle(limit),
+            Verdict::Allow(None) if !is_over => decision.verdict = Verdict::Allow(Some(limit)),
+            Verdict::Return(None) if !is_over => decision.verdict = Verdict::Return(Some(limit)),
+            _ => decision.doubt = Some(rule.origin.clone()),
+        }
+        if is_shared && decision.doubt.is_none() {
+            findings
+                .note(format!("A rate that all sources share counts for each source: {}", rule.origin.text));
+        }
+    }
+}
+
+/// Removes the returns of a chain, and takes their packets out of the decisions after them.
+fn without_returns(decisions: Vec<Decision>, findings: &mut Findings) -> Result<Vec<Decision>, String> {
+    let mut returns = Decisions::default();
+    let mut result = Vec::new();
+
+    for decision in decisions {
+        if decision.returns() {
+            returns.push(decision);
+            continue;
+        }
+
+        let mut parts = vec![decision.clone()];
+        for earlier in returns.overlapping(&decision.packets) {
+            parts = parts.iter().flat_map(|part| after_return(part, earlier)).collect();
+            findings.count(parts.len(), &earlier.origin)?;
+        }
+        result.append(&mut parts);
+    }
+    Ok(result)
 }
 
 /// What is left of a decision after an earlier return.
 fn after_return(decision: &Decision, earlier: &Decision) -> Vec<Decision> {
-    let mut parts: Vec<Decision> =
-        decision.packets.without(&earlier.packets).into_iter().map(|part| decision.with(part)).collect();
+    let unaffected = decision.packets.without(&earlier.packets);
+    let mut parts = Vec::from_iter(unaffected.into_iter().map(|packets| decision.with(packets)));
     let Some(common) = decision.within(&earlier.packets) else { return parts };
-    match (earlier.verdict, &earlier.doubt) {
-        (Verdict::Return(None), None) => {}
-        (Verdict::Return(Some(limit)), None) if common.denies() => {
+
+    let is_certain = earlier.doubt.is_none();
+    match earlier.verdict {
+        // All common packets have left the chain.
+        Verdict::Return(None) if is_certain => {}
+        // Only the packets beyond the limit reach the denial.
+        Verdict::Return(Some(limit)) if is_certain && common.denies() => {
             parts.push(Decision { verdict: Verdict::Throttle(limit), ..common })
         }
+        // We cannot say which of the common packets reach the decision.
         _ => parts.push(Decision { doubt: Some(earlier.origin.clone()), ..common }),
     }
     parts

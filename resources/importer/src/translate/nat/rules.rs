@@ -12,7 +12,8 @@ use crate::translate::decision::{Decisions, Direction, Verdict};
 use crate::translate::hooks;
 use crate::translate::host::{Findings, Host};
 use crate::translate::published::remainder;
-use crate::translate::walk::{Route, Walk};
+use crate::translate::route::Route;
+use crate::translate::walk;
 
 pub(super) struct NatRule {
     pub(super) origin: Rc<Origin>,
@@ -75,7 +76,7 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
             hooks::base_chains(firewall, &route, hook).into_iter().filter(|(.., base)| base.is_nat)
         {
             // Programs such as Docker translate in the same way for their own guests, whichever rule comes first.
-            let mut decisions = Walk::new(&route, table, base, findings).chain(chain, 0)?;
+            let mut decisions = walk::flatten(&route, table, chain, base, findings)?;
             decisions
                 .retain(|decision| decision.owner().is_none() || decision.verdict != Verdict::Masquerade);
 
