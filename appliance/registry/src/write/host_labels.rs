@@ -1,6 +1,10 @@
-//! Keeps the labels of a protected host equal on its Node and on its endpoint. So `label node` changes which policies apply.
+//! Copies each change of a protected host's labels between its Node and its HostEndpoint.
 //!
-//! The labels of a Node select settings, so only a user who may write Nodes changes them through the endpoint.
+//! A user labels a host, but the store has two objects for it: policies select the endpoint, and settings (FelixConfigurations) select
+//! the Node. So `label node web1 role=web` must also put `role=web` on the endpoint, or the rules for that role would not apply to web1.
+//!
+//! The object that the user does not write is the *follower*. It gets only the change, in the same revision, and keeps its other labels.
+//! A Node follows only if the user may write Nodes, because the right to write endpoints must not be enough to choose a host's settings.
 
 use appliance_analysis::evaluator::Changes;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
@@ -17,117 +21,164 @@ use crate::policy_cache::changes;
 use crate::registry::{Current, Registry};
 use crate::warnings::objects::Objects;
 
-/// The labels that an endpoint keeps. A manifest of the Node that lacks them must not open the host.
-const OF_ENDPOINT: [&str; 6] = [PROTECTED, HOST, OUTGOING, FORWARD, GUESTS, OBSERVE];
+/// An endpoint does not lose these labels with its Node, because a manifest of the Node that lacks them must not open the host.
+const PROTECTION_LABELS: [&str; 6] = [PROTECTED, HOST, OUTGOING, FORWARD, GUESTS, OBSERVE];
 
-impl Registry {
-    /// Adds the endpoints that will follow the labels of the Nodes in a change that is not stored yet.
-    pub fn add_following_endpoints(&self, changes: &mut Changes) {
-        let following = |node: &AnyResource| {
-            let key = protection::endpoint_key(&node.meta().name);
-            let before = self.current(&node.key()).ok()?.resource;
-            let mut endpoint = self.current(&key).ok()?.resource;
+/// The labels of an object before and after a write.
+struct LabelChange<'a> {
+    before: &'a Labels,
+    after: &'a Labels,
+}
 
-            let has_changed = repeat(
-                &before.meta().labels,
-                &node.meta().labels,
-                &mut endpoint.meta_mut().labels,
-                &OF_ENDPOINT,
-            );
-            (has_changed && !changes.contains_key(&key)).then_some((key, Some(endpoint)))
-        };
+impl LabelChange<'_> {
+    /// Makes the same change in the labels of the follower. Returns whether that has an effect.
+    fn copy_to(&self, follower: &mut AnyResource) -> bool {
+        let is_endpoint = follower.kind() == Kind::HostEndpoint;
+        let labels = &mut follower.meta_mut().labels;
+        let original = labels.clone();
 
-        let nodes = changes.values().flatten().filter(|object| object.kind() == Kind::Node);
-        let endpoints: Vec<_> = nodes.filter_map(following).collect();
-        changes.extend(endpoints);
+        for key in self.before.keys() {
+            let must_stay = is_endpoint && PROTECTION_LABELS.contains(&key.as_str());
+            if !self.after.contains_key(key) && !must_stay {
+                labels.remove(key);
+            }
+        }
+
+        for (key, value) in self.after {
+            let is_new = self.before.get(key) != Some(value);
+            let user_may_set = protection::check_label(key, value).is_ok();
+            if is_new && user_may_set {
+                labels.insert(key.clone(), value.clone());
+            }
+        }
+
+        *labels != original
     }
 }
 
 impl Plan {
-    /// Repeats at the other object what a write changes in the labels of one, unless the write has that object too.
+    /// Adds the update of the follower to a plan that replaces `stored` by `written`. `stored` is `None` for a new object.
     pub(super) fn follow_labels(
         &mut self,
         reader: &Reader,
-        next: &AnyResource,
+        written: &AnyResource,
         stored: Option<&Record>,
     ) -> Result<(), ApiError> {
-        let other = match next {
-            AnyResource::Node(node) => protection::endpoint_key(&node.metadata.name),
-            AnyResource::HostEndpoint(endpoint) if self.labels_nodes && is_own_endpoint(endpoint) => {
-                ResourceKey::global(Kind::Node, &endpoint.spec.node)
-            }
-            _ => return Ok(()),
-        };
-        let (key, after) = (Key::from(other.path()), &next.meta().labels);
-        let mut before = labels(next.kind(), stored)?;
-        if self.changed.contains_key(&key) || before == *after {
+        let Some(follower_key) = self.follower_of(written) else { return Ok(()) };
+        let mut before = stored_labels(written.kind(), stored)?;
+        let after = &written.meta().labels;
+
+        let user_writes_both = self.changed.contains_key(&Key::from(follower_key.path()));
+        if user_writes_both || before == *after {
             return Ok(());
         }
-        // An endpoint on trial cannot follow.
+
+        // After `unprotect`, the Node keeps these two labels for the next `protect`. If the new endpoint lacks one, the user has
+        // opened that direction, so the label counts as removed.
+        if stored.is_none() {
+            before.extend([OUTGOING, FORWARD].map(|key| (key.to_owned(), String::new())));
+        }
+
+        self.update_follower(reader, &follower_key, &LabelChange { before: &before, after })
+    }
+
+    /// The object that follows this one. It need not exist.
+    fn follower_of(&self, written: &AnyResource) -> Option<ResourceKey> {
+        match written {
+            AnyResource::Node(node) => Some(protection::endpoint_key(&node.metadata.name)),
+            AnyResource::HostEndpoint(endpoint) if self.labels_nodes && is_own_endpoint(endpoint) => {
+                Some(ResourceKey::global(Kind::Node, &endpoint.spec.node))
+            }
+            _ => None,
+        }
+    }
+
+    fn update_follower(
+        &mut self,
+        reader: &Reader,
+        follower_key: &ResourceKey,
+        change: &LabelChange<'_>,
+    ) -> Result<(), ApiError> {
+        let key = Key::from(follower_key.path());
+
+        // A follower in an open trial would miss the change, so a guard refuses the write in that case.
         self.relies_on.push(key.clone());
+
         let Some(record) = reader.get(&key)? else {
+            // A follower that is created before this write commits would miss the change too.
             self.compare.push(Compare::Absent { key });
             return Ok(());
         };
-        let Current { mut resource, record } = Current::of(other.kind, record)?;
-        let own: &[&str] = match &resource {
-            AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => &OF_ENDPOINT,
-            AnyResource::HostEndpoint(_) => return Ok(()),
-            _ => &[],
-        };
-        if stored.is_none() {
-            // The Node keeps these labels for the next protection. If that one lacks them, the user has opened the host.
-            before.extend([OUTGOING, FORWARD].map(|key| (key.to_owned(), String::new())));
+        let Current { resource: mut follower, record } = Current::of(follower_key.kind, record)?;
+
+        // A user can give another endpoint the name that `protect` would choose.
+        if matches!(&follower, AnyResource::HostEndpoint(endpoint) if !is_own_endpoint(endpoint)) {
+            return Ok(());
         }
-        if repeat(&before, after, &mut resource.meta_mut().labels, own) {
-            resource.meta_mut().resource_version = None;
+
+        if change.copy_to(&mut follower) {
+            follower.meta_mut().resource_version = None;
             self.compare.push(unchanged(&record));
-            self.ops.push(Op::Put { key, value: encode(&resource)? });
+            self.ops.push(Op::Put { key, value: encode(&follower)? });
         }
         Ok(())
     }
 
-    /// The Nodes that follow their endpoints, and whose new labels select other settings.
+    /// The Nodes that are followers in this plan, and whose new labels select other settings. A trial must include these Nodes, or
+    /// its confirmation would store settings that no host has tried.
     pub(super) fn nodes_with_other_settings(&self, reader: &Reader) -> Result<Vec<AnyResource>, ApiError> {
-        let prefix = Key::from(ResourceKey::prefix(Kind::Node, None));
-        let is_following = |op: &&Op| op.key().starts_with(&prefix) && !self.changed.contains_key(op.key());
-        let following: Vec<Op> = self.ops.iter().filter(is_following).cloned().collect();
-        let mut found = Vec::new();
-        if following.is_empty() {
-            return Ok(found);
+        let node_prefix = Key::from(ResourceKey::prefix(Kind::Node, None));
+        let is_of_follower =
+            |op: &&Op| op.key().starts_with(&node_prefix) && !self.changed.contains_key(op.key());
+        let follower_ops: Vec<Op> = self.ops.iter().filter(is_of_follower).cloned().collect();
+        if follower_ops.is_empty() {
+            return Ok(Vec::new());
         }
+
+        // The settings that are named after one node do not depend on its labels.
         let mut configurations: Vec<FelixConfiguration> =
             Objects::new(reader, &self.ops).all(Kind::FelixConfiguration).unwrap_or_default();
         configurations.retain(|configuration| !configuration.metadata.name.starts_with(NODE_PREFIX));
-        for node in changes::of_write(&following).into_values().flatten() {
-            let (name, after) = (&node.meta().name, &node.meta().labels);
-            let before = labels(Kind::Node, reader.get(&Key::from(node.key().path()))?.as_ref())?;
-            if configurations
-                .iter()
-                .any(|one| is_specific(one, name, &before) != is_specific(one, name, after))
-            {
-                found.push(node);
+
+        let mut nodes = Vec::new();
+        for node in changes::of_write(&follower_ops).into_values().flatten() {
+            let stored = reader.get(&Key::from(node.key().path()))?;
+            let before = stored_labels(Kind::Node, stored.as_ref())?;
+            let after = &node.meta().labels;
+
+            let selects = |configuration, labels| is_specific(configuration, &node.meta().name, labels);
+            if configurations.iter().any(|one| selects(one, &before) != selects(one, after)) {
+                nodes.push(node);
             }
         }
-        Ok(found)
+        Ok(nodes)
     }
 }
 
-fn labels(kind: Kind, stored: Option<&Record>) -> Result<Labels, ApiError> {
+impl Registry {
+    /// Adds the endpoints that would follow the Nodes in these changes. A preview such as `--impact` needs this, because it makes no plan.
+    pub fn add_following_endpoints(&self, changes: &mut Changes) {
+        let nodes = changes.values().flatten().filter(|object| object.kind() == Kind::Node);
+        let endpoints = Vec::from_iter(nodes.filter_map(|node| self.relabelled_endpoint(node)));
+
+        for endpoint in endpoints {
+            changes.entry(endpoint.key()).or_insert(Some(endpoint));
+        }
+    }
+
+    /// The endpoint of a host after a write of this Node. `None` if the host has no endpoint, or if its labels stay the same.
+    fn relabelled_endpoint(&self, node: &AnyResource) -> Option<AnyResource> {
+        let stored_node = self.current(&node.key()).ok()?.resource;
+        let mut endpoint = self.current(&protection::endpoint_key(&node.meta().name)).ok()?.resource;
+
+        let change = LabelChange { before: &stored_node.meta().labels, after: &node.meta().labels };
+        change.copy_to(&mut endpoint).then_some(endpoint)
+    }
+}
+
+fn stored_labels(kind: Kind, stored: Option<&Record>) -> Result<Labels, ApiError> {
     match stored {
         Some(record) => Ok(Current::of(kind, record.clone())?.resource.meta().labels.clone()),
         None => Ok(Labels::new()),
     }
-}
-
-/// Makes the change from `before` to `after` in `other`, which keeps the labels `own`. Returns whether that has an effect.
-fn repeat(before: &Labels, after: &Labels, other: &mut Labels, own: &[&str]) -> bool {
-    let old = other.clone();
-    other
-        .retain(|key, _| own.contains(&key.as_str()) || after.contains_key(key) || !before.contains_key(key));
-    let changed = after.iter().filter(|(key, value)| {
-        before.get(*key) != Some(value) && protection::check_label(key, value).is_ok()
-    });
-    other.extend(changed.map(|(key, value)| (key.clone(), value.clone())));
-    *other != old
 }
