@@ -2,6 +2,7 @@
 //!
 //! `-h` has only the flags without a heading, each with the first paragraph of its text, so that it fits on one screen.
 
+use appliance_resources::Message;
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::args::Calicoctl;
@@ -85,7 +86,7 @@ pub(crate) fn render(screen: Screen, words: &[&str], length: Length) -> Page {
     let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let (examples, notes) = split_examples(&after_help);
 
-    page.message(0, &command.get_about().map(ToString::to_string).unwrap_or_default(), Tone::Plain);
+    page.message(0, command.get_about().map(ToString::to_string).unwrap_or_default(), Tone::Plain);
     add_examples(&mut page, examples, length);
     add_usage(&mut page, command);
     add_commands(&mut page, command, is_root);
@@ -96,17 +97,22 @@ pub(crate) fn render(screen: Screen, words: &[&str], length: Length) -> Page {
         notes
             .split("\n\n")
             .filter(|note| !note.is_empty())
-            .for_each(|note| page.message(0, &note.replace('\n', " "), Tone::Plain));
+            .for_each(|note| page.message(0, note.replace('\n', " "), Tone::Plain));
     } else if has_more {
         let name = command.get_bin_name().unwrap_or_default();
-        page.message(0, &format!("All options and more examples: {name} --help"), Tone::Faint);
+        let hint = Message::from("All options and more examples: ").shell(format!("{name} --help"));
+        page.message(0, hint, Tone::Faint);
     }
     page
 }
 
-/// Divides the text after the options into its indented examples and its sentences.
+/// Divides the text after the options into its examples and its sentences. The examples are the indented lines below its first line,
+/// which is their heading.
 fn split_examples(text: &str) -> (&str, &str) {
-    let Some(rest) = text.strip_prefix("Examples:\n") else { return ("", text) };
+    let rest = match text.split_once('\n') {
+        Some((_heading, rest)) if rest.starts_with(' ') => rest,
+        _ => return ("", text),
+    };
 
     let lines = rest.split_inclusive('\n').take_while(|line| line.starts_with([' ', '\n']));
     let (examples, notes) = rest.split_at(lines.map(str::len).sum());
@@ -169,10 +175,8 @@ fn add_flags(page: &mut Page, command: &Command, length: Length) -> bool {
 
     for flag in flags {
         let title = flag.get_help_heading().unwrap_or(OPTIONS);
-        let row = vec![
-            cell(flag_name(flag), Tone::Strong),
-            Span::of_message(&flag_text(flag, length), Tone::Plain),
-        ];
+        let row =
+            vec![cell(flag_name(flag), Tone::Strong), Span::of_message(flag_text(flag, length), Tone::Plain)];
 
         match groups.iter_mut().find(|(known, _)| *known == title) {
             Some((_, rows)) => rows.push(row),

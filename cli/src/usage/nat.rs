@@ -1,6 +1,6 @@
 //! Replies to the words with which people ask other firewalls for NAT. None of these lines has a meaning here.
 
-use appliance_planner::text::{command_line, nat_arguments};
+use appliance_planner::text::{nat_arguments, quoted_words};
 use appliance_resources::command::NatSpec;
 
 /// The words that people try as a command.
@@ -46,16 +46,19 @@ fn of_guess(guess: &str, arguments: &[&str]) -> String {
         _ => None,
     };
     if let Some(command) = meant {
-        return format!("{start} Here the command is:\n\t{}", command_line([&[command], arguments].concat()));
+        return format!(
+            "{start} Here the command is:\n\tappliance {}",
+            quoted_words([&[command], arguments].concat())
+        );
     }
 
     format!(
-        "{start} To send a port of this host to another machine or port:\n\t{}\n\
-         To let the clients behind this host reach the internet with its address:\n\t{}\n\
-         To let a protected host forward connections without NAT:\n\t{}",
-        command_line(EXAMPLE_OF_FORWARD),
-        command_line(EXAMPLE_OF_MASQUERADE),
-        command_line(["allow", "any", "--forward", "--on", "wg0", "--out-on", "eth1"])
+        "{start} To send a port of this host to another machine or port:\n\tappliance {}\n\
+         To let the clients behind this host reach the internet with its address:\n\tappliance {}\n\
+         To let a protected host forward connections without NAT:\n\tappliance {}",
+        quoted_words(EXAMPLE_OF_FORWARD),
+        quoted_words(EXAMPLE_OF_MASQUERADE),
+        quoted_words(["allow", "any", "--forward", "--on", "wg0", "--out-on", "eth1"])
     )
 }
 
@@ -67,18 +70,21 @@ fn of_firewalld(words: &[&str]) -> Option<String> {
     let start = "nothing was done, because this is the form of firewalld.";
     let remove = flag.starts_with("--remove");
     if flag.ends_with("masquerade") {
-        let example = command_line(EXAMPLE_OF_MASQUERADE.into_iter().chain(remove.then_some("--remove")));
+        let example = quoted_words(EXAMPLE_OF_MASQUERADE.into_iter().chain(remove.then_some("--remove")));
         return Some(format!(
-            "{start} Here you name the interface of the clients, and the one that leads to the internet. For example:\n\t{example}"
+            "{start} Here you name the interface of the clients, and the one that leads to the internet. For example:\n\tappliance {example}"
         ));
     }
 
     Some(match forward_port(value) {
         Some(rule) => {
-            let command = command_line(nat_arguments("port-forward", &NatSpec { remove, ..rule }));
-            format!("{start} Here the command is:\n\t{command}")
+            let command = quoted_words(nat_arguments("port-forward", &NatSpec { remove, ..rule }));
+            format!("{start} Here the command is:\n\tappliance {command}")
         }
-        None => format!("{start} Here a forward looks like this:\n\t{}", command_line(EXAMPLE_OF_FORWARD)),
+        None => format!(
+            "{start} Here a forward looks like this:\n\tappliance {}",
+            quoted_words(EXAMPLE_OF_FORWARD)
+        ),
     })
 }
 
@@ -109,7 +115,7 @@ mod tests {
 
     fn first_command(line: &str) -> Option<String> {
         let text = translate(&Vec::from_iter(line.split(' ')), 0)?;
-        let commands = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("\tappliance ctl ")));
+        let commands = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("\tappliance ")));
 
         for command in &commands {
             Calicoctl::try_parse_from(["ctl"].into_iter().chain(command.split(' '))).unwrap();

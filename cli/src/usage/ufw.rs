@@ -1,6 +1,6 @@
 //! Replies to a command of ufw with the same command in our form. None of these lines has a meaning here.
 
-use appliance_planner::text::{command_line, rule_arguments};
+use appliance_planner::text::{quoted_words, rule_arguments};
 use appliance_resources::command::RuleSpec;
 use appliance_resources::rule::domain;
 
@@ -10,8 +10,8 @@ const KEYWORDS: [&str; 11] =
 
 fn reply(arguments: &[impl AsRef<str>]) -> String {
     format!(
-        "nothing was done, because this is the form of ufw. Here the command is:\n\t{}",
-        command_line(arguments)
+        "nothing was done, because this is the form of ufw. Here the command is:\n\tappliance {}",
+        quoted_words(arguments)
     )
 }
 
@@ -34,7 +34,7 @@ pub(super) fn translate(words: &[&str]) -> Option<String> {
                 );
             }
             ["delete", number] if number.parse::<u32>().is_ok() => {
-                return Some("rules have no numbers here. `appliance ctl status` lists them; repeat the command of a rule with --remove".to_owned());
+                return Some("rules have no numbers here. `appliance status` lists them; repeat the command of a rule with --remove".to_owned());
             }
             [word @ ("delete" | "route" | "prepend" | "rule"), later @ ..]
             | [word @ "insert", _, later @ ..] => {
@@ -94,7 +94,7 @@ fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
             "proto" => protocol = Some(value()?).filter(|name| *name != "any"),
             "comment" => rule.comment = Some(value()?.to_owned()),
             _ if port.is_none() => port = Some(word),
-            _ => return Err(format!("{word:?} is no part of it; see `appliance ctl allow --help`")),
+            _ => return Err(format!("{word:?} is no part of it; see `appliance allow --help`")),
         }
         last = word;
     }
@@ -137,8 +137,8 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
             words.extend(values.iter().flat_map(|values| [flag, &values[0]]));
         }
         text += &format!(
-            "\nSSH is open to everybody until you restrict it. To admit only these clients:\n\t{}",
-            command_line(words)
+            "\nSSH is open to everybody until you restrict it. To admit only these clients:\n\tappliance {}",
+            quoted_words(words)
         );
     }
     text
@@ -153,7 +153,7 @@ mod tests {
 
     fn commands(line: &str) -> Option<String> {
         let text = translate(&Vec::from_iter(line.split(' ')))?;
-        let commands = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("\tappliance ctl ")));
+        let commands = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("\tappliance ")));
         for command in &commands {
             Calicoctl::try_parse_from(["ctl"].into_iter().chain(command.split(' '))).unwrap();
         }
