@@ -1,6 +1,6 @@
 //! How a command ends: with an exit status, or with an error.
 
-use appliance_resources::Message;
+use appliance_resources::{FailureCause, Message};
 
 use crate::error::ClientError;
 
@@ -28,6 +28,7 @@ pub(crate) enum ExitStatus {
 #[error("{message}")]
 pub(crate) struct CommandError {
     pub(crate) message: Message,
+    pub(crate) cause: FailureCause,
 }
 
 impl CommandError {
@@ -46,13 +47,13 @@ impl CommandError {
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> CommandError {
-        error.to_string().into()
+        CommandError { message: error.message(), cause: error.cause() }
     }
 }
 
 impl From<Message> for CommandError {
     fn from(message: Message) -> CommandError {
-        CommandError { message }
+        CommandError { message, cause: FailureCause::Other }
     }
 }
 
@@ -70,6 +71,6 @@ impl From<&str> for CommandError {
 
 impl From<CommandError> for ClientError {
     fn from(error: CommandError) -> ClientError {
-        ClientError::Local(error.to_string())
+        ClientError::Local(error.message)
     }
 }

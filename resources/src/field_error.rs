@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde_json::Value;
 
+use crate::message::Message;
 use crate::text::lookalike;
 
 /// The type of an error, with the names of Kubernetes.
@@ -72,22 +73,46 @@ pub struct FieldError {
 impl FieldError {
     /// The text of Kubernetes without the path, for example `Invalid value: "a": must …`.
     pub fn message(&self) -> String {
-        let title = match self.cause {
+        let value =
+            self.shown_value().map(|value| format!(": {}", shorten(value.to_string()))).unwrap_or_default();
+        let reason = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
+        format!("{}{value}{reason}", self.title())
+    }
+
+    /// The two parts of that text, for the wording of calicoctl. A shortened value belongs to the reason.
+    pub(crate) fn value_and_reason(&self) -> (Option<String>, String) {
+        match self.shown_value() {
+            Some(value) if value.to_string().len() > SHOWN_VALUE_MAX => {
+                (None, format!("{}: {}", shorten(value.to_string()), self.reason))
+            }
+            None if self.reason.is_empty() => (None, self.title().to_owned()),
+            value => (value.map(FieldError::value_text), self.reason.clone()),
+        }
+    }
+
+    /// A value as calicoctl shows it: a string as it is, and another type as JSON.
+    pub fn value_text(value: &Value) -> String {
+        value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    }
+
+    fn shown_value(&self) -> Option<&Value> {
+        match self.cause {
+            Cause::Invalid | Cause::TypeInvalid | Cause::Duplicate | Cause::NotSupported => {
+                self.value.as_ref()
+            }
+            Cause::Required | Cause::Forbidden | Cause::TooLong => None,
+        }
+    }
+
+    fn title(&self) -> &'static str {
+        match self.cause {
             Cause::Invalid | Cause::TypeInvalid => "Invalid value",
             Cause::Required => "Required value",
             Cause::Duplicate => "Duplicate value",
             Cause::NotSupported => "Unsupported value",
             Cause::Forbidden => "Forbidden",
             Cause::TooLong => "Too long",
-        };
-        let shown = match (&self.value, self.cause) {
-            (Some(value), Cause::Invalid | Cause::TypeInvalid | Cause::Duplicate | Cause::NotSupported) => {
-                format!(": {}", shorten(value.to_string()))
-            }
-            _ => String::new(),
-        };
-        let reason = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
-        format!("{title}{shown}{reason}")
+        }
     }
 }
 
@@ -111,8 +136,14 @@ pub struct FieldWarning {
 }
 
 impl FieldWarning {
-    pub(crate) fn new(path: impl Into<String>, text: impl Into<String>) -> FieldWarning {
+    /// A warning about the field with this path.
+    pub fn new(path: impl Into<String>, text: impl Into<String>) -> FieldWarning {
         FieldWarning { path: path.into(), text: text.into() }
+    }
+
+    /// The warning as a sentence about the object that has the field.
+    pub fn in_object(&self, object: &impl fmt::Display) -> Message {
+        Message::from(format!("{object}: {self}")).about(object, &self.path)
     }
 }
 

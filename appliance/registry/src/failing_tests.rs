@@ -9,7 +9,7 @@ use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_consensus::{LeaderTask, Pace};
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, Message, ResourceKey};
 use appliance_storage::Key;
 use tokio::time::{Instant, sleep};
 
@@ -71,9 +71,9 @@ impl LeaderTask for RunTests<'_> {
     }
 }
 
-fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<String> {
+fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<Message> {
     if let Err(error) = policy_tests::check_size(tracer, may_continue) {
-        return vec![format!("cannot run the PolicyTests: {error}")];
+        return vec![format!("cannot run the PolicyTests: {error}").into()];
     }
     let failing = failing_cases(tracer, may_continue);
     if failing.is_empty() {
@@ -87,15 +87,12 @@ fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<String> {
             Some(others) if !others.iter().any(is_same) => " because a host publishes the port by DNAT",
             _ => "",
         };
-        texts.push(format!(
-            "PolicyTest({test}) case {case} fails{cause}: {message}; to see why: appliance ctl test"
-        ));
+        let text = format!("PolicyTest({test}) case {case} fails{cause}: {message}; to see why: ");
+        texts.push(Message::from(text).ctl("test"));
     }
     if failing.len() > ALARMS_MAX {
-        texts.push(format!(
-            "{} cases of PolicyTests fail; to see them all: appliance ctl test",
-            failing.len()
-        ));
+        let text = format!("{} cases of PolicyTests fail; to see them all: ", failing.len());
+        texts.push(Message::from(text).ctl("test"));
     }
     texts
 }

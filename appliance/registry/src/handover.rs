@@ -282,8 +282,8 @@ fn missing(
     objects: &[AnyResource],
 ) -> Result<Vec<AnyResource>, ApiError> {
     let plan = merge::plan(&StoreSource::new(registry)?, &cluster.node_name, objects)?;
-    let written = plan.steps.into_iter().filter_map(|step| match step.operation {
-        Operation::Put(object) => Some(object),
+    let written = plan.changes().filter_map(|step| match &step.operation {
+        Operation::Put(object) => Some(object.clone()),
         _ => None,
     });
     Ok(written.collect())
@@ -304,7 +304,7 @@ fn refusal(reasons: &[String], file: &Path) -> String {
     if reasons.is_empty() {
         return format!(
             "a restricted host may not write rules, so they are saved in {file}. Copy that file to an unrestricted member, read it, and run there:\n  \
-             appliance ctl apply -f {}\nThe host then follows the cluster",
+             appliance apply -f {}\nThe host then follows the cluster",
             layout::OWN_RULES
         );
     }

@@ -33,7 +33,7 @@ pub async fn calculate<T: Send + 'static>(
     let too_slow = |_| {
         Status::bad_request(format!(
             "the calculation needs more than the limit of {} s; make the change or the PolicyTests smaller, skip the tests, or \
-             run them on files, with \"appliance ctl test -f\"",
+             run them on files, with \"appliance test -f\"",
             CALCULATION_TIME_MAX.as_secs()
         ))
     };

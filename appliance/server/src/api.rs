@@ -16,7 +16,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
 use appliance_registry::write::{Write, Written};
-use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, Status};
+use appliance_resources::{AnyResource, Kind, Message, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Op};
 use http::StatusCode;
 use tokio::sync::Mutex;
@@ -127,7 +127,7 @@ impl Api {
         renderer: &Renderer,
         code: StatusCode,
         written: Written,
-        mut warnings: Vec<String>,
+        mut warnings: Vec<Message>,
     ) -> Answer {
         let Written { key, value, revision, dry_run, is_unchanged } = written;
         let unreadable = || Status::internal(format!("{key} is not the key of an object"));
@@ -160,13 +160,13 @@ impl Api {
         call: &Call<'_>,
         unstored: &[Op],
         written: &[ResourceKey],
-    ) -> Vec<String> {
+    ) -> Vec<Message> {
         let reader = self.registry.reader();
         let kept = &self.for_warnings;
 
         let mut all = warnings::after_write(reader, kept, unstored, written, &self.ssh_ports(call));
         if !call.asks_for_effects() {
-            all.extend(warnings::overridden_rules(reader, kept, unstored, written));
+            all.extend(warnings::overridden_rules(reader, kept, unstored, written).iter().map(Message::from));
         }
         all
     }

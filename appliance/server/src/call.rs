@@ -175,11 +175,7 @@ impl<'a> Call<'a> {
     pub(crate) fn authorise(&self, verb: Verb, scope: &Scope) -> Result<(), ApiError> {
         match self.caller.role() {
             Some(role) if permissions::allows(role, verb, scope) => Ok(()),
-            _ => {
-                let why = permissions::denial(self.caller, verb, scope);
-                let name = scope.name.as_deref().unwrap_or("");
-                Err(Status::forbidden(scope.kind, name, &why).into())
-            }
+            _ => Err(permissions::denial(self.caller, verb, scope).into()),
         }
     }
 
@@ -234,12 +230,15 @@ impl<'a> Call<'a> {
         Ok(read)
     }
 
+    /// The version of the client, if it is `ctl`.
+    pub(crate) fn ctl_version(&self) -> Option<&str> {
+        self.header(&USER_AGENT)?.strip_prefix("appliance-ctl/")
+    }
+
     /// Whether the client asks for the effects of its writes in a request of its own, as `ctl` does since 0.5.0.
     pub(crate) fn asks_for_effects(&self) -> bool {
-        let version = self.header(&USER_AGENT).and_then(|agent| agent.strip_prefix("appliance-ctl/"));
-
         // All releases before 0.4.0 report the version 0.1.0.
-        version.is_some_and(|version| !["0.1.0", "0.4.0"].contains(&version))
+        self.ctl_version().is_some_and(|version| !["0.1.0", "0.4.0"].contains(&version))
     }
 
     /// Decodes the body. An empty one is `None`.

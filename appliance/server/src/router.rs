@@ -8,7 +8,8 @@ use appliance_cluster::access::caller::{Caller, Identity};
 use appliance_protocol::header::{NODE_HEADER, VERSION_HEADER};
 use appliance_registry::error::ApiError;
 use appliance_registry::write::admission;
-use appliance_resources::{Kind, Status};
+use appliance_resources::message::Flag;
+use appliance_resources::{Kind, Message, Status};
 use bytes::Bytes;
 use http::header::HeaderValue;
 use time::OffsetDateTime;
@@ -22,7 +23,7 @@ use crate::request::cluster_route::ClusterTarget;
 use crate::request::path::RouteError;
 use crate::request::{self, Scope, Target, Verb};
 use crate::response::body::{self, ApiBody, RequestBody};
-use crate::response::{compression, error_response, warn};
+use crate::response::{add_warning_parts, compression, error_response, warn};
 use crate::verbs::{
     create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
 };
@@ -53,12 +54,15 @@ impl Api {
         let call = Call::new(&caller, &head);
         let mut body = pin!(body);
         let mut response = match self.route(&call, target.as_ref(), body.as_mut()).await {
-            Ok(response) => compression::compress(&head.headers, warn(response, &call.warnings.take())).await,
+            Ok(response) => compression::compress(&head.headers, warn(response, call.warnings.take())).await,
             Err(error) => {
                 body::discard(body, call.drain_limit()).await;
                 error_response(&self.with_advice(&caller, error))
             }
         };
+        if call.ctl_version().is_some() {
+            add_warning_parts(&mut response);
+        }
         if !is_anonymous && let Ok(name) = HeaderValue::try_from(&self.options.node_name) {
             response.headers_mut().insert(NODE_HEADER, name);
             response.headers_mut().insert(VERSION_HEADER, HeaderValue::from_static(VERSION));
@@ -73,11 +77,12 @@ impl Api {
         if !self.cluster().restricted || !caller.is_at_socket() || error.status().code != 403 {
             return error;
         }
-        let message = format!(
-            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host. For this \
-             host alone, allow, deny and block take --local --for 2h"
-        );
-        Status { message, ..error.status().clone() }.into()
+
+        let advice = Message::from(
+            ". This host is restricted, so root can only read here. Run the command on an unrestricted host",
+        )
+        .hint(Flag::Local, ". For this host alone, allow, deny and block take --local --for 2h", "");
+        error.into_status().then(advice).into()
     }
 
     /// Checks the caller first: an unauthenticated client must not learn which paths exist.

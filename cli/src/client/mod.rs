@@ -27,6 +27,8 @@ use appliance_protocol::header::{
     SSH_PORTS_HEADER, TUN_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
+use appliance_resources::message::Flag;
+use appliance_resources::{FailureCause, Message};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -38,7 +40,7 @@ use crate::config::Connection;
 use crate::console::outcome::Outcome;
 use crate::console::progress::Progress;
 use crate::console::{Console, Warnings};
-use crate::error::{ApiError, ClientError, NO_QUORUM_FOR_CHANGES};
+use crate::error::{ApiError, ClientError};
 use crate::output::printable;
 
 pub(crate) use events::EventStream;
@@ -347,8 +349,8 @@ impl Client {
     /// Replaces the node's message about a missing quorum, which is about this request, by one about the command.
     fn explain(&self, error: ClientError) -> ClientError {
         match error {
-            ClientError::Api(api) if api.no_quorum && self.options.changes => {
-                ClientError::Api(Box::new(ApiError { message: NO_QUORUM_FOR_CHANGES.to_string(), ..*api }))
+            ClientError::Api(api) if api.cause == FailureCause::NoQuorum && self.options.changes => {
+                ClientError::Api(Box::new(ApiError { message: no_quorum_for_changes(), ..*api }))
             }
             error => error,
         }
@@ -466,6 +468,17 @@ impl Client {
             )),
         }
     }
+}
+
+fn no_quorum_for_changes() -> Message {
+    let local = ". For its own host, root can use `allow`, `deny` and `block` with --local --for 2h";
+
+    Message::from("the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their ")
+        .either("policy", "rules")
+        .then(", and ")
+        .mention("cluster status")
+        .then(" shows which hosts are missing")
+        .hint(Flag::Local, local, "")
 }
 
 /// The value of a header with ports. `None` if there are none.

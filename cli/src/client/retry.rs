@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use appliance_resources::FailureCause;
 use serde_json::Value;
 
 use crate::error::ClientError;
@@ -113,7 +114,7 @@ impl Retry {
     fn decide(&mut self, attempt: Attempt, duration: Duration) -> Decision {
         // Another server would begin the tests again.
         if let Attempt::Unavailable(pause, ClientError::Api(api)) = &attempt
-            && api.tests_running
+            && api.cause == FailureCause::PolicyTestsRunning
             && self.waited < TESTS_WAIT_MAX
         {
             return Decision::SameServer(*pause);
@@ -156,7 +157,7 @@ mod tests {
     fn api(code: u16) -> ClientError {
         ClientError::Api(Box::new(ApiError {
             code,
-            message: format!("status {code}"),
+            message: format!("status {code}").into(),
             ..ApiError::default()
         }))
     }

@@ -1,11 +1,22 @@
 //! The `Warning` headers of a response (RFC 7234, section 5.5), as Kubernetes uses them.
 
-use appliance_protocol::header::{STATE_WARNINGS_HEADER, VERSION_HEADER};
+use appliance_protocol::header::{STATE_WARNINGS_HEADER, VERSION_HEADER, WARNING_PARTS_HEADER};
+use appliance_resources::Message;
 use http::HeaderMap;
 use http::header::WARNING;
 
+/// The warnings of a response. An older node sends only their texts.
+pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = Message> {
+    let sent =
+        headers.get(WARNING_PARTS_HEADER).and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
+    let parts: Vec<Message> = sent.unwrap_or_default();
+
+    let parts = parts.into_iter().chain(std::iter::repeat(Message::default()));
+    texts(headers).zip(parts).map(|(text, parts)| Message::received(&parts, &text))
+}
+
 /// The texts of the `Warning` headers. The text of `299 - "unknown field \"spec.x\""` is `unknown field "spec.x"`.
-pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
+fn texts(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let texts = headers.get_all(WARNING).iter();
     texts.filter_map(|value| text(&String::from_utf8_lossy(value.as_bytes())))
 }
@@ -14,7 +25,7 @@ pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
 pub(super) fn of_state(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let positions =
         headers.get(STATE_WARNINGS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    positions.split(',').filter_map(|position| of(headers).nth(position.parse().ok()?))
+    positions.split(',').filter_map(|position| texts(headers).nth(position.parse().ok()?))
 }
 
 /// The warning about a node of another version, in the words of calicoctl. As there, only the part before the first `-` counts.

@@ -2,8 +2,8 @@
 //!
 //! The batch continues after an error, as in calicoctl. Only an unreachable node ends it.
 
-use appliance_resources::ResourceKey;
 use appliance_resources::manifest::Source;
+use appliance_resources::{Message, ResourceKey};
 
 use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
@@ -126,7 +126,7 @@ impl<'a> Batch<'a> {
             }
             Err(WriteError::Refused(cause)) => {
                 self.places.extend(origin.map(|origin| format!("  {}\n", origin.places(&cause))));
-                Err(if origin.is_some() { cause.own_wording() } else { cause.to_string() })
+                Err(if origin.is_some() { cause.text } else { cause.calicoctl_wording() })
             }
             Err(WriteError::Unreachable(error)) => return Err(error.into()),
         };
@@ -164,15 +164,16 @@ impl<'a> Batch<'a> {
 
     /// Adds to the error that ended the batch how many resources were handled before it, and which were refused.
     pub(crate) fn interrupted(&self, mut error: CommandError, total: usize) -> CommandError {
-        let refused: Vec<&str> =
-            self.results.iter().filter_map(|entry| entry.result.as_ref().err().map(String::as_str)).collect();
+        let refused: Vec<&Message> =
+            self.results.iter().filter_map(|entry| entry.result.as_ref().err()).collect();
         let done = self.results.len() - refused.len();
         if done > 0 {
             error.message +=
                 format!("\n{} {done} of {total} resources before this error", self.verb.participle());
         }
         if !refused.is_empty() {
-            error.message += format!("\nhit error: [{}]\n{}", refused.join(" "), self.places).trim_end();
+            error.message += Message::from("\nhit error: [").then(Message::join(refused, " "));
+            error.message += format!("]\n{}", self.places).trim_end();
         }
         error
     }
@@ -182,7 +183,7 @@ impl<'a> Batch<'a> {
         env: &mut Environment,
         target: &ResourceKey,
         source: Option<&Source>,
-        result: &Result<Effect, String>,
+        result: &Result<Effect, Message>,
     ) {
         match result {
             Ok(effect) => {
@@ -191,7 +192,7 @@ impl<'a> Batch<'a> {
             }
             Err(cause) => {
                 let source = source.map(|source| format!("{source}: ")).unwrap_or_default();
-                env.console.err(format!("{source}{target} failed: {cause}\n"));
+                env.console.err(Message::from(format!("{source}{target} failed: ")).then(cause).then("\n"));
             }
         }
     }

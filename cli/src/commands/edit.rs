@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use appliance_resources::manifest::{self, Source};
-use appliance_resources::{ResourceKey, text, yaml};
+use appliance_resources::{FailureCause, Message, ResourceKey, text, yaml};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -20,7 +20,7 @@ use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
 use crate::environment::Environment;
-use crate::error::origin::{Origin, UPDATE_CONFLICT};
+use crate::error::origin::Origin;
 use crate::error::own_cause;
 use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
@@ -44,13 +44,13 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let mut text = editable(stored.clone());
     let file = tempfile::Builder::new().prefix("appliance-").suffix(".yaml").tempfile();
     let file = file.map_err(|error| format!("cannot create a file for the editor: {error}"))?;
-    let mut refusal = String::new();
+    let mut refusal = Message::default();
     loop {
-        let edited = edit(&env.editor, file.path(), &refusal, &text)?;
+        let edited = edit(&env.editor, file.path(), &refusal.to_string(), &text)?;
         // Editing can take longer than the node keeps an idle connection open.
         client.disconnect().await;
         if edited == text && !refusal.is_empty() {
-            return Err(unsaved(&refusal, file));
+            return Err(unsaved(refusal.into(), file));
         }
         if edited == text || edited.trim().is_empty() {
             env.console.out("Edit cancelled, no changes made.\n");
@@ -77,7 +77,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                         env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
                         Ok(not_kept)
                     }
-                    Err(error) => Err(unsaved(&error.to_string(), file)),
+                    Err(error) => Err(unsaved(error, file)),
                 };
             }
             (Ok(object), None) => {
@@ -94,7 +94,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
             Err(WriteError::Refused(cause)) => {
                 (refusal, text) = (describe(&cause, &edited, &target, file.path()), edited)
             }
-            Err(WriteError::Unreachable(error)) => return Err(unsaved(&error.to_string(), file)),
+            Err(WriteError::Unreachable(error)) => return Err(unsaved(error.into(), file)),
         }
     }
 }
@@ -149,26 +149,28 @@ fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Valu
 }
 
 /// The message about a refused text. Its line numbers are those of the file in which the message is above the text.
-fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) -> String {
-    let below = |lines: usize| match (refusal, yaml::document(&format!("{}{text}", "\n".repeat(lines)))) {
-        (_, Err(error)) => error.to_string(),
-        (Refusal::Fields(_), Ok(Some(mut node))) => {
+fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) -> Message {
+    let below = |lines: usize| {
+        match yaml::document(&format!("{}{text}", "\n".repeat(lines))) {
+        Err(error) => Message::from(error.to_string()),
+        Ok(Some(mut node)) if !refusal.fields.is_empty() => {
             manifest::normalize(target.kind, &mut node);
             let source = Source { file: path.display().to_string(), document: 1, line: node.line };
             let origin = Origin { source, target: target.clone(), node: Arc::new(node) };
-            format!("{}\n  {}", refusal.own_wording().trim_end(), origin.places(refusal))
+format!("{}\n  {}", refusal.text.to_string().trim_end(), origin.places(refusal)).into()
         }
-        (Refusal::Object(cause), _) if cause.starts_with(UPDATE_CONFLICT) => format!(
-            "{cause}: another client has changed the object meanwhile. To replace that change, delete the line resourceVersion."
+        _ if refusal.cause == FailureCause::StaleVersion => refusal.text.clone().then(
+            ": another client has changed the object meanwhile. To replace that change, delete the line resourceVersion.",
         ),
-        _ => refusal.own_wording(),
+        _ => refusal.text.clone(),
+    }
     };
-    below(HEADER.lines().count() + below(0).lines().count())
+    below(HEADER.lines().count() + below(0).to_string().lines().count())
 }
 
-fn unsaved(error: &str, file: NamedTempFile) -> CommandError {
+fn unsaved(error: CommandError, file: NamedTempFile) -> CommandError {
     let place = keep(file).map(|place| format!("; {place}")).unwrap_or_default();
-    CommandError::from(format!("{error}\nthe object was not changed{place}"))
+    error.then(format!("\nthe object was not changed{place}"))
 }
 
 /// Keeps the text of the operator, and says where it is.

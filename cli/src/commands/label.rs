@@ -1,7 +1,7 @@
 //! `label`: sets or removes labels of hosts, or of objects of one kind. All labels of one object change in one write.
 
 use appliance_resources::protection::{check_label, endpoint_key, is_own_endpoint};
-use appliance_resources::{HostEndpoint, Kind};
+use appliance_resources::{HostEndpoint, Kind, Message};
 use serde_json::{Value, json};
 
 use crate::args::{DryRun, Label};
@@ -11,11 +11,10 @@ use crate::commands::batch::dry_run_suffix;
 use crate::commands::firewall::send::print_impact;
 use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::Writer;
+use crate::commands::writer::{WriteError, Writer};
 use crate::commands::{kind, login_check};
 use crate::enforcement::wait;
 use crate::environment::Environment;
-use crate::error::plain_refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::fleet;
 use crate::object::NamespaceFlags;
@@ -94,10 +93,8 @@ impl<'a> Request<'a> {
     async fn parse(args: &'a Label, env: &mut Environment) -> Result<Request<'a>, CommandError> {
         let words = &args.words[..];
         let too_few = || {
-            format!(
-                "requires at least 3 arg(s), only received {}. For a host: appliance ctl label HOST KEY=VALUE",
-                words.len()
-            )
+            Message::from(format!("requires at least 3 arg(s), only received {}. For a host: ", words.len()))
+                .ctl("label HOST KEY=VALUE")
         };
         let [first, second, rest @ ..] = words else { return Err(too_few().into()) };
 
@@ -125,10 +122,14 @@ impl<'a> Request<'a> {
         if let Some(unknown) = unknown {
             return Err(match kind(first) {
                 Ok(_) => too_few(),
-                Err(error) if names.is_empty() && !rest.is_empty() && !second.contains('=') && !is_host(&second) => {
-                    format!("failed to get {first} {second}, error {error}")
+                Err(error)
+                    if names.is_empty() && !rest.is_empty() && !second.contains('=') && !is_host(&second) =>
+                {
+                    Message::from(format!("failed to get {first} {second}, error ")).then(error)
                 }
-                Err(_) => format!("nothing was changed, because there is no host {unknown}; `appliance ctl status --all` lists them"),
+                Err(_) => Message::from(format!("nothing was changed, because there is no host {unknown}; "))
+                    .mention("status --all")
+                    .then(" lists them"),
             }
             .into());
         }
@@ -178,14 +179,14 @@ impl<'a> Request<'a> {
 
         let result =
             Writer::new(client, args.write.dry_run).change("update", &object.change.target, &change).await;
-        let written = result.map_err(|error| {
-            error.into_command_error(|cause| match self.kind_word {
-                // The error is from `change_label`, and is complete.
-                Some(_) if cause.contains(what) => cause,
-                // calicoctl hides this cause.
-                Some(_) => format!("failed to update {what}, label not changed: {cause}"),
-                None => format!("Cannot label {}: {}", object.name, plain_refusal::reason(&cause)),
-            })
+        let cannot_label = Message::from(format!("Cannot label {}: ", object.name));
+        let written = result.map_err(|error| match error {
+            // calicoctl hides this cause.
+            _ if self.kind_word.is_some() => {
+                error.into_command_error(format!("failed to update {what}, label not changed: "))
+            }
+            WriteError::Refused(refusal) if !refusal.why.is_empty() => cannot_label.then(refusal.why).into(),
+            _ => error.into_command_error(cannot_label),
         })?;
 
         let mut revision = written.revision;
@@ -251,9 +252,7 @@ async fn label_protection(
     let change =
         |stored: &Value| change_label(host, key, LabelChange::Set { value, overwrite: true }, stored);
     let written = Writer::new(client, args.write.dry_run).change("update", &target, &change).await;
-    Ok(written
-        .map_err(|error| error.into_command_error(|cause| format!("failed to update {target}: {cause}")))?
-        .revision)
+    Ok(written.map_err(|error| error.into_command_error(format!("failed to update {target}: ")))?.revision)
 }
 
 /// Changes the label of an object, or returns calicoctl's error.

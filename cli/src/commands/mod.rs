@@ -38,7 +38,7 @@ mod trial;
 mod version;
 mod writer;
 
-use appliance_resources::Kind;
+use appliance_resources::{Kind, Message};
 
 #[cfg(fuzzing)]
 pub use self::{convert::convert_text, datastore::read_export};
@@ -58,10 +58,8 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
 
     match run_verb(command, env).await? {
         ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|why| {
-            format!(
-                "the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`"
-            )
-            .into()
+            why.context("the change is stored, but connections may continue: ")
+                .then(Message::from("; repeat with ").mention("sever"))
         }),
         _ if severs => Err("no connection was ended, because the change is not complete".into()),
         status => Ok(status),
@@ -75,18 +73,17 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Unprotect(args) => Box::pin(firewall::protect::unprotect(&args, env)).await,
         Command::Import(args) => Box::pin(firewall::import::run(&args, env)).await,
         Command::Allow(args) => {
-            Box::pin(firewall::rule::allow(&args, replaced(args.rule.instead_of.as_deref(), env)?, env)).await
+            Box::pin(firewall::rule::allow(&args, replaced(args.rule.instead_of.as_deref())?, env)).await
         }
         Command::Deny(args) => {
-            Box::pin(firewall::rule::deny(&args, replaced(args.rule.instead_of.as_deref(), env)?, env)).await
+            Box::pin(firewall::rule::deny(&args, replaced(args.rule.instead_of.as_deref())?, env)).await
         }
         Command::PortForward(args) => {
-            Box::pin(firewall::nat::port_forward(&args, replaced(args.rule.instead_of.as_deref(), env)?, env))
+            Box::pin(firewall::nat::port_forward(&args, replaced(args.rule.instead_of.as_deref())?, env))
                 .await
         }
         Command::Masquerade(args) => {
-            Box::pin(firewall::nat::masquerade(&args, replaced(args.rule.instead_of.as_deref(), env)?, env))
-                .await
+            Box::pin(firewall::nat::masquerade(&args, replaced(args.rule.instead_of.as_deref())?, env)).await
         }
         Command::Block(args) => Box::pin(firewall::block::block(&args, env)).await,
         Command::Unblock(args) => Box::pin(firewall::block::unblock(&args, env)).await,
@@ -171,16 +168,17 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
 }
 
 /// Finds a kind by one of its aliases, in upper or lower case.
-fn kind(word: &str) -> Result<Kind, String> {
+fn kind(word: &str) -> Result<Kind, Message> {
     Kind::from_alias(word).ok_or_else(|| {
         if ["allow", "deny"].contains(&word) {
-            return format!("{word} is a command; to take its rule back: appliance ctl {word} PORT --remove");
+            return Message::from(format!("{word} is a command; to take its rule back: "))
+                .ctl(format!("{word} PORT --remove"));
         }
         let names: Vec<String> = Kind::ALL.iter().map(|kind| kind.singular()).collect();
         let similar =
             closest(word, names.iter().map(String::as_str).chain(Kind::ALL.iter().map(|kind| kind.plural())));
         let hint = similar.map(|similar| format!("; did you mean {similar}?")).unwrap_or_default();
-        format!("resource type '{word}' is not supported{hint}")
+        format!("resource type '{word}' is not supported{hint}").into()
     })
 }
 

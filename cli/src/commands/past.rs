@@ -156,7 +156,7 @@ pub(crate) async fn object_at(
     let parameters = [("fieldSelector", Some(name.as_str()))];
     let list = list_at(client, target.kind, target.namespace.as_deref(), revision, &parameters).await?;
     let Some(found) = object::items(&list).first() else {
-        let message = format!("{target} did not exist at revision {revision}");
+        let message = format!("{target} did not exist at revision {revision}").into();
         return Err(ClientError::Api(Box::new(ApiError { code: 410, message, ..ApiError::default() })));
     };
     let mut object = found.clone();

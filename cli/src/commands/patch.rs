@@ -6,7 +6,9 @@
 use appliance_analysis::tracer::KINDS;
 use appliance_resources::patch as patches;
 use appliance_resources::yaml::{self, Node};
-use appliance_resources::{AnyResource, Unknown, empty_conditions, manifest};
+use appliance_resources::{
+    AnyResource, DecodeError, FailureCause, Message, Unknown, empty_conditions, manifest,
+};
 use serde_json::Value;
 
 use crate::args::{DryRun, Patch, PatchType};
@@ -16,11 +18,11 @@ use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::Writer;
+use crate::commands::writer::{WriteError, Writer};
 use crate::enforcement::wait;
 use crate::environment::Environment;
+use crate::error::refusal;
 use crate::error::refusal::Refusal;
-use crate::error::{UNKNOWN_FIELD, cause, unknown_field};
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 
@@ -39,7 +41,7 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     let warnings = env.console.warnings();
     warnings.add(empty_conditions::find(kind, &patch).iter().map(|warning| format!("{target}: {warning}")));
 
-    let change = |stored: &Value| {
+    let change = |stored: &Value| -> Result<Value, String> {
         let typed = patched(args.patch_type, stored, &patch)?;
         let mut node = Node::from_value(typed.clone(), 1);
         warnings
@@ -52,7 +54,7 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     let client = env.client()?;
     if let Some(duration) = args.trial.confirm {
         let stored = client.get(&object_path(&target)).await;
-        let stored = stored.map_err(|error| format!("hit error: {}", cause("patch", &target, &error)))?;
+        let stored = stored.map_err(|error| patch_error(refusal("patch", &target, &error)))?;
         // The version of the stored object stays, so that the patch replaces no newer one.
         let object = change(&stored).map_err(patch_error)?;
         let change = Change::new("replace", target, object);
@@ -61,8 +63,8 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     let mut revision = 0;
     if args.write.dry_run == Some(DryRun::Client) {
         let stored = client.get(&object_path(&target)).await;
-        let stored = stored.map_err(|error| format!("hit error: {}", cause("patch", &target, &error)))?;
-        change(&stored).and_then(check).map_err(patch_error)?;
+        let stored = stored.map_err(|error| patch_error(refusal("patch", &target, &error)))?;
+        check(change(&stored).map_err(patch_error)?).map_err(patch_error)?;
     } else {
         if KINDS.contains(&kind)
             && let Some(object) =
@@ -75,7 +77,11 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
             }
         }
         let result = Writer::new(&client, args.write.dry_run).change("patch", &target, &change).await;
-        revision = result.map_err(|error| error.into_command_error(patch_error))?.revision;
+        revision = match result {
+            Ok(written) => written.revision,
+            Err(WriteError::Refused(refusal)) => return Err(patch_error(refusal).into()),
+            Err(WriteError::Unreachable(error)) => return Err(error.into()),
+        };
     }
     let suffix = dry_run_suffix(args.write.dry_run);
     env.console.out(&format!("Successfully patched 1 '{}' resource{suffix}\n", kind.name()));
@@ -113,14 +119,16 @@ fn keep_untouched(normalized: &mut Value, typed: &Value, stored: &Value) {
 fn parse(text: &str) -> Result<Value, String> {
     let patch = serde_json::from_str(text).map_err(|error| error.to_string())?;
     match yaml::document(text) {
-        Err(error) if error.message.starts_with("duplicate key") => Err(error.message),
+        Err(error) if error.is_duplicate_key => Err(error.message),
         _ => Ok(patch),
     }
 }
 
 /// The message for an error. As everywhere in calicoctl, an unknown field replaces the whole message.
-fn patch_error(cause: String) -> String {
-    if cause.starts_with(UNKNOWN_FIELD) { cause } else { format!("hit error: {cause}") }
+fn patch_error(refusal: impl Into<Refusal>) -> Message {
+    let refusal = refusal.into();
+    let introduction = if refusal.cause == FailureCause::UnknownField { "" } else { "hit error: " };
+    Message::from(introduction).then(refusal.calicoctl_wording())
 }
 
 fn patch_name(patch_type: PatchType) -> &'static str {
@@ -179,13 +187,13 @@ fn strategic(document: &mut Value, patch: &Value) -> Result<(), String> {
 }
 
 /// Validates the patched object without a node.
-fn check(object: Value) -> Result<(), String> {
-    let mut resource = AnyResource::from_value(object, Unknown::Refuse).map_err(|error| {
-        let message = error.to_string();
-        unknown_field(&message).map(|field| format!("{UNKNOWN_FIELD}{field}")).unwrap_or(message)
+fn check(object: Value) -> Result<(), Refusal> {
+    let mut resource = AnyResource::from_value(object, Unknown::Refuse).map_err(|error| match error {
+        DecodeError::UnknownFields { fields, .. } if !fields.is_empty() => Refusal::unknown_field(&fields[0]),
+        other => other.to_string().into(),
     })?;
     resource.set_defaults();
-    resource.validate_write(None).map_err(|errors| Refusal::from(errors).to_string())
+    resource.validate_write(None).map_err(Refusal::from)
 }
 
 #[cfg(test)]

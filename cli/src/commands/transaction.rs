@@ -1,20 +1,18 @@
 //! Sends many changes in one request. The node makes all of them in one revision, or none.
 
 use appliance_protocol::OpenEnum::Known;
-use appliance_protocol::queries::{OperationResult, Outcome};
-use appliance_resources::ResourceKey;
+use appliance_protocol::transaction::{OperationResult, Outcome, Transaction};
+use appliance_resources::{InvalidField, Message, ResourceKey};
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::api_path::with_query;
 use crate::commands::writer::Written;
-use crate::error::invalid_field::InvalidField;
 use crate::error::origin::Origin;
 use crate::error::refusal::Refusal;
 use crate::error::{ApiError, ClientError};
 use crate::exit::CommandError;
 use crate::manifest::Manifest;
-use crate::object;
 use crate::output::summary::Effect;
 use crate::response::decode;
 
@@ -60,7 +58,7 @@ pub(crate) async fn commit(
     changes: &[Change],
     dry_run: bool,
 ) -> Result<Vec<Written>, CommandError> {
-    commit_or(client, changes, dry_run, |why| format!("nothing was changed, because {why}")).await
+    commit_or(client, changes, dry_run, |why| Message::from("nothing was changed, because ").then(why)).await
 }
 
 /// The same with another message about refused changes. `describe` gets the reason: `2 of 5 resources were refused: …`.
@@ -68,7 +66,7 @@ pub(crate) async fn commit_or(
     client: &Client,
     changes: &[Change],
     dry_run: bool,
-    describe: impl FnOnce(String) -> String,
+    describe: impl FnOnce(Message) -> Message,
 ) -> Result<Vec<Written>, CommandError> {
     let operations: Vec<Value> = changes
         .iter()
@@ -77,9 +75,11 @@ pub(crate) async fn commit_or(
     let path = with_query(PATH, &[("fieldValidation", Some("Strict")), ("dryRun", dry_run.then_some("All"))]);
     match client.create(&path, &json!({ "operations": operations })).await {
         Ok(answer) => {
-            let revision = if dry_run { 0 } else { object::version(&answer).parse().unwrap_or(0) };
-            let results: Option<Vec<OperationResult>> = decode(&answer["results"])?;
-            let results = results.iter().flatten().zip(changes);
+            let Transaction { metadata, results, .. } = decode(&answer)?;
+            let version = metadata.resource_version.unwrap_or_default();
+            let revision = if dry_run { 0 } else { version.parse().unwrap_or(0) };
+
+            let results = results.iter().zip(changes);
             Ok(results
                 .map(|(result, change)| written(result, revision).noted(client, &change.target))
                 .collect())
@@ -93,15 +93,15 @@ pub(crate) async fn commit_or(
 }
 
 /// Lists the changes with these positions, each with its reason.
-fn refusal(refused: &[(usize, Refusal)], changes: &[Change]) -> String {
+fn refusal(refused: &[(usize, Refusal)], changes: &[Change]) -> Message {
     let line = |(index, refusal): &(usize, Refusal)| match &changes[*index] {
-        Change { origin: Some(origin), .. } => format!("\n  {}", origin.lines(refusal)),
-        Change { target, .. } => format!("\n  {target}: {}", refusal.own_wording()),
+        Change { origin: Some(origin), .. } => origin.lines(refusal),
+        Change { target, .. } => Message::from(format!("{target}: ")).then(&refusal.text),
     };
-    let lines: String = refused.iter().map(line).collect();
+    let lines = Message::join(refused.iter().map(line), "\n  ");
     let more = if refused.len() >= LISTED_MAX { " or more" } else { "" };
     let (count, total) = (refused.len(), changes.len());
-    format!("{count}{more} of {total} resources were refused:{lines}")
+    Message::from(format!("{count}{more} of {total} resources were refused:\n  ")).then(lines)
 }
 
 fn written(result: &OperationResult, revision: u64) -> Written {
@@ -137,9 +137,10 @@ fn split_path(path: &str) -> Option<(usize, &str)> {
 
 /// A fault without a path concerns the whole object.
 fn cause(faults: Vec<InvalidField>) -> Refusal {
+    let cause = faults.first().map(|fault| fault.cause).unwrap_or_default();
     match faults.as_slice() {
-        [fault] if fault.path.is_empty() => Refusal::Object(fault.reason.clone()),
-        _ => Refusal::Fields(faults),
+        [fault] if fault.path.is_empty() => Refusal { cause, ..fault.reason.clone().into() },
+        _ => Refusal::of_fields(cause, faults),
     }
 }
 
@@ -152,11 +153,18 @@ mod tests {
     #[test]
     fn causes_are_grouped_by_object() {
         let change = |name: &str| Change::new("apply", ResourceKey::global(Kind::Tier, name), Value::Null);
-        let cause = InvalidField::from_cause;
+        let cause = |path: &str, reason: &str| InvalidField {
+            path: path.to_owned(),
+            reason: reason.into(),
+            ..InvalidField::default()
+        };
         let error = ApiError {
             invalid_fields: vec![
-                cause("operations[0].object.spec.a", "Invalid value: 1: too small"),
-                cause("operations[0].object.spec.b", "Required value: needed"),
+                InvalidField {
+                    value: Some("1".to_owned()),
+                    ..cause("operations[0].object.spec.a", "too small")
+                },
+                cause("operations[0].object.spec.b", "needed"),
                 cause("operations[2].object", "tiers.projectcalico.org \"c\" not found"),
                 cause("operations[9].object", "no such change"),
             ],
@@ -166,7 +174,7 @@ mod tests {
         let both = "error with the following fields:\n-  spec.a = '1' (too small)\n-  spec.b (needed)\n";
         let expected = [(0, both.to_owned()), (2, "tiers.projectcalico.org \"c\" not found".to_owned())];
         assert_eq!(
-            refused.iter().map(|(index, why)| (*index, why.to_string())).collect::<Vec<_>>(),
+            refused.iter().map(|(index, why)| (*index, why.text.to_string())).collect::<Vec<_>>(),
             expected
         );
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, Message, ResourceKey};
 use serde_json::Value;
 
 use crate::args::Version;
@@ -26,7 +26,7 @@ pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
         // As in calicoctl, this is no failure.
         Err(reason) => {
             env.console.out("Unable to detect installed Calico version\n");
-            env.console.err(format!("{reason}\n"));
+            env.console.report(&reason);
             return Ok(ExitStatus::Success);
         }
     };
@@ -43,7 +43,7 @@ pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
                 last = text;
             }
             Ok(_) => {}
-            Err(error) => env.console.err(format!("{error}\n")),
+            Err(error) => env.console.err(error.then("\n")),
         }
         tokio::time::sleep(pause).await;
     }
@@ -51,10 +51,11 @@ pub(super) async fn run(args: &Version, env: &mut Environment) -> Result<ExitSta
 }
 
 /// The version of the node that answers and the type in ClusterInformation, or the error message.
-async fn cluster_version(client: &Client) -> Result<String, String> {
+async fn cluster_version(client: &Client) -> Result<String, Message> {
     let target = ResourceKey::global(Kind::ClusterInformation, "default");
-    let failed =
-        |error| format!("unable to retrieve Cluster Version or Type: {}", cause("get", &target, &error));
+    let failed = |error| {
+        Message::from("unable to retrieve Cluster Version or Type: ").then(cause("get", &target, &error))
+    };
     let server = client.get("/version").await.map_err(failed)?;
     let information = client.get(&object_path(&target)).await.map_err(failed)?;
     let text = |object: &Value, pointer| match object.pointer(pointer).and_then(Value::as_str) {

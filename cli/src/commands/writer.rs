@@ -6,14 +6,12 @@
 use std::time::Duration;
 
 use appliance_resources::kinds::tier;
-use appliance_resources::{Kind, OBJECT_BYTES_MAX, ResourceKey};
+use appliance_resources::{FailureCause, InvalidField, Kind, Message, OBJECT_BYTES_MAX, ResourceKey};
 use serde_json::{Value, json};
 
 use crate::args::DryRun;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, object_path, with_query};
-use crate::error::invalid_field::InvalidField;
-use crate::error::origin::UPDATE_CONFLICT;
 use crate::error::refusal::Refusal;
 use crate::error::{ClientError, refusal};
 use crate::exit::CommandError;
@@ -57,10 +55,13 @@ pub(crate) enum WriteError {
 }
 
 impl WriteError {
-    /// The error that ends a command about one object. `describe` returns the message for a refused change.
-    pub(crate) fn into_command_error(self, describe: impl FnOnce(String) -> String) -> CommandError {
+    /// The error that ends a command about one object. The message for a refused change begins with `introduction`.
+    pub(crate) fn into_command_error(self, introduction: impl Into<Message>) -> CommandError {
         match self {
-            WriteError::Refused(cause) => CommandError::from(describe(cause.to_string())),
+            WriteError::Refused(refusal) => {
+                CommandError { cause: refusal.cause, message: refusal.calicoctl_wording() }
+                    .context(introduction)
+            }
             WriteError::Unreachable(error) => error.into(),
         }
     }
@@ -162,7 +163,7 @@ impl<'a> Writer<'a> {
             };
             let version = object::version(&before).to_string();
             if required.is_some_and(|required| required != version) {
-                return Err(WriteError::Refused(format!("{UPDATE_CONFLICT}{target}").into()));
+                return Err(WriteError::Refused(Refusal::conflict(target, "")));
             }
             let mut object = change(&before).map_err(|cause| WriteError::Refused(cause.into()))?;
             // A patch can contain the version that it was made for. It must not be overwritten.
@@ -180,10 +181,8 @@ impl<'a> Writer<'a> {
                 Err(error) => return Err(write_error(verb, target, error)),
             }
         }
-        let attempts = UPDATE_ATTEMPTS_MAX;
-        let cause =
-            format!("{UPDATE_CONFLICT}{target} was changed by other clients during all {attempts} attempts");
-        Err(WriteError::Refused(cause.into()))
+        let details = format!(" was changed by other clients during all {UPDATE_ATTEMPTS_MAX} attempts");
+        Err(WriteError::Refused(Refusal::conflict(target, &details)))
     }
 
     /// Deletes an object, in the given version if there is one. With `skip`, a missing object is not an error.
@@ -245,7 +244,7 @@ pub(crate) fn check_offline(manifest: &Manifest) -> Result<(), Refusal> {
         let cause = format!(
             "limit is {OBJECT_BYTES_MAX} bytes for an object, it has {bytes}; divide it into several objects"
         );
-        return Err(Refusal::Object(cause));
+        return Err(cause.into());
     }
     Ok(())
 }
@@ -283,9 +282,10 @@ pub(crate) fn check_name(manifest: &Manifest) -> Result<(), Refusal> {
 }
 
 fn invalid(path: &str, value: &str, reason: &str) -> Refusal {
+    let cause = FailureCause::Other;
     let field =
-        InvalidField { path: path.to_owned(), value: Some(value.to_owned()), reason: reason.to_owned() };
-    Refusal::Fields(vec![field])
+        InvalidField { path: path.to_owned(), value: Some(value.to_owned()), reason: reason.into(), cause };
+    Refusal::of_fields(cause, vec![field])
 }
 
 /// Refuses what calicoctl refuses, with its messages. Nodes allow changes of ClusterInformation, because Calico's programs

@@ -1,19 +1,10 @@
 //! Messages about invalid fields, in calicoctl's wording: `error with field NAME = 'VALUE' (REASON)`.
 //!
-//! They come from a node (the causes of a `Status`) or from the offline validation. NAME is calicoctl's Go name for the
+//! They come from a node or from the offline validation. NAME is calicoctl's Go name for the
 //! few fields that scripts look for, otherwise the JSON path. A Go name inside a list is followed by the path, because
 //! "Port" alone does not say which rule is wrong.
 
-use appliance_resources::FieldError;
-use serde_json::Value;
-
-/// One field, its value, and why the value is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct InvalidField {
-    pub(crate) path: String,
-    pub(crate) value: Option<String>,
-    pub(crate) reason: String,
-}
+use appliance_resources::{FieldError, InvalidField, Message};
 
 /// The last part of a JSON path, and the Go name that calicoctl's messages use for it.
 const GO_NAMES: [(&str, &str); 6] = [
@@ -31,82 +22,59 @@ const PREFIX: &str = "error with ";
 /// Kubernetes gives no reason for a duplicate value.
 const REPEATED: &str = "value already present";
 
-impl InvalidField {
-    /// Reads an entry of `details.causes` in a `Status`, with a message such as `Invalid value: "x": too long`.
-    pub(crate) fn from_cause(field: &str, message: &str) -> InvalidField {
-        let (value, reason) = split_message(message);
-        InvalidField { path: field.to_string(), value, reason: reason.to_string() }
-    }
-
-    fn describe(&self) -> String {
-        let (name, location) = self.name();
-        match &self.value {
-            Some(value) => format!("{name} = '{value}' ({}){location}", self.reason),
-            None => format!("{name} ({}){location}", self.reason),
-        }
-    }
-
-    /// The name of the field, and its path if the name alone is ambiguous.
-    fn name(&self) -> (String, String) {
-        if let Some(field) = self.path.strip_prefix("metadata.").filter(|field| !field.contains(['.', '['])) {
-            return (format!("Metadata.{}", capitalised(field)), String::new());
-        }
-        // calicoctl reports a missing node as an error of the whole spec.
-        if self.path == "spec.node" && self.value.is_none() {
-            return ("spec".to_string(), String::new());
-        }
-        let last = self.path.rsplit('.').next().unwrap_or_default();
-        let bare = last.split('[').next().unwrap_or_default();
-        match GO_NAMES.iter().find(|(json, _)| *json == bare) {
-            Some((_, go)) if self.path == format!("spec.{bare}") => (go.to_string(), String::new()),
-            Some((_, go)) => (go.to_string(), format!(" at {}", self.path)),
-            None => (self.path.clone(), String::new()),
-        }
-    }
-}
-
-impl From<&FieldError> for InvalidField {
-    fn from(error: &FieldError) -> InvalidField {
-        let value = error.value.as_ref().filter(|value| !value.is_null()).map(value_text);
-        let reason = if error.reason.is_empty() { REPEATED } else { &error.reason };
-        InvalidField { path: error.path.clone(), value, reason: reason.to_owned() }
+/// An error of the offline validation.
+pub(crate) fn offline(error: &FieldError) -> InvalidField {
+    let value = error.value.as_ref().filter(|value| !value.is_null()).map(FieldError::value_text);
+    InvalidField {
+        path: error.path.clone(),
+        value,
+        reason: Message::from(&error.reason),
+        ..InvalidField::default()
     }
 }
 
 /// The message about all invalid fields of one object.
-pub(crate) fn describe(fields: &[InvalidField]) -> String {
+pub(crate) fn describe(fields: &[InvalidField]) -> Message {
     match fields {
-        [] => "unknown validation error".to_string(),
-        [field] => format!("{PREFIX}field {}", field.describe()),
+        [] => "unknown validation error".into(),
+        [field] => Message::from(format!("{PREFIX}field ")).then(describe_one(field)),
         fields => {
-            let lines = fields.iter().map(|field| format!("-  {}\n", field.describe()));
-            std::iter::once(format!("{PREFIX}the following fields:\n")).chain(lines).collect()
+            let lines = Message::join(fields.iter().map(describe_one), "\n-  ");
+            Message::from(format!("{PREFIX}the following fields:\n-  ")).then(lines).then("\n")
         }
     }
 }
 
-/// Splits `Invalid value: "a": must …` into the value and the reason. If the message has another form, all of it
-/// is the reason.
-fn split_message(message: &str) -> (Option<String>, &str) {
-    const WITH_VALUE: [&str; 3] = ["Invalid value: ", "Unsupported value: ", "Duplicate value: "];
-    let Some(rest) = WITH_VALUE.iter().find_map(|prefix| message.strip_prefix(prefix)) else {
-        let without_value = ["Required value: ", "Forbidden: ", "Too long: "];
-        let reason = without_value.iter().find_map(|prefix| message.strip_prefix(prefix));
-        return (None, reason.unwrap_or(message));
-    };
-    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
-    match values.next() {
-        Some(Ok(value)) => {
-            let reason = rest[values.byte_offset()..].trim_start_matches(": ");
-            (Some(value_text(&value)), if reason.is_empty() { REPEATED } else { reason })
-        }
-        _ => (None, rest),
-    }
+/// Whether the message about this field has its path, and not only calicoctl's name for it.
+pub(super) fn shows_path(field: &InvalidField) -> bool {
+    let (name, location) = name(field);
+    name.eq_ignore_ascii_case(&field.path) || !location.is_empty()
 }
 
-/// The text of a value in a message: strings as they are, other types as JSON.
-fn value_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_string)
+fn describe_one(field: &InvalidField) -> Message {
+    let (name, location) = name(field);
+    let value = field.value.as_ref().map(|value| format!(" = '{value}'")).unwrap_or_default();
+    let reason = if field.reason.is_empty() { REPEATED.into() } else { field.reason.clone() };
+
+    Message::from(format!("{name}{value} (")).then(reason).then(format!("){location}"))
+}
+
+/// The name of the field, and its path if the name alone is ambiguous.
+fn name(field: &InvalidField) -> (String, String) {
+    if let Some(name) = field.path.strip_prefix("metadata.").filter(|name| !name.contains(['.', '['])) {
+        return (format!("Metadata.{}", capitalised(name)), String::new());
+    }
+    // calicoctl reports a missing node as an error of the whole spec.
+    if field.path == "spec.node" && field.value.is_none() {
+        return ("spec".to_string(), String::new());
+    }
+    let last = field.path.rsplit('.').next().unwrap_or_default();
+    let bare = last.split('[').next().unwrap_or_default();
+    match GO_NAMES.iter().find(|(json, _)| *json == bare) {
+        Some((_, go)) if field.path == format!("spec.{bare}") => (go.to_string(), String::new()),
+        Some((_, go)) => (go.to_string(), format!(" at {}", field.path)),
+        None => (field.path.clone(), String::new()),
+    }
 }
 
 fn capitalised(word: &str) -> String {
@@ -118,53 +86,59 @@ fn capitalised(word: &str) -> String {
 mod tests {
     use super::*;
 
-    fn check(field: &str, message: &str, expected: &str) {
-        let field = InvalidField::from_cause(field, message);
-        assert_eq!(describe(&[field]), expected);
+    fn check(path: &str, value: Option<&str>, reason: &str, expected: &str) {
+        let value = value.map(str::to_owned);
+        let field =
+            InvalidField { path: path.to_owned(), value, reason: reason.into(), ..InvalidField::default() };
+        assert_eq!(describe(&[field]).to_string(), expected);
     }
 
     #[test]
     fn known_fields_have_calicoctl_names() {
         check(
             "spec.interfaceName",
-            "Invalid value: \"wibblywobblyeth0\": too long",
+            Some("wibblywobblyeth0"),
+            "too long",
             "error with field InterfaceName = 'wibblywobblyeth0' (too long)",
         );
         check(
             "spec.ingress[0].icmp.type",
-            "Invalid value: 256: must be 0 to 255",
+            Some("256"),
+            "must be 0 to 255",
             "error with field Type = '256' (must be 0 to 255) at spec.ingress[0].icmp.type",
         );
         check(
             "spec.ingress[0].source.ports[1]",
-            "Invalid value: 0: port range invalid, port number must be between 1 and 65535",
+            Some("0"),
+            "port range invalid, port number must be between 1 and 65535",
             "error with field Port = '0' (port range invalid, port number must be between 1 and 65535) at \
              spec.ingress[0].source.ports[1]",
         );
-        check("metadata.name", "Invalid value: \"-\": bad", "error with field Metadata.Name = '-' (bad)");
+        check("metadata.name", Some("-"), "bad", "error with field Metadata.Name = '-' (bad)");
         check(
             "spec.ingress[0].action",
-            "Unsupported value: \"allow\": supported values: \"Allow\", \"Deny\", \"Log\", \"Pass\"",
+            Some("allow"),
+            "supported values: \"Allow\", \"Deny\", \"Log\", \"Pass\"",
             "error with field spec.ingress[0].action = 'allow' (supported values: \"Allow\", \"Deny\", \"Log\", \"Pass\")",
         );
-        check(
-            "spec.node",
-            "Required value: node must be specified",
-            "error with field spec (node must be specified)",
-        );
+        check("spec.node", None, "node must be specified", "error with field spec (node must be specified)");
         check(
             "spec",
-            "Required value: at least one of interfaceName or expectedIPs must be specified",
+            None,
+            "at least one of interfaceName or expectedIPs must be specified",
             "error with field spec (at least one of interfaceName or expectedIPs must be specified)",
         );
     }
 
     #[test]
     fn several_fields_have_one_line_each() {
-        let field =
-            |path: &str| InvalidField { path: path.to_string(), value: None, reason: "r".to_string() };
+        let field = |path: &str| InvalidField {
+            path: path.to_string(),
+            reason: "r".into(),
+            ..InvalidField::default()
+        };
         let expected = "error with the following fields:\n-  spec.a (r)\n-  spec.b (r)\n";
-        assert_eq!(describe(&[field("spec.a"), field("spec.b")]), expected);
-        assert_eq!(describe(&[]), "unknown validation error");
+        assert_eq!(describe(&[field("spec.a"), field("spec.b")]).to_string(), expected);
+        assert_eq!(describe(&[]).to_string(), "unknown validation error");
     }
 }

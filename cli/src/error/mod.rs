@@ -1,9 +1,10 @@
 //! Errors of requests. [`cause`] turns them into calicoctl's wording, which scripts match.
 //!
 //! [`refusal`](mod@refusal) says why a node has refused an object, [`invalid_field`] words the error of one field, and [`origin`] adds the place
-//! in the user's file. [`plain_refusal`] is for the commands that need no manifest.
+//! in the user's file. [`plain_refusal`] is for the commands that need no manifest, and [`older_node`] for a node that sends no facts.
 
 pub(crate) mod invalid_field;
+mod older_node;
 pub(crate) mod origin;
 pub(crate) mod plain_refusal;
 pub(crate) mod refusal;
@@ -11,13 +12,13 @@ pub(crate) mod refusal;
 use std::io;
 use std::path::PathBuf;
 
-use appliance_resources::{Kind, Reason, ResourceKey, Status, StatusCause, StatusDetails};
+use appliance_resources::{
+    Failure, FailureCause, InvalidField, Kind, Message, Reason, ResourceKey, Status, StatusDetails,
+};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::error::invalid_field::InvalidField;
-use crate::error::origin::UPDATE_CONFLICT;
-use crate::error::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
+use crate::error::refusal::Refusal;
 use crate::object;
 
 /// Why a request has no result.
@@ -52,7 +53,7 @@ pub(crate) enum ClientError {
     InvalidResponse(String),
     /// From work that `ctl` does in place of a node.
     #[error("{0}")]
-    Local(String),
+    Local(Message),
 }
 
 /// An error that the node returned: the parts of its `Status` that are used here.
@@ -60,47 +61,57 @@ pub(crate) enum ClientError {
 pub(crate) struct ApiError {
     pub(crate) code: u16,
     pub(crate) reason: Option<Reason>,
-    pub(crate) message: String,
+    pub(crate) cause: FailureCause,
+    pub(crate) message: Message,
+    /// The reason alone, if the message begins with an object, a field or a line.
+    pub(crate) why: Message,
+    /// The field of the request that is wrong or unknown.
+    pub(crate) field: String,
+    /// The line of a rules file.
+    pub(crate) line: Option<u64>,
     /// The kind for `Invalid` errors, otherwise its plural (`hostendpoints`).
     pub(crate) kind: String,
     pub(crate) name: String,
     pub(crate) invalid_fields: Vec<InvalidField>,
-    /// The cluster has no quorum. All requests except local reads fail in the same way.
-    pub(crate) no_quorum: bool,
-    /// The node still runs the PolicyTests for this write.
-    pub(crate) tests_running: bool,
 }
-
-/// The message for a command that changes something, when the cluster has no quorum.
-pub(crate) const NO_QUORUM_FOR_CHANGES: &str = "the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their policy, and \
-     `appliance ctl cluster status` shows which hosts are missing. For its own host, root can use `allow`, `deny` and `block` with \
-     --local --for 2h";
 
 impl ApiError {
     /// Reads a `Status`. Any other body gives an error with the HTTP code alone.
     pub(crate) fn from_status(code: u16, status: &Value) -> ApiError {
-        let Status { mut message, reason, details, .. } = read_status(status);
-        let StatusDetails { kind, name, causes, .. } = details.unwrap_or_default();
-        if message.is_empty() {
-            message = format!("the node answered {code} without a reason");
+        let mut status = read_status(status);
+        if status.message.is_empty() {
+            status.message = format!("the node answered {code} without a reason");
         }
-        let fields = causes.iter().filter(|cause| cause.reason != StatusCause::TEST_FAILED);
-        ApiError {
-            code,
-            reason,
-            message,
-            kind,
-            name,
-            invalid_fields: fields
-                .map(|cause| InvalidField::from_cause(&cause.field, &cause.message))
-                .collect(),
-            no_quorum: causes.iter().any(|cause| cause.reason == StatusCause::NO_QUORUM),
-            tests_running: causes.iter().any(|cause| cause.reason == StatusCause::TESTS_RUNNING),
+        if status.failure.is_none() {
+            status.failure = Some(Box::new(older_node::failure(code, &status)));
         }
+
+        let message = status.text();
+        let Failure { cause, why, field, line, invalid_fields, .. } = *status.failure.unwrap_or_default();
+        let StatusDetails { kind, name, .. } = status.details.unwrap_or_default();
+        ApiError { code, reason: status.reason, cause, message, why, field, line, kind, name, invalid_fields }
+    }
+
+    /// The message without the object, the field or the line at its beginning.
+    pub(crate) fn why(&self) -> Message {
+        if self.why.is_empty() { self.message.clone() } else { self.why.clone() }
     }
 }
 
 impl ClientError {
+    /// The text with its commands and hints, which `Display` would lose.
+    pub(crate) fn message(&self) -> Message {
+        match self {
+            ClientError::Api(api) => api.message.clone(),
+            ClientError::Local(message) => message.clone(),
+            other => other.to_string().into(),
+        }
+    }
+
+    pub(crate) fn cause(&self) -> FailureCause {
+        if let ClientError::Api(api) = self { api.cause } else { FailureCause::Other }
+    }
+
     /// Whether a list has failed because the node is older than its kind.
     pub(crate) fn is_unknown_kind(&self, kind: Kind) -> bool {
         kind == Kind::ClusterAccess && matches!(self, ClientError::Api(error) if error.code == 404)
@@ -131,8 +142,7 @@ impl ClientError {
             | ClientError::Connect { .. }
             | ClientError::Tls { .. }
             | ClientError::Credentials(_) => true,
-            ClientError::Api(api) => api.no_quorum,
-            _ => false,
+            _ => self.cause() == FailureCause::NoQuorum,
         }
     }
 }
@@ -144,70 +154,60 @@ pub(crate) fn read_status(body: &Value) -> Status {
 }
 
 /// The cause of an error about `target`, in calicoctl's wording if it has one.
-pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) -> String {
-    refusal(operation, target, error).to_string()
+pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) -> Message {
+    refusal(operation, target, error).calicoctl_wording()
 }
 
 /// The same with the paths of invalid fields.
 pub(crate) fn refusal(operation: &str, target: &ResourceKey, error: &ClientError) -> Refusal {
-    let ClientError::Api(api) = error else { return error.to_string().into() };
-    let cause = match api.code {
-        404 => format!("{NOT_FOUND}{}{NO_INNER_ERROR}", missing_object(api, target)),
-        409 if api.reason == Some(Reason::AlreadyExists) => already_exists(target),
-        409 => format!("{UPDATE_CONFLICT}{target}"),
-        401 => {
-            format!("connection is unauthorized: {}; the node does not accept these credentials", api.message)
+    let ClientError::Api(api) = error else { return error.message().into() };
+    let after = |start: &str| Message::from(start).then(&api.message);
+
+    let text = match (api.code, api.cause) {
+        (404, _) => return Refusal::not_found(&missing_object(api, target)),
+        (409, _) if api.reason == Some(Reason::AlreadyExists) => return already_exists(target),
+        (409, _) => return Refusal::conflict(target, ""),
+        (422, cause) if !api.invalid_fields.is_empty() => {
+            return Refusal::of_fields(cause, api.invalid_fields.clone());
         }
-        403 => forbidden(operation, target, &api.message),
-        400 => match unknown_field(&api.message) {
-            Some(field) => format!("{UNKNOWN_FIELD}{field}"),
-            None => api.message.clone(),
-        },
-        422 if !api.invalid_fields.is_empty() => return Refusal::Fields(api.invalid_fields.clone()),
-        503 if api.no_quorum || api.tests_running => api.message.clone(),
-        503 => format!(
-            "the node cannot serve this now: {}; `appliance ctl cluster status` shows why",
-            api.message
-        ),
-        504 if api.message.contains("Too large resource version") => {
-            format!(
-                "this node does not have the revision ({}); `appliance ctl history` lists them",
-                api.message
-            )
+        (_, FailureCause::UnknownField) => return Refusal::unknown_field(&api.field),
+        (_, FailureCause::Unsupported) => api.why(),
+        (_, FailureCause::NoQuorum | FailureCause::PolicyTestsRunning) => api.message.clone(),
+        (_, FailureCause::ResourceVersionTooLarge) => {
+            after("this node does not have the revision (").then("); ").mention("history").then(" lists them")
         }
-        504 => format!(
-            "the outcome is unknown: {}; the change may or may not have been made, check with `get` before you try again",
-            api.message
-        ),
+        (401, _) => {
+            after("connection is unauthorized: ").then("; the node does not accept these credentials")
+        }
+        (403, cause) if cause == FailureCause::RoleLacksRight || api.why.is_empty() => {
+            after("connection is unauthorized: ")
+        }
+        (403, _) => Message::from(format!("operation {operation} is not supported on {}: ", target.name))
+            .then(&api.why),
+        (503, _) => {
+            after("the node cannot serve this now: ").then("; ").mention("cluster status").then(" shows why")
+        }
+        (504, _) => after("the outcome is unknown: ")
+            .then("; the change may or may not have been made, check with `get` before you try again"),
         _ => api.message.clone(),
     };
-    cause.into()
+    Refusal { cause: api.cause, why: api.why.clone(), ..text.into() }
 }
 
 /// calicoctl has a longer message for the profile that every cluster has.
-fn already_exists(target: &ResourceKey) -> String {
+fn already_exists(target: &ResourceKey) -> Refusal {
     match (target.kind, target.name.as_str()) {
         (Kind::Profile, name @ "projectcalico-default-allow") => format!(
             "resource already exists: {name} with error: {name} already exists. The profile \"{name}\" is default provided \
              by Calico"
-        ),
-        _ => format!("resource already exists: {target}{NO_INNER_ERROR}"),
+        ).into(),
+        _ => Refusal { ends_with_nil: true, ..format!("resource already exists: {target}").into() },
     }
 }
 
 /// The same for commands that calicoctl does not have: without the `<nil>` that ends some of its messages.
-pub(crate) fn own_cause(operation: &str, target: &ResourceKey, error: &ClientError) -> String {
-    refusal(operation, target, error).own_wording()
-}
-
-/// The start of calicoctl's message for an unknown field. It replaces all other messages about the manifest.
-pub(crate) const UNKNOWN_FIELD: &str = "field in document is not recognized or is in the wrong location: ";
-
-/// The field that a strict decoding error names, without its path, as calicoctl shows it.
-pub(crate) fn unknown_field(message: &str) -> Option<&str> {
-    let (_, rest) = message.split_once("unknown field \"")?;
-    let (path, _) = rest.split_once('"')?;
-    path.rsplit('.').next()
+pub(crate) fn own_cause(operation: &str, target: &ResourceKey, error: &ClientError) -> Message {
+    refusal(operation, target, error).text
 }
 
 /// The missing object: usually the target itself, otherwise one that it refers to, such as its tier.
@@ -221,20 +221,10 @@ fn missing_object(api: &ApiError, target: &ResourceKey) -> String {
     }
 }
 
-/// Distinguishes an operation that this user may not do from one that is not possible for any user.
-fn forbidden(operation: &str, target: &ResourceKey, message: &str) -> String {
-    match message.split_once("is forbidden: ") {
-        // The node already uses calicoctl's wording.
-        Some((_, why)) if why.starts_with("operation ") => why.to_string(),
-        Some((_, why)) if !why.starts_with("User \"") && !why.starts_with("user \"") => {
-            format!("operation {operation} is not supported on {}: {why}", target.name)
-        }
-        _ => format!("connection is unauthorized: {message}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use appliance_resources::message::Flag;
+    use appliance_resources::{Cause, FieldError, FieldErrors};
     use serde_json::json;
 
     use super::*;
@@ -242,7 +232,69 @@ mod tests {
     fn check(code: u16, status: Value, expected: &str) {
         let target = ResourceKey { kind: Kind::HostEndpoint, namespace: None, name: "endpoint1".to_string() };
         let error = ClientError::Api(Box::new(ApiError::from_status(code, &status)));
-        assert_eq!(cause("delete", &target, &error), expected);
+        assert_eq!(cause("delete", &target, &error).to_string(), expected);
+    }
+
+    fn received(status: &Status) -> ClientError {
+        ClientError::Api(Box::new(ApiError::from_status(status.code, &json!(status))))
+    }
+
+    fn wording(status: &Status) -> Message {
+        cause("apply", &ResourceKey::global(Kind::Tier, "t"), &received(status))
+    }
+
+    fn invalid(cause: Cause, value: Option<Value>, reason: &str) -> Status {
+        let error = FieldError { path: "spec.a".to_owned(), value, reason: reason.to_owned(), cause };
+        Status::invalid(Kind::Tier, "t", &FieldErrors(vec![error]))
+    }
+
+    #[test]
+    fn facts_give_the_same_wording_as_the_text_of_an_older_node() {
+        for status in [
+            invalid(Cause::Invalid, Some(json!("a\": b")), "too odd"),
+            invalid(Cause::Invalid, Some(json!("a".repeat(300))), "too odd"),
+            invalid(Cause::TypeInvalid, Some(json!([1])), "must be a text"),
+            invalid(Cause::Duplicate, Some(json!(1)), ""),
+            invalid(Cause::Forbidden, Some(json!(1)), "not here"),
+            invalid(Cause::Required, None, ""),
+            invalid(Cause::Invalid, Some(json!("x")), "resource does not exist: Tier(x)")
+                .with_cause(FailureCause::MissingTier),
+            Status::forbidden(Kind::Tier, "t", "User \"u\" cannot").with_cause(FailureCause::RoleLacksRight),
+            Status::forbidden(Kind::Tier, "t", "operation x is odd").with_cause(FailureCause::Unsupported),
+            Status::forbidden(Kind::Tier, "t", "not now"),
+            Status::forbidden_path("only root"),
+            Status::no_quorum("no leader", 1),
+            Status::unavailable("wait", 1).with_cause(FailureCause::PolicyTestsRunning),
+            Status::no_such_path(),
+        ] {
+            let older = Status { failure: None, ..status.clone() };
+
+            assert_eq!(wording(&status).to_string(), wording(&older).to_string());
+            assert_eq!(received(&status).cause(), received(&older).cause(), "{status}");
+        }
+    }
+
+    #[test]
+    fn text_of_a_user_arrives_unchanged() {
+        let text = "operation a is forbidden: unknown field \"b\" with error: <nil>; appliance ctl c.";
+        let forbidden = Status::forbidden(Kind::Tier, text, text);
+        let of_command = plain_refusal::of_command("Cannot block", received(&forbidden));
+
+        assert_eq!(wording(&Status::bad_request(text)).for_people(), text);
+        assert_eq!(
+            wording(&forbidden).for_people(),
+            format!("operation apply is not supported on t: {text}")
+        );
+        assert_eq!(of_command.message().for_people(), format!("Cannot block: {text}"));
+    }
+
+    #[test]
+    fn hint_of_the_node_stays_a_hint() {
+        let hint = Message::default().hint(Flag::Local, "; add --local", "");
+        let message = wording(&Status::forbidden(Kind::Tier, "t", "no").then(hint));
+
+        assert!(message.for_people().ends_with(": no; add --local"));
+        assert!(message.without_flags(&[Flag::Local]).for_people().ends_with(": no"));
     }
 
     #[test]
@@ -265,7 +317,7 @@ mod tests {
         );
         check(409, json!({"reason": "Conflict", "message": "x"}), "update conflict: HostEndpoint(endpoint1)");
         let profile = ResourceKey::global(Kind::Profile, "projectcalico-default-allow");
-        assert!(already_exists(&profile).ends_with("is default provided by Calico"));
+        assert!(already_exists(&profile).text.to_string().ends_with("is default provided by Calico"));
         check(
             403,
             json!({"message": "hostendpoints.projectcalico.org \"endpoint1\" is forbidden: User \"u\" cannot delete"}),

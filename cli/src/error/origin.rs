@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use appliance_resources::Message;
-use appliance_resources::ResourceKey;
-use appliance_resources::manifest::Source;
+use appliance_resources::manifest::{Source, object_name};
 use appliance_resources::yaml::Node;
+use appliance_resources::{FailureCause, InvalidField, Message, ResourceKey};
 
-use crate::error::invalid_field::InvalidField;
+use crate::error::invalid_field::shows_path;
 use crate::error::refusal::Refusal;
-
-/// The start of calicoctl's message for a `resourceVersion` that is not the stored one.
-pub(crate) const UPDATE_CONFLICT: &str = "update conflict: ";
 
 const VERSION_PATH: &str = "metadata.resourceVersion";
 
@@ -27,37 +23,38 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// One line for each cause: `FILE:LINE (document N): OBJECT: CAUSE`. The lines after the first are indented.
-    pub(crate) fn lines(&self, refusal: &Refusal) -> String {
-        let with_path = |field: &InvalidField| {
-            let cause = Refusal::Fields(vec![field.clone()]).own_wording();
-            match cause.to_lowercase().contains(&field.path.to_lowercase()) {
-                true => self.line(&field.path, &cause),
-                false => self.line(&field.path, &format!("{cause} at {}", field.path)),
-            }
-        };
-        match refusal {
-            Refusal::Fields(fields) => fields.iter().map(with_path).collect::<Vec<_>>().join("\n  "),
-            Refusal::Object(cause) => {
-                self.stale_version(cause).unwrap_or_else(|| self.line("", &refusal.own_wording()))
-            }
+    pub(crate) fn lines(&self, refusal: &Refusal) -> Message {
+        if refusal.fields.is_empty() {
+            let whole = || Message::from(self.place("")).then(": ").then(&refusal.text);
+            return self.stale_version(refusal).map_or_else(whole, Message::from);
         }
+
+        let line = |field: &InvalidField| {
+            let mut text = Refusal::of_fields(refusal.cause, vec![field.clone()]).text;
+            if refusal.cause == FailureCause::MissingTier || !shows_path(field) {
+                text += format!(" at {}", field.path);
+            }
+            Message::from(self.place(&field.path)).then(": ").then(text)
+        };
+        Message::join(refusal.fields.iter().map(line), "\n  ")
     }
 
     /// The same lines without the causes. They follow a message of calicoctl, which scripts match.
     pub(crate) fn places(&self, refusal: &Refusal) -> String {
-        match refusal {
-            Refusal::Fields(fields) => fields
-                .iter()
-                .map(|field| self.line(&field.path, &field.path))
-                .collect::<Vec<_>>()
-                .join("\n  "),
-            Refusal::Object(cause) => self.stale_version(cause).unwrap_or_else(|| self.line("", "")),
+        if refusal.fields.is_empty() {
+            return self.stale_version(refusal).unwrap_or_else(|| self.place(""));
         }
+
+        let line = |field: &InvalidField| match field.path.as_str() {
+            "" => self.place(""),
+            path => format!("{}: {path}", self.place(path)),
+        };
+        Vec::from_iter(refusal.fields.iter().map(line)).join("\n  ")
     }
 
     /// A warning with the position of the field at `path`.
-    pub(crate) fn warning(&self, text: &str, path: &str) -> String {
-        format!("{text} ({})", self.file_and_line(path))
+    pub(crate) fn warning(&self, text: Message, path: &str) -> Message {
+        text.then(format!(" ({})", self.file_and_line(path)))
     }
 
     pub(crate) fn file_and_line(&self, path: &str) -> String {
@@ -65,29 +62,25 @@ impl Origin {
     }
 
     /// Explains a conflict, if the object has a `resourceVersion`.
-    fn stale_version(&self, cause: &str) -> Option<String> {
+    fn stale_version(&self, refusal: &Refusal) -> Option<String> {
+        if refusal.cause != FailureCause::StaleVersion {
+            return None;
+        }
+
         let version =
             self.node.member("metadata")?.member("resourceVersion").filter(|version| !version.is_null())?;
-        let version = version.text().filter(|version| !version.is_empty() && is_conflict(cause))?;
+        let version = version.text().filter(|version| !version.is_empty())?;
         let text = format!(
             "{VERSION_PATH} {version:?} is stale: the object has changed since it was exported, or the file is from another \
              cluster; remove this line, or export the object again"
         );
-        Some(self.line(VERSION_PATH, &text))
+        Some(format!("{}: {text}", self.place(VERSION_PATH)))
     }
 
-    fn line(&self, path: &str, text: &str) -> String {
-        let place = Source { line: self.node.line_of(path), ..self.source.clone() };
-        let name =
-            if self.target.name.is_empty() { self.target.kind.to_string() } else { self.target.to_string() };
-        if text.is_empty() { format!("{place}: {name}") } else { format!("{place}: {name}: {text}") }
+    fn place(&self, path: &str) -> String {
+        let source = Source { line: self.node.line_of(path), ..self.source.clone() };
+        format!("{source}: {}", object_name(&self.target))
     }
-}
-
-/// Whether the cause is a `resourceVersion` that differs, in the wording of calicoctl or of a transaction.
-fn is_conflict(cause: &str) -> bool {
-    cause.starts_with(UPDATE_CONFLICT)
-        || ["the object has been modified", "ResourceVersion"].iter().any(|text| cause.contains(text))
 }
 
 /// The objects of a command's files, by their names in messages.
@@ -100,18 +93,11 @@ impl Origins {
         self.0.insert(origin.target.to_string(), origin)
     }
 
-    /// Adds the position to a warning of a node: that of the first object in the text that is in a file, and of the first of
-    /// its fields that the text names.
+    /// Adds to a warning of a node the position of the first of its objects that is in a file.
     pub(crate) fn locate(&self, warning: Message) -> Message {
-        let text = warning.to_string();
-        let mut words = text.split([' ', ':', ',']);
-        let Some(origin) = words.find_map(|word| self.0.get(word)) else { return warning };
-        let spec = origin.node.member("spec");
-        let path =
-            words.take_while(|word| !word.ends_with(')')).find_map(|word| match word.starts_with("spec.") {
-                true => Some(word.to_owned()),
-                false => spec?.member(word).map(|_| format!("spec.{word}")),
-            });
-        warning.then(origin.warning("", &path.unwrap_or_default()))
+        match warning.parts().iter().find_map(|part| Some((self.0.get(&part.object)?, part.field.clone()))) {
+            Some((origin, field)) => origin.warning(warning, &field),
+            None => warning,
+        }
     }
 }

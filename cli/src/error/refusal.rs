@@ -1,55 +1,72 @@
 //! Why an object is refused. Invalid fields keep their paths, so that a message can name their lines.
 
-use std::fmt;
+use appliance_resources::{FailureCause, FieldErrors, InvalidField, Message, ResourceKey};
 
-use appliance_resources::FieldErrors;
+use crate::error::invalid_field;
 
-use crate::error::invalid_field::{self, InvalidField};
+/// The start of calicoctl's message for an unknown field. It replaces all other messages about the manifest.
+pub(crate) const UNKNOWN_FIELD: &str = "field in document is not recognized or is in the wrong location: ";
 
-/// The start of calicoctl's message for a missing object. Nodes use it too.
-pub(crate) const NOT_FOUND: &str = "resource does not exist: ";
-
-/// How calicoctl prints a missing inner error.
-pub(crate) const NO_INNER_ERROR: &str = " with error: <nil>";
-
-/// The cause of an error about one object. `Display` has calicoctl's wording.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    Fields(Vec<InvalidField>),
-    /// A cause that concerns the whole object.
-    Object(String),
+/// An error about one object.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Refusal {
+    pub(crate) cause: FailureCause,
+    pub(crate) text: Message,
+    /// The node's reason without the object, if it has sent one.
+    pub(crate) why: Message,
+    /// Empty if the error concerns the whole object.
+    pub(crate) fields: Vec<InvalidField>,
+    /// Whether calicoctl prints a missing inner error after the text.
+    pub(crate) ends_with_nil: bool,
 }
 
 impl Refusal {
-    /// The message without the `<nil>` that ends some of calicoctl's.
-    pub(crate) fn own_wording(&self) -> String {
-        self.to_string().replace(NO_INNER_ERROR, "")
+    pub(crate) fn of_fields(cause: FailureCause, fields: Vec<InvalidField>) -> Refusal {
+        let refusal = match fields.as_slice() {
+            // calicoctl names the missing object, not the field that refers to it.
+            [InvalidField { value: Some(tier), .. }] if cause == FailureCause::MissingTier => {
+                Refusal::not_found(&format!("Tier({tier})"))
+            }
+            fields => invalid_field::describe(fields).into(),
+        };
+        Refusal { cause, fields, ..refusal }
+    }
+
+    pub(crate) fn not_found(object: &str) -> Refusal {
+        Refusal { ends_with_nil: true, ..format!("resource does not exist: {object}").into() }
+    }
+
+    /// The object does not have the expected `resourceVersion`. `details` continues the sentence.
+    pub(crate) fn conflict(target: &ResourceKey, details: &str) -> Refusal {
+        Refusal { cause: FailureCause::StaleVersion, ..format!("update conflict: {target}{details}").into() }
+    }
+
+    /// calicoctl shows only the last part of the path.
+    pub(crate) fn unknown_field(path: &str) -> Refusal {
+        let name = path.rsplit('.').next().unwrap_or(path);
+        Refusal { cause: FailureCause::UnknownField, ..format!("{UNKNOWN_FIELD}{name}").into() }
+    }
+
+    /// The text exactly as calicoctl prints it.
+    pub(crate) fn calicoctl_wording(self) -> Message {
+        if self.ends_with_nil { self.text.then(" with error: <nil>") } else { self.text }
     }
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Refusal::Fields(fields) => match fields.as_slice() {
-                // calicoctl names the missing object, not the field that refers to it.
-                [field] if field.reason.starts_with(NOT_FOUND) => {
-                    write!(formatter, "{}{NO_INNER_ERROR}", field.reason)
-                }
-                fields => formatter.write_str(&invalid_field::describe(fields)),
-            },
-            Refusal::Object(cause) => formatter.write_str(cause),
-        }
+impl From<Message> for Refusal {
+    fn from(text: Message) -> Refusal {
+        Refusal { text, ..Refusal::default() }
     }
 }
 
 impl From<String> for Refusal {
-    fn from(cause: String) -> Refusal {
-        Refusal::Object(cause)
+    fn from(text: String) -> Refusal {
+        Message::from(text).into()
     }
 }
 
 impl From<FieldErrors> for Refusal {
     fn from(errors: FieldErrors) -> Refusal {
-        Refusal::Fields(errors.0.iter().map(Into::into).collect())
+        Refusal::of_fields(FailureCause::Other, errors.0.iter().map(invalid_field::offline).collect())
     }
 }

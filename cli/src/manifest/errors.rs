@@ -3,8 +3,8 @@
 use appliance_resources::Kind;
 use appliance_resources::manifest::{self, ManifestError, Problem};
 
-use crate::error::UNKNOWN_FIELD;
 use crate::error::invalid_field;
+use crate::error::refusal::UNKNOWN_FIELD;
 use crate::field_names;
 use appliance_planner::suggestion::closest;
 
@@ -34,7 +34,7 @@ pub(super) fn describe(errors: &[ManifestError]) -> String {
 
 fn line(error: &ManifestError) -> String {
     let cause = match &error.problem {
-        Problem::Field(field) => invalid_field::describe(&[field.into()]),
+        Problem::Field(field) => invalid_field::describe(&[invalid_field::offline(field)]).to_string(),
         Problem::UnknownField(path) => format!("{}{}", error.problem, similar_field(error, path)),
         Problem::UnknownKind { api_version, kind } => {
             format!("{}; {}", unknown_kind(api_version, kind), kind_hint(api_version, kind))
@@ -45,7 +45,7 @@ fn line(error: &ManifestError) -> String {
 }
 
 fn place(error: &ManifestError) -> String {
-    let object = error.object.iter().map(|object| format!("{object}: ")).collect::<String>();
+    let object = error.object.iter().map(|object| manifest::object_name(object) + ": ").collect::<String>();
     format!("{}: {object}", error.source)
 }
 
@@ -61,7 +61,6 @@ fn kind_hint(api_version: &str, kind: &str) -> String {
 }
 
 fn similar_field(error: &ManifestError, path: &str) -> String {
-    let kind = error.object.as_ref().and_then(|object| object.split('(').next()).and_then(Kind::from_name);
-    let similar = kind.and_then(|kind| field_names::similar(kind, path));
+    let similar = error.object.as_ref().and_then(|object| field_names::similar(object.kind, path));
     similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default()
 }

@@ -9,10 +9,10 @@ mod files;
 use std::path::Path;
 use std::sync::Arc;
 
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
 use appliance_resources::manifest::{self, Document};
 use appliance_resources::rule::overlap::Comparer;
-use appliance_resources::{AnyResource, FieldWarning, ResourceKey, no_effect};
+use appliance_resources::{AnyResource, FieldWarning, Message, ResourceKey, no_effect};
 use serde_json::Value;
 
 pub(crate) use self::files::read_files;
@@ -72,8 +72,11 @@ pub(crate) fn parse(
         match manifest::read(text, file) {
             Ok(found) => documents.extend(found),
             Err(_) if is_rules_file(text) => {
-                let command = command_line(["sync", file, "--dry-run"]);
-                return Err(format!("{file} is a rules file with commands, and no YAML. `sync` applies it. To see what that would change: {command}").into());
+                let command = quoted_words(["sync", file, "--dry-run"]);
+                let why = format!(
+                    "{file} is a rules file with commands, and no YAML. `sync` applies it. To see what that would change: "
+                );
+                return Err(Message::from(why).ctl(command).into());
             }
             Err(errors) => errors_found.extend(errors),
         }
@@ -130,7 +133,7 @@ pub(crate) fn warn(manifests: &[Manifest], console: &mut Console) {
         let useless = no_effect::rules(resource, &comparer);
         console.warnings().ignore(useless.iter().map(|warning| format!("{target}: {warning}")));
         for warning in empty_fields.iter().chain(&useless).chain(&no_effect::settings(resource)) {
-            console.warn(&origin.warning(&format!("{target}: {warning}"), &warning.path));
+            console.warn(origin.warning(warning.in_object(target), &warning.path));
         }
     }
     console.warnings().set_origins(origins);

@@ -2,7 +2,7 @@
 //!
 //! Unlike calicoctl, a failed `replace` is not counted as replaced.
 
-use appliance_resources::Kind;
+use appliance_resources::{Kind, Message};
 
 /// The commands that end with a summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,40 +62,41 @@ impl Effect {
 #[derive(Clone, Debug)]
 pub(crate) struct ResourceResult {
     pub(crate) kind: Kind,
-    pub(crate) result: Result<Effect, String>,
+    pub(crate) result: Result<Effect, Message>,
 }
 
 /// The texts for standard output and standard error, and whether anything failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) out: String,
-    pub(crate) err: String,
+    pub(crate) err: Message,
     pub(crate) failed: bool,
 }
 
 /// Summarises the results of `verb`. The `suffix` marks a dry run.
 pub(crate) fn summarise(verb: Verb, results: &[ResourceResult], suffix: &str) -> Summary {
-    let causes: Vec<&str> =
-        results.iter().filter_map(|entry| entry.result.as_ref().err().map(String::as_str)).collect();
+    let causes: Vec<&Message> = results.iter().filter_map(|entry| entry.result.as_ref().err()).collect();
     let done = results.len() - causes.len();
     let success =
         || format!("Successfully {} {done} {}{suffix}\n", verb.participle(), counted(results, "resource(s)"));
     if causes.is_empty() {
-        return Summary { out: success(), err: String::new(), failed: false };
+        return Summary { out: success(), err: Message::default(), failed: false };
     }
     if verb == Verb::Delete {
         let kind = counted(results, "resource");
-        let lines = causes.iter().map(|cause| format!("Failed to delete {kind}: {cause}\n"));
+        let lines =
+            causes.into_iter().map(|cause| Message::from(format!("Failed to delete {kind}: ")).then(cause));
         let out = if done > 0 { success() } else { String::new() };
-        return Summary { out, err: lines.chain(["\n".to_string()]).collect(), failed: true };
+        return Summary { out, err: Message::join(lines, "\n").then("\n\n"), failed: true };
     }
-    let list = format!("[{}]", causes.join(" "));
+
     let out = if done > causes.len() { partial(verb, done, results) } else { String::new() };
-    let err = match (done, results.len()) {
-        (0, 1) => format!("failed to {} {}: {list}\n", verb.infinitive(), counted(results, "resource")),
-        (0, _) => format!("failed to {} any {}: {list}\n", verb.infinitive(), counted(results, "resources")),
-        _ => format!("hit error: {list}\n"),
+    let heading = match (done, results.len()) {
+        (0, 1) => format!("failed to {} {}", verb.infinitive(), counted(results, "resource")),
+        (0, _) => format!("failed to {} any {}", verb.infinitive(), counted(results, "resources")),
+        _ => "hit error".to_owned(),
     };
+    let err = Message::from(heading).then(": [").then(Message::join(causes, " ")).then("]\n");
     Summary { out, err, failed: true }
 }
 
@@ -128,10 +129,10 @@ mod tests {
     fn check(verb: Verb, results: &[(Kind, Result<Effect, &str>)], out: &str, err: &str) {
         let results: Vec<ResourceResult> = results
             .iter()
-            .map(|(kind, result)| ResourceResult { kind: *kind, result: result.map_err(str::to_string) })
+            .map(|(kind, result)| ResourceResult { kind: *kind, result: result.map_err(Message::from) })
             .collect();
         let summary = summarise(verb, &results, "");
-        assert_eq!((summary.out.as_str(), summary.err.as_str()), (out, err));
+        assert_eq!((summary.out.as_str(), summary.err.to_string().as_str()), (out, err));
         assert_eq!(summary.failed, !err.is_empty());
     }
 

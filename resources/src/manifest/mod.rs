@@ -10,6 +10,7 @@ mod normalize;
 use std::fmt;
 
 pub use self::normalize::normalize;
+use crate::meta::key::ResourceKey;
 use crate::{
     decode::{DecodeError, Unknown, decode},
     field_error::{ERRORS_MAX, FieldError, FieldWarning, quoted_list},
@@ -61,8 +62,8 @@ pub struct Document {
 pub struct ManifestError {
     /// The position.
     pub source: Source,
-    /// The object, if it is known: `HostEndpoint(name)`.
-    pub object: Option<String>,
+    /// The object, if it is known.
+    pub object: Option<ResourceKey>,
     /// The error.
     pub problem: Problem,
 }
@@ -108,7 +109,7 @@ impl fmt::Display for ManifestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.source)?;
         if let Some(object) = &self.object {
-            write!(f, "{object}: ")?;
+            write!(f, "{}: ", object_name(object))?;
         }
         self.problem.fmt(f)
     }
@@ -119,9 +120,7 @@ impl std::error::Error for ManifestError {}
 /// Suggests a correction for an unknown kind or version.
 pub fn hint(api_version: &str, kind: &str) -> String {
     match (Kind::from_alias(kind), api_version) {
-        (Some(_), "v1") => {
-            "v1 is the old calicoctl format, which `appliance ctl convert` converts".to_owned()
-        }
+        (Some(_), "v1") => "v1 is the old calicoctl format, which `appliance convert` converts".to_owned(),
         (Some(_), "networking.k8s.io/v1") => {
             "Kubernetes network policies are not supported; write a policy of Calico".to_owned()
         }
@@ -289,7 +288,7 @@ impl Reader<'_> {
             }
             DecodeError::UnknownFields { kind, name, fields } => {
                 for field in fields.into_iter().take(ERRORS_MAX + 1) {
-                    let object = Some(object_name(kind, &name));
+                    let object = Some(ResourceKey::global(kind, &name));
                     self.refuse(node.line_of(&field), object, Problem::UnknownField(field));
                 }
                 // Decode again without the unknown fields, to find the errors in the other fields.
@@ -299,7 +298,7 @@ impl Reader<'_> {
             }
             DecodeError::Invalid { kind, name, errors } => {
                 for error in errors.0 {
-                    let object = Some(object_name(kind, &name));
+                    let object = Some(ResourceKey::global(kind, &name));
                     self.refuse(node.line_of(&error.path), object, Problem::Field(error));
                 }
             }
@@ -311,7 +310,7 @@ impl Reader<'_> {
     }
 
     /// Adds an error. After [`ERRORS_MAX`] errors, a last one says that there are more.
-    fn refuse(&mut self, line: usize, object: Option<String>, problem: Problem) {
+    fn refuse(&mut self, line: usize, object: Option<ResourceKey>, problem: Problem) {
         let (object, problem) = match self.errors.len() {
             0..ERRORS_MAX => (object, problem),
             ERRORS_MAX => (None, Problem::MoreErrors),
@@ -343,8 +342,9 @@ fn set_text(node: &mut Node, name: &str, text: &str) {
     }
 }
 
-fn object_name(kind: Kind, name: &str) -> String {
-    if name.is_empty() { kind.to_string() } else { format!("{kind}({name})") }
+/// `HostEndpoint(name)`, or only the kind for an object without a name.
+pub fn object_name(key: &ResourceKey) -> String {
+    if key.name.is_empty() { key.kind.to_string() } else { key.to_string() }
 }
 
 #[cfg(test)]

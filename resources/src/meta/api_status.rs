@@ -1,11 +1,14 @@
 //! The `Status` object of Kubernetes: the response to a refused request, and to some successful ones.
 //!
-//! Clients read the texts and reasons, so they are those of Kubernetes.
+//! Clients of Kubernetes read the texts and reasons, so they are those of Kubernetes. `ctl` reads the [`Failure`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{field_error::FieldErrors, meta::kind::Kind, schema::object};
+use crate::field_error::{Cause, FieldError, FieldErrors};
+use crate::message::Message;
+use crate::meta::failure::{Failure, FailureCause, InvalidField};
+use crate::{meta::kind::Kind, schema::object};
 
 /// The response that a client receives instead of an object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -19,7 +22,7 @@ pub struct Status {
     pub metadata: Map<String, Value>,
     /// `Success` or `Failure`.
     pub status: String,
-    /// The message for people.
+    /// The message as one text. Change it only through the methods, which keep `failure` in step.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The reason for programs.
@@ -30,6 +33,9 @@ pub struct Status {
     pub details: Option<StatusDetails>,
     /// The HTTP status.
     pub code: u16,
+    /// The facts about an error. Nodes up to 0.5.0 do not send them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<Failure>>,
 }
 
 /// Why a request failed.
@@ -102,17 +108,8 @@ object! {
 }
 
 impl StatusCause {
-    /// The reason of a cause that is no field: the cluster has no quorum.
-    pub const NO_QUORUM: &str = "NoQuorum";
-
     /// The reason of a cause that is a case of a PolicyTest, which the write would break.
     pub const TEST_FAILED: &str = "PolicyTestFailed";
-
-    /// The reason of a cause that is no field: the PolicyTests for this write still run.
-    pub const TESTS_RUNNING: &str = "PolicyTestsRunning";
-
-    /// The reason of a cause that is no field: a block has the address of its author.
-    pub const LOCK_OUT: &str = "LockOut";
 }
 
 impl Default for Status {
@@ -126,14 +123,95 @@ impl Default for Status {
             reason: None,
             details: None,
             code: 0,
+            failure: None,
         }
     }
 }
 
 impl Status {
-    fn failure(code: u16, reason: Reason, message: impl Into<String>) -> Status {
-        let (status, message) = ("Failure".to_owned(), message.into());
-        Status { status, message, reason: Some(reason), code, ..Status::default() }
+    /// An error for which there is no special constructor.
+    pub fn failure(code: u16, reason: Reason, message: impl Into<Message>) -> Status {
+        Status { status: "Failure".to_owned(), reason: Some(reason), code, ..Status::default() }
+            .with_message(message)
+    }
+
+    /// What a client can act on.
+    pub fn cause(&self) -> FailureCause {
+        self.failure.as_ref().map(|failure| failure.cause).unwrap_or_default()
+    }
+
+    /// The whole message.
+    pub fn text(&self) -> Message {
+        match &self.failure {
+            Some(failure) if !failure.parts.is_empty() => failure.parts.clone(),
+            _ => Message::from(&self.message),
+        }
+    }
+
+    /// The message without the object, the field or the line at its beginning.
+    pub fn why(&self) -> Message {
+        match &self.failure {
+            Some(failure) if !failure.why.is_empty() => failure.why.clone(),
+            _ => self.text(),
+        }
+    }
+
+    /// The facts about this error, to add one.
+    pub fn failure_mut(&mut self) -> &mut Failure {
+        self.failure.get_or_insert_default()
+    }
+
+    /// Sets the cause by which clients recognise this error.
+    pub fn with_cause(mut self, cause: FailureCause) -> Status {
+        self.failure_mut().cause = cause;
+
+        // Released clients look for these in the details.
+        if matches!(cause, FailureCause::NoQuorum | FailureCause::PolicyTestsRunning | FailureCause::LockOut)
+        {
+            let reason = cause.as_str().to_owned();
+            let cause = StatusCause { reason, message: self.message.clone(), field: String::new() };
+            self.details.get_or_insert_default().causes.push(cause);
+        }
+        self
+    }
+
+    /// Replaces the whole message. A separate reason stays.
+    pub fn with_message(mut self, message: impl Into<Message>) -> Status {
+        let parts = message.into();
+        self.message = parts.to_string();
+
+        let is_plain = parts == Message::from(&self.message);
+        self.failure_mut().parts = if is_plain { Message::default() } else { parts };
+        self
+    }
+
+    /// Puts a text before the message.
+    pub fn context(self, start: impl Into<Message>) -> Status {
+        let message = start.into().then(self.text());
+        self.with_message(message)
+    }
+
+    /// Appends a text to the message and to its reason.
+    pub fn then(mut self, end: impl Into<Message>) -> Status {
+        let end = end.into();
+        if !self.failure_mut().why.is_empty() {
+            self.failure_mut().why += &end;
+        }
+
+        let message = self.text().then(end);
+        self.with_message(message)
+    }
+
+    /// Names the line of a rules file that has caused the error.
+    pub fn on_line(mut self, line: u64) -> Status {
+        self.failure_mut().line = Some(line);
+        self.with_subject(format!("line {line}: "))
+    }
+
+    /// Begins the message with what it concerns, and keeps the reason separately.
+    fn with_subject(mut self, subject: String) -> Status {
+        self.failure_mut().why = self.why();
+        self.context(subject)
     }
 
     fn about(mut self, kind: Kind, name: &str) -> Status {
@@ -156,8 +234,15 @@ impl Status {
     }
 
     /// The request is malformed.
-    pub fn bad_request(message: impl Into<String>) -> Status {
+    pub fn bad_request(message: impl Into<Message>) -> Status {
         Status::failure(400, Reason::BadRequest, message)
+    }
+
+    /// One field of the request is wrong.
+    pub fn bad_field(field: &str, why: impl Into<Message>) -> Status {
+        let mut status = Status::bad_request(why).with_subject(format!("{field}: "));
+        status.failure_mut().field = field.to_owned();
+        status
     }
 
     /// The client is not authenticated.
@@ -166,14 +251,14 @@ impl Status {
     }
 
     /// The client has no permission, or the request is forbidden for all clients. `name` is empty for a collection.
-    pub fn forbidden(kind: Kind, name: &str, why: &str) -> Status {
+    pub fn forbidden(kind: Kind, name: &str, why: impl Into<Message>) -> Status {
         let quoted = if name.is_empty() { String::new() } else { format!(" {name:?}") };
-        let message = format!("{}{quoted} is forbidden: {why}", kind.qualified_plural());
-        Status::failure(403, Reason::Forbidden, message).about(kind, name)
+        let subject = format!("{}{quoted} is forbidden: ", kind.qualified_plural());
+        Status::failure(403, Reason::Forbidden, why).with_subject(subject).about(kind, name)
     }
 
     /// The client has no permission for this path.
-    pub fn forbidden_path(why: impl Into<String>) -> Status {
+    pub fn forbidden_path(why: impl Into<Message>) -> Status {
         Status::failure(403, Reason::Forbidden, why)
     }
 
@@ -188,7 +273,7 @@ impl Status {
         let mut status =
             Status::failure(404, Reason::NotFound, "the server could not find the requested resource");
         status.details = Some(StatusDetails::default());
-        status
+        status.with_cause(FailureCause::UnknownPath)
     }
 
     /// The path does not support this method.
@@ -216,13 +301,13 @@ impl Status {
     pub fn conflict(kind: Kind, name: &str) -> Status {
         let why =
             "the object has been modified; please apply your changes to the latest version and try again";
-        Status::conflict_because(kind, name, why)
+        Status::conflict_because(kind, name, why).with_cause(FailureCause::StaleVersion)
     }
 
     /// A precondition of the request is false.
-    pub fn conflict_because(kind: Kind, name: &str, why: &str) -> Status {
-        let message = format!("Operation cannot be fulfilled on {} {name:?}: {why}", kind.qualified_plural());
-        Status::failure(409, Reason::Conflict, message).about(kind, name)
+    pub fn conflict_because(kind: Kind, name: &str, why: impl Into<Message>) -> Status {
+        let subject = format!("Operation cannot be fulfilled on {} {name:?}: ", kind.qualified_plural());
+        Status::failure(409, Reason::Conflict, why).with_subject(subject).about(kind, name)
     }
 
     /// A server-side apply changes fields of other programs. Each conflict has the program and the field.
@@ -248,25 +333,12 @@ impl Status {
     }
 
     /// Nothing was done, because the cluster has no quorum. Clients can show their own message for this cause.
-    pub fn no_quorum(message: impl Into<String>, retry_after_seconds: u32) -> Status {
-        Status::unavailable(message, retry_after_seconds).with_cause(StatusCause::NO_QUORUM)
-    }
-
-    /// Adds a cause that is no field, by which clients recognise this error.
-    pub fn with_cause(mut self, reason: &str) -> Status {
-        let cause =
-            StatusCause { reason: reason.to_owned(), message: self.message.clone(), field: String::new() };
-        self.details.get_or_insert_default().causes.push(cause);
-        self
-    }
-
-    /// Whether one of the causes has this reason.
-    pub fn has_cause(&self, reason: &str) -> bool {
-        self.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == reason)
+    pub fn no_quorum(message: impl Into<Message>, retry_after_seconds: u32) -> Status {
+        Status::unavailable(message, retry_after_seconds).with_cause(FailureCause::NoQuorum)
     }
 
     /// The requested history was compacted.
-    pub fn expired(message: impl Into<String>) -> Status {
+    pub fn expired(message: impl Into<Message>) -> Status {
         Status::failure(410, Reason::Expired, message)
     }
 
@@ -295,6 +367,14 @@ impl Status {
         let details = status.details.get_or_insert_default();
         details.kind = kind.name().to_owned();
         details.causes = causes.collect();
+        status.failure_mut().invalid_fields = errors.0.iter().map(invalid_field).collect();
+
+        let exceeds_limit = |error: &FieldError| {
+            error.path == "spec.put" && matches!(error.cause, Cause::TooLong | Cause::Forbidden)
+        };
+        if kind == Kind::Trial && errors.0.iter().any(exceeds_limit) {
+            status.failure_mut().cause = FailureCause::TooLargeForTrial;
+        }
         status
     }
 
@@ -304,20 +384,28 @@ impl Status {
     }
 
     /// The server is not available. The request was not executed, and can be repeated.
-    pub fn unavailable(message: impl Into<String>, seconds: u32) -> Status {
+    pub fn unavailable(message: impl Into<Message>, seconds: u32) -> Status {
         Status::failure(503, Reason::ServiceUnavailable, message).retry_after(seconds)
     }
 
     /// The object cannot be written now. The request was not executed, and can be repeated.
-    pub fn too_many_requests(kind: Kind, name: &str, why: &str, seconds: u32) -> Status {
-        let message = format!("{} {name:?} cannot be written now: {why}", kind.qualified_plural());
-        Status::failure(429, Reason::TooManyRequests, message).about(kind, name).retry_after(seconds)
+    pub fn too_many_requests(kind: Kind, name: &str, why: impl Into<Message>, seconds: u32) -> Status {
+        let subject = format!("{} {name:?} cannot be written now: ", kind.qualified_plural());
+        Status::failure(429, Reason::TooManyRequests, why)
+            .with_subject(subject)
+            .about(kind, name)
+            .retry_after(seconds)
     }
 
     /// There was no answer in time. The request may have been executed.
     pub fn timeout(what: impl std::fmt::Display) -> Status {
         Status::failure(504, Reason::Timeout, format!("Timeout: {what}"))
     }
+}
+
+fn invalid_field(error: &FieldError) -> InvalidField {
+    let (value, reason) = error.value_and_reason();
+    InvalidField { path: error.path.clone(), value, reason: reason.into(), cause: FailureCause::Other }
 }
 
 impl std::fmt::Display for Status {
@@ -331,7 +419,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::field_error::{Cause, ValueError};
+    use crate::field_error::ValueError;
 
     #[test]
     fn not_found_has_the_plural() {
@@ -340,7 +428,8 @@ mod tests {
             status,
             json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
                 "message": "globalnetworkpolicies.projectcalico.org \"x\" not found", "reason": "NotFound",
-                "details": {"name": "x", "group": "projectcalico.org", "kind": "globalnetworkpolicies"}, "code": 404})
+                "details": {"name": "x", "group": "projectcalico.org", "kind": "globalnetworkpolicies"}, "code": 404,
+                "failure": {}})
         );
     }
 

@@ -41,11 +41,20 @@ pub struct YamlError {
     pub line: usize,
     /// The error.
     pub message: String,
+    /// Whether a mapping has a key twice, which a JSON parser would accept.
+    pub is_duplicate_key: bool,
+}
+
+impl YamlError {
+    /// An error in this line.
+    pub fn new(line: usize, message: impl Into<String>) -> YamlError {
+        YamlError { line: line.max(1), message: message.into(), is_duplicate_key: false }
+    }
 }
 
 impl From<EncodingError> for YamlError {
     fn from(failure: EncodingError) -> YamlError {
-        error(failure.line, failure.to_string())
+        YamlError::new(failure.line, failure.to_string())
     }
 }
 
@@ -64,7 +73,7 @@ pub fn documents_with_any_tags(text: &str) -> Vec<Result<Node, YamlError>> {
 pub fn document(text: &str) -> Result<Option<Node>, YamlError> {
     let mut all = documents(text).into_iter().collect::<Result<Vec<Node>, YamlError>>()?.into_iter();
     match (all.next(), all.next()) {
-        (_, Some(second)) => Err(error(second.line, "expected a single document")),
+        (_, Some(second)) => Err(YamlError::new(second.line, "expected a single document")),
         (first, None) => Ok(first),
     }
 }
@@ -89,17 +98,13 @@ pub fn deserialize<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Node), YamlE
             None => &message,
         };
         let (key, _) = advice::split(text.lines().nth(line.saturating_sub(1)).unwrap_or_default());
-        error(line, advice::with_key(key, cause.to_owned()))
+        YamlError::new(line, advice::with_key(key, cause.to_owned()))
     })?;
     Ok((typed, node))
 }
 
 fn required_document(text: &str) -> Result<Node, YamlError> {
-    document(text)?.ok_or_else(|| error(1, "the document is empty"))
-}
-
-fn error(line: usize, message: impl Into<String>) -> YamlError {
-    YamlError { line: line.max(1), message: message.into() }
+    document(text)?.ok_or_else(|| YamlError::new(1, "the document is empty"))
 }
 
 /// The tags that a text may have.
@@ -180,7 +185,10 @@ impl<'a> Reader<'a> {
         let line = span.start.line().max(1);
         self.nodes += 1;
         if self.nodes > NODES_MAX {
-            return Err(error(line, format!("more than {NODES_MAX} values in one document; split it")));
+            return Err(YamlError::new(
+                line,
+                format!("more than {NODES_MAX} values in one document; split it"),
+            ));
         }
         let tag = self.check_tag(&event, span, key)?;
         let anchor = event.anchor_id();
@@ -190,12 +198,12 @@ impl<'a> Reader<'a> {
         let tree = match event {
             _ if self.is_omitted(&event, span) => Tree::Empty,
             Event::Scalar(text, style, ..) => scalar(text.into_owned(), style, tag)
-                .map_err(|why| error(line, advice::with_key(key, why)))?,
+                .map_err(|why| YamlError::new(line, advice::with_key(key, why)))?,
             Event::Alias(anchor) => self.alias(anchor, line, depth)?,
             _ if depth > DEPTH_MAX => return Err(too_deep(line)),
             Event::SequenceStart(..) => self.list(key, depth)?,
             Event::MappingStart(style, ..) => self.map(style, key, depth)?,
-            _ => return Err(error(line, "expected a value")),
+            _ => return Err(YamlError::new(line, "expected a value")),
         };
         let node = Node { line, tree };
         if let Some(anchor) = anchor {
@@ -254,7 +262,8 @@ impl<'a> Reader<'a> {
                 break;
             }
             let key = self.node(event, span, parent, depth + 1)?;
-            let name = key_name(&key).map_err(|why| error(key.line, advice::with_key(parent, why)))?;
+            let name =
+                key_name(&key).map_err(|why| YamlError::new(key.line, advice::with_key(parent, why)))?;
             let is_plain = matches!(key.tree, Tree::Plain(_));
             let (event, span) = self.next()?;
             let mut value = Node { line: key.line, ..self.node(event, span, &name, depth + 1)? };
@@ -272,7 +281,8 @@ impl<'a> Reader<'a> {
                 } else {
                     ""
                 };
-                return Err(error(key.line, format!("duplicate key {name}{advice}")));
+                let message = format!("duplicate key {name}{advice}");
+                return Err(YamlError { line: key.line, message, is_duplicate_key: true });
             }
         }
         // The members of the mapping itself have priority, then those of the first merged one.
@@ -281,7 +291,7 @@ impl<'a> Reader<'a> {
     }
 
     fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<Tree, YamlError> {
-        let recursive = || error(line, "an alias cannot be a part of the value that it refers to");
+        let recursive = || YamlError::new(line, "an alias cannot be a part of the value that it refers to");
         let size = measure(self.anchors.get(&anchor).ok_or_else(recursive)?);
         self.charge_copy(size.bytes, line)?;
         if depth + size.levels > DEPTH_MAX + 1 {
@@ -292,14 +302,14 @@ impl<'a> Reader<'a> {
 
     fn charge_copy(&mut self, bytes: usize, line: usize) -> Result<(), YamlError> {
         let left = self.copied_bytes_left.checked_sub(bytes);
-        self.copied_bytes_left = left.ok_or_else(|| error(line, "the aliases expand too far"))?;
+        self.copied_bytes_left = left.ok_or_else(|| YamlError::new(line, "the aliases expand too far"))?;
         Ok(())
     }
 
     fn misread(&self, what: &str, start: Marker, key: &str) -> YamlError {
         let rest = start.byte_offset().and_then(|offset| self.text.get(offset..)).unwrap_or_default();
         let rest = rest.lines().next().unwrap_or_default();
-        error(start.line(), advice::with_key(key, advice::misread(what, rest)))
+        YamlError::new(start.line(), advice::with_key(key, advice::misread(what, rest)))
     }
 
     fn syntax_error(&self, failure: &ScanError) -> YamlError {
@@ -313,7 +323,7 @@ impl<'a> Reader<'a> {
         let own = [earlier.next(), later.next()].map(Option::unwrap_or_default).concat();
         let [previous, next] = [earlier.next(), later.next()].map(Option::unwrap_or_default);
         let (line, message) = advice::explain(failure, [previous, &own, next]);
-        error(line, message)
+        YamlError::new(line, message)
     }
 }
 
@@ -352,7 +362,7 @@ fn members_to_merge(value: Node) -> Result<Vec<(String, Node)>, YamlError> {
             Ok(parts?.into_iter().flatten().collect())
         }
         _ if value.is_null() => Ok(Vec::new()),
-        _ => Err(error(value.line, "the value of << must be a mapping, or a list of mappings")),
+        _ => Err(YamlError::new(value.line, "the value of << must be a mapping, or a list of mappings")),
     }
 }
 
@@ -380,5 +390,5 @@ fn measure(node: &Node) -> Size {
 }
 
 fn too_deep(line: usize) -> YamlError {
-    error(line, format!("nested deeper than {DEPTH_MAX} levels"))
+    YamlError::new(line, format!("nested deeper than {DEPTH_MAX} levels"))
 }

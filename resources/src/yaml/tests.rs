@@ -69,7 +69,10 @@ fn common_errors_have_clear_messages() {
         (&format!("a:\n{}", "- ".repeat(DEPTH_MAX + 1)), 2, "nested deeper than 64 levels".to_owned()),
         (&values, 1, "more than 1000000 values in one document; split it".to_owned()),
     ] {
-        assert_eq!(documents(text)[0], Err(YamlError { line, message }));
+        assert_eq!(
+            documents(text).remove(0).map_err(|error| (error.line, error.message)),
+            Err((line, message))
+        );
     }
 }
 

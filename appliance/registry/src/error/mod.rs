@@ -6,24 +6,23 @@
 pub(crate) mod of_cluster;
 
 use appliance_consensus::{ProposeError, ReadError};
-use appliance_resources::{Reason, Status, StatusCause};
+use appliance_resources::{FailureCause, Message, Reason, Status, StatusCause};
 use appliance_storage::{Compacted, Fatal};
 
 /// Seconds until a client should retry: about the length of an election.
 const RETRY_SECONDS: u32 = 1;
-
-/// For reads that need the latest state.
-const NO_QUORUM: &str = "this member reaches no quorum, so it cannot confirm that its data is up to date. To read its own copy: \
-                         appliance ctl get --stale, or resourceVersion=0 in a request";
 
 /// The error of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiError(Box<Status>);
 
 impl ApiError {
-    pub fn new(code: u16, reason: Option<Reason>, message: impl Into<String>) -> ApiError {
-        let message = message.into();
-        Status { status: "Failure".to_owned(), code, reason, message, ..Status::default() }.into()
+    pub fn new(code: u16, reason: Option<Reason>, message: impl Into<Message>) -> ApiError {
+        Status { reason, ..Status::failure(code, Reason::Unknown, message) }.into()
+    }
+
+    pub fn into_status(self) -> Status {
+        *self.0
     }
 
     pub fn status(&self) -> &Status {
@@ -83,7 +82,11 @@ impl From<ProposeError> for ApiError {
 impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> ApiError {
         match error {
-            ReadError::NoLeader => Status::no_quorum(NO_QUORUM, RETRY_SECONDS).into(),
+            ReadError::NoLeader => {
+                let why = "this member reaches no quorum, so it cannot confirm that its data is up to date. To read its own copy: \
+                           appliance get --stale, or resourceVersion=0 in a request";
+                Status::no_quorum(why, RETRY_SECONDS).into()
+            }
             error => unavailable(error).into(),
         }
     }
@@ -119,7 +122,7 @@ pub fn expired_future(asked: u64, current: u64) -> Status {
 /// The requested revision has not happened yet, or has not reached this node.
 pub fn too_new(asked: u64, current: u64) -> Status {
     let message = format!("Too large resource version: {asked}, current: {current}");
-    let mut status = Status::timeout(&message);
+    let mut status = Status::timeout(&message).with_cause(FailureCause::ResourceVersionTooLarge);
     let details = status.details.get_or_insert_default();
     details.retry_after_seconds = Some(RETRY_SECONDS);
     details.causes =

@@ -8,7 +8,7 @@ use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_resources::kinds::host_endpoint::{ANY_INTERFACE, PROTECTED};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::{FelixConfiguration, Kind, Labels, ResourceKey};
+use appliance_resources::{FelixConfiguration, Kind, Labels, Message, ResourceKey};
 
 use super::objects::{Labelled, OBJECTS_MAX, Objects};
 use super::{Written, subject};
@@ -28,7 +28,7 @@ pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Op
     })
 }
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<Message> {
     let sets_interfaces = |key: &ResourceKey| {
         let configuration: Option<FelixConfiguration> = objects.get(key);
         configuration.is_some_and(|configuration| {
@@ -59,7 +59,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
 }
 
 /// Endpoints for an interface to which no endpoint applies, by a setting.
-fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoint>) -> Vec<String> {
+fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoint>) -> Vec<Message> {
     let mut hosts = HostSettings::new(objects);
     let mut found: BTreeMap<(&str, &str), Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
@@ -80,7 +80,7 @@ fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoi
     }
     let warning = |((interface, why), keys): (_, Vec<&ResourceKey>)| {
         let subject = subject(&keys, "has", "have");
-        format!("{subject} no effect, and {interface} is open: the FelixConfiguration setting {why}")
+        subject.then(format!(" no effect, and {interface} is open: the FelixConfiguration setting {why}"))
     };
     found.into_iter().map(warning).collect()
 }
@@ -111,7 +111,7 @@ impl<'a> HostSettings<'a> {
 }
 
 /// Several endpoints for one interface. The one with the smallest name applies.
-fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<String> {
+fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<Message> {
     let mut by_interface: BTreeMap<(&str, &str), Vec<&Endpoint>> = BTreeMap::new();
     for entry in all {
         let spec = &entry.1.spec;
@@ -138,15 +138,16 @@ fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<String> {
     }
     let warning = |(key, first, node, place)| {
         let place = if place == ANY_INTERFACE { "all interfaces" } else { place };
-        format!(
+        let text = format!(
             "{key} has no effect on {place} of {node}: {first} applies there, because its name is smaller"
-        )
+        );
+        Message::from(text).about(key, "").about(first, "")
     };
     pairs.into_iter().map(warning).collect()
 }
 
 /// An interface has one endpoint, so an endpoint of its own takes it out of `protect`.
-fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<String> {
+fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<Message> {
     let protected = all.iter().filter(|(_, endpoint)| endpoint.metadata.labels.contains_key(PROTECTED));
     let protected: BTreeSet<&String> = protected.map(|(_, endpoint)| &endpoint.spec.node).collect();
     let mut warnings = Vec::new();
@@ -154,16 +155,19 @@ fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<String> {
         let (node, name) = (&endpoint.spec.node, endpoint.spec.interface_name.as_str());
         if protected.contains(node) && ![ANY_INTERFACE, LOOPBACK].contains(&name) {
             let interface = if name.is_empty() { "its interface" } else { name };
-            warnings.push(format!(
+            let text = format!(
                 "{key} takes {interface} out of the protection of {node}: the rules for that host do not apply there, and published \
-                 ports are open. For a rule at one interface, use `appliance ctl allow PORT --on INTERFACE` instead"
-            ));
+                 ports are open. For a rule at one interface, use "
+            );
+            warnings.push(
+                Message::from(text).mention("allow PORT --on INTERFACE").then(" instead").about(key, ""),
+            );
         }
     }
     warnings
 }
 
-fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<String> {
+fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<Message> {
     let mut users: BTreeMap<&str, Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
         for profile in &endpoint.spec.profiles {
@@ -177,7 +181,8 @@ fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<Strin
     users.retain(|profile, _| is_missing(profile));
     let warning = |(profile, keys): (&str, Vec<&ResourceKey>)| {
         let subject = subject(&keys, "uses", "use");
-        format!("{subject} the profile {profile}, which does not exist: what no policy decides is denied")
+        subject
+            .then(format!(" the profile {profile}, which does not exist: what no policy decides is denied"))
     };
     users.into_iter().map(warning).collect()
 }

@@ -6,7 +6,7 @@ use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX}
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::protection::Ssh;
 use appliance_resources::{
-    FelixConfiguration, FelixConfigurationSpec, Kind, ProtocolName, parse_net, protection,
+    FelixConfiguration, FelixConfigurationSpec, Kind, Message, ProtocolName, parse_net, protection,
 };
 
 use super::Written;
@@ -19,20 +19,25 @@ pub struct SshPorts<'a> {
     pub ports: Vec<u16>,
 }
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<Message> {
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
         let Some(stored) = objects.get::<FelixConfiguration>(key) else { continue };
         let FelixConfiguration { spec, metadata } = &stored;
+        let warning = |field: &str, text: String| Message::from(text).about(key, field);
+
         let has_selector = spec.node_selector.as_deref().is_some_and(|selector| !selector.trim().is_empty());
         if key.name != DEFAULT_NAME && !key.name.starts_with(NODE_PREFIX) && !has_selector {
-            warnings.push(format!(
+            let text = format!(
                 "{key} applies to no host: call it {DEFAULT_NAME} or {NODE_PREFIX}NAME, or set spec.nodeSelector"
-            ));
+            );
+            warnings.push(warning("spec.nodeSelector", text));
             continue;
         }
         let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
-        warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
+        warnings.extend(
+            host.map(|name| warning("", format!("{key} applies to no host: there is no host {name}"))),
+        );
         let is_known = !is_for_other_node(&key.name, own.node) && !own.ports.is_empty();
         let ssh_ports = match spec.failsafe_inbound_host_ports.as_deref() {
             _ if is_known => own.ports.clone(),
@@ -48,19 +53,22 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
                     format!(
                         "SSH of {host} listens on port {port}, which this does not keep open, so it can lock you out. Name that port with \
                          --ssh-port"
-                    )
+                    ).into()
                 }));
             }
             Some(_) => {}
             None => {
                 let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(spec, *port)).collect();
                 warnings.extend(problems.into_iter().flatten().map(|problem| {
-                    format!("{key}: {problem}, so a policy can close SSH and lock you out of your hosts")
+                    let text =
+                        format!("{key}: {problem}, so a policy can close SSH and lock you out of your hosts");
+                    warning("spec.failsafeInboundHostPorts", text)
                 }));
             }
         }
         if spec.ipv6_support == Some(false) {
-            warnings.push(format!("{key}: ipv6Support is false, so hosts accept all IPv6 packets"));
+            let text = format!("{key}: ipv6Support is false, so hosts accept all IPv6 packets");
+            warnings.push(warning("spec.ipv6Support", text));
         }
     }
     warnings

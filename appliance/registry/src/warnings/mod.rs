@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use appliance_planner::list_source;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::rule::overlap::Comparer;
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, Message, ResourceKey};
 use appliance_storage::{Key, Op, Reader};
 
 pub use self::felix_configuration::SshPorts;
@@ -43,15 +43,15 @@ pub fn after_write(
     unstored: &[Op],
     written: &[ResourceKey],
     ssh_ports: &SshPorts<'_>,
-) -> Vec<String> {
+) -> Vec<Message> {
     let objects = Objects::new(reader, unstored).with_decoded(&kept.labelled);
     let written = Written(written.iter().collect());
     let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
-    warnings.extend(relays::check(reader, &objects, &written));
-    warnings.extend(endpoints::first_workload(&objects, &written));
+    warnings.extend(relays::check(reader, &objects, &written).map(Message::from));
+    warnings.extend(endpoints::first_workload(&objects, &written).map(Message::from));
     warnings.extend(endpoints::check(&objects, &written));
     if written.of_kind(Kind::ListSource).any(|key| objects.resource(key).is_some()) {
-        warnings.push(list_source::READABLE.to_owned());
+        warnings.push(list_source::READABLE.into());
     }
 
     let matcher = Matcher::new(&objects);
@@ -77,20 +77,24 @@ pub fn overridden_rules(
 }
 
 /// The guard for trials refuses only writes that change something. This is the warning for the others.
-pub fn overridden_by_trial(reader: &Reader, unchanged: &ResourceKey) -> Option<String> {
+pub fn overridden_by_trial(reader: &Reader, unchanged: &ResourceKey) -> Option<Message> {
     // The labels of a Node have their effect through its protection.
     let key = if unchanged.kind == Kind::Node { endpoint_key(&unchanged.name) } else { unchanged.clone() };
     let trial = open_trial::read(reader).ok()??.value;
     let is_tried = trial.changes(&Key::from(key.path()));
     is_tried.then(|| {
-        format!("the hosts enforce {key} as trial {} has it, which this write does not change", trial.name)
+        let text = format!(
+            "the hosts enforce {key} as trial {} has it, which this write does not change",
+            trial.name
+        );
+        Message::from(text).about(&key, "")
     })
 }
 
 /// The notes about kinds without an effect on packets.
-pub fn notes<'a>(written: impl Iterator<Item = &'a ResourceKey>) -> Vec<String> {
+pub fn notes<'a>(written: impl Iterator<Item = &'a ResourceKey>) -> Vec<Message> {
     let kinds: BTreeSet<Kind> = written.map(|key| key.kind).collect();
-    kinds.into_iter().filter_map(Kind::note).collect()
+    kinds.into_iter().filter_map(Kind::note).map(Message::from).collect()
 }
 
 /// The objects of a write.
@@ -107,12 +111,12 @@ impl Written<'_> {
 }
 
 /// `HostEndpoint(a) has` or `HostEndpoint(a) and 2 others have`.
-fn subject(keys: &[&ResourceKey], one: &str, many: &str) -> String {
-    match keys {
-        [] => String::new(),
-        [only] => format!("{only} {one}"),
-        [first, others @ ..] => {
-            format!("{first} and {} other{} {many}", others.len(), if others.len() == 1 { "" } else { "s" })
-        }
-    }
+fn subject(keys: &[&ResourceKey], one: &str, many: &str) -> Message {
+    let Some((first, others)) = keys.split_first() else { return Message::default() };
+    let text = match others.len() {
+        0 => format!("{first} {one}"),
+        1 => format!("{first} and 1 other {many}"),
+        count => format!("{first} and {count} others {many}"),
+    };
+    Message::from(text).about(first, "")
 }

@@ -6,7 +6,8 @@ use appliance_dataplane::policy::desired::Failsafe;
 use appliance_dataplane::policy::{Settings, endpoint_selector};
 use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{
-    Action, AnyResource, EntityRule, Kind, PolicyType, Port, Protocol, ResourceKey, Rule, no_effect,
+    Action, AnyResource, EntityRule, FieldWarning, Kind, Message, PolicyType, Port, Protocol, ResourceKey,
+    Rule, no_effect,
 };
 
 use super::endpoints::HostSettings;
@@ -31,7 +32,7 @@ pub(super) fn check(
     written: &Written<'_>,
     matcher: &Matcher<'_>,
     comparer: &Comparer,
-) -> Vec<String> {
+) -> Vec<Message> {
     let mut hosts = HostSettings::new(objects);
     let mut warnings = Vec::new();
     for key in KINDS.into_iter().flat_map(|kind| written.of_kind(kind)) {
@@ -46,15 +47,18 @@ pub(super) fn check(
             };
             for (index, rule) in rules.iter().enumerate() {
                 let path = || format!("{}[{index}]", direction.rules_path());
-                found.extend(unknown_port(rule, matcher).map(|text| format!("{}.{text}", path())));
+                found.extend(
+                    unknown_port(rule, matcher)
+                        .map(|port| FieldWarning::new(format!("{}.{}", path(), port.path), port.text)),
+                );
                 found.extend(
                     overriding_port(rule, direction, &failsafes, comparer)
-                        .map(|text| format!("{} {text}", path())),
+                        .map(|text| FieldWarning::new(path(), text)),
                 );
             }
         }
-        found.extend(no_effect::rules(&resource, comparer).iter().map(ToString::to_string));
-        warnings.extend(found.iter().map(|text| format!("{key}: {text}")));
+        found.extend(no_effect::rules(&resource, comparer));
+        warnings.extend(found.iter().map(|warning| warning.in_object(key)));
         if warnings.len() >= WARNINGS_MAX {
             break;
         }
@@ -76,7 +80,7 @@ fn rules_of(resource: &AnyResource) -> Vec<(PolicyType, &[Rule])> {
 }
 
 /// The first port name that no endpoint has for the protocol of the rule.
-fn unknown_port(rule: &Rule, matcher: &Matcher<'_>) -> Option<String> {
+fn unknown_port(rule: &Rule, matcher: &Matcher<'_>) -> Option<FieldWarning> {
     let lists = [
         ("source.ports", &rule.source.ports),
         ("source.notPorts", &rule.source.not_ports),
@@ -87,9 +91,10 @@ fn unknown_port(rule: &Rule, matcher: &Matcher<'_>) -> Option<String> {
         let is_unknown = |port: &Port| matches!(port, Port::Named(name) if !matcher.has_port(name, rule.protocol));
         let (index, name) = ports.iter().enumerate().find(|(_, port)| is_unknown(port))?;
         let protocol = rule.protocol.map(|protocol| format!("{protocol} ")).unwrap_or_default();
-        Some(format!(
-            "{field}[{index}] stands for no port at present, because no endpoint has a {protocol}port named {name}; write the number"
-        ))
+        let text = format!(
+            "stands for no port at present, because no endpoint has a {protocol}port named {name}; write the number"
+        );
+        Some(FieldWarning::new(format!("{field}[{index}]"), text))
     })
 }
 

@@ -10,7 +10,8 @@ use appliance_dataplane::policy::{address_selector, endpoint_selector};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::selector::Restriction;
 use appliance_resources::{
-    Kind, PolicySpec, Profile, Protocol, ReportedAddresses, ResourceKey, Rule, Selector,
+    FieldWarning, Kind, Message, PolicySpec, Profile, Protocol, ReportedAddresses, ResourceKey, Rule,
+    Selector,
 };
 use serde::Deserialize;
 
@@ -23,7 +24,7 @@ const COMPARISONS_MAX: usize = 1_000_000;
 /// With more endpoints or network sets of a kind, comparing them would take most of the time of each write of a policy.
 const COMPARED_OBJECTS_MAX: usize = 5_000;
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<Message> {
     let of_kinds = |kinds: &'static [Kind]| kinds.iter().flat_map(|kind| written.of_kind(*kind));
     let policies = || of_kinds(&[Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]);
     if policies().chain(written.of_kind(Kind::Profile)).next().is_none() || matcher.is_empty() {
@@ -101,39 +102,44 @@ impl<'a> Matcher<'a> {
     }
 
     /// A warning about a policy that applies to no endpoint.
-    fn unused_policy(&self, key: &ResourceKey, spec: &PolicySpec) -> Option<String> {
+    fn unused_policy(&self, key: &ResourceKey, spec: &PolicySpec) -> Option<Message> {
         let selector = endpoint_selector(spec, key.namespace.as_deref())?;
         let selects = |is_suitable: fn(&Labelled) -> bool| {
             self.any(self.all_endpoints(), |endpoint| {
                 is_suitable(endpoint) && selector.matches(&endpoint.metadata.labels)
             })
         };
-        let problem = if !selects(|_| true) {
-            "the selector matches no endpoint at present"
+        if !selects(|_| true) {
+            let text = format!("{key}: the selector matches no endpoint at present");
+            Some(Message::from(text).about(key, if spec.selector.is_empty() { "" } else { "spec.selector" }))
         } else if spec.do_not_track
             && !selects(|endpoint| endpoint.is_host() && endpoint.spec.interface_name != ANY_INTERFACE)
         {
-            "spec.doNotTrack has no effect at present: it needs a HostEndpoint for one interface, and the selector matches none"
+            let text = "has no effect at present: it needs a HostEndpoint for one interface, and the selector matches none";
+            Some(FieldWarning::new("spec.doNotTrack", text).in_object(key))
         } else if spec.pre_dnat && !selects(Labelled::is_host) {
-            "spec.preDNAT has no effect at present: it needs a HostEndpoint, and the selector matches none"
+            let text = "has no effect at present: it needs a HostEndpoint, and the selector matches none";
+            Some(FieldWarning::new("spec.preDNAT", text).in_object(key))
         } else {
-            return None;
-        };
-        Some(format!("{key}: {problem}"))
+            None
+        }
     }
 
     /// Warnings about the rules with a selector for no address.
-    fn unused_rules(&self, key: &ResourceKey, ingress: &[Rule], egress: &[Rule]) -> Vec<String> {
+    fn unused_rules(&self, key: &ResourceKey, ingress: &[Rule], egress: &[Rule]) -> Vec<Message> {
         let mut warnings = Vec::new();
         for (direction, rules) in [("ingress", ingress), ("egress", egress)] {
             for (index, rule) in rules.iter().enumerate() {
                 for (side, entity) in [("source", &rule.source), ("destination", &rule.destination)] {
                     let Some(selector) = address_selector(entity, key.namespace.as_deref()) else { continue };
                     if !self.matches_address(&selector) {
-                        warnings.push(format!(
-                            "{key}: spec.{direction}[{index}] matches no packet at present, because its {side} selects no \
+                        let text = format!(
+                            "matches no packet at present, because its {side} selects no \
                              network set and no endpoint whose addresses are known (expectedIPs, or reported by its host)"
-                        ));
+                        );
+                        warnings.push(
+                            FieldWarning::new(format!("spec.{direction}[{index}]"), text).in_object(key),
+                        );
                     }
                 }
             }

@@ -26,6 +26,9 @@ fn warnings(node: &TestRegistry, kept: &Kept, kind: Kind, name: &str) -> Vec<Str
         &[ResourceKey::global(kind, name)],
         &SshPorts { node: "n1", ports: Vec::new() },
     )
+    .iter()
+    .map(ToString::to_string)
+    .collect()
 }
 
 fn from_all(port: usize) -> Value {

@@ -2,14 +2,14 @@
 
 use appliance_cluster::records;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, Message, ResourceKey};
 use appliance_storage::{Key, Op, Reader, Record, Revision};
 
 use super::kept::Kept;
 use super::objects::{Labelled, OBJECTS_MAX, Objects};
 
 /// The warnings about a write, which has this revision or is a dry run with the changes in `unstored`.
-pub fn after_write(reader: &Reader, kept: &Kept, revision: Revision, unstored: &[Op]) -> Vec<String> {
+pub fn after_write(reader: &Reader, kept: &Kept, revision: Revision, unstored: &[Op]) -> Vec<Message> {
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let stored = |op: &Op| match op {
         Op::Put { key, .. } | Op::Delete { key } if key.starts_with(&prefix) => reader.get(key).ok()?,
@@ -29,7 +29,7 @@ pub fn after_write(reader: &Reader, kept: &Kept, revision: Revision, unstored: &
 }
 
 /// The warnings about those of the earlier objects whose place has no endpoint any more.
-pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record]) -> Vec<String> {
+pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record]) -> Vec<Message> {
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let before = before.iter().filter(|record| record.key.starts_with(&prefix));
     let mut before: Vec<Labelled> =
@@ -60,9 +60,11 @@ pub fn without(reader: &Reader, kept: &Kept, unstored: &[Op], before: &[Record])
                 Some((new, "", _)) => format!(", unless it is {new}"),
                 _ => String::new(),
             };
-        format!(
-            "host {node} accepts all traffic on {place} now{exception}: HostEndpoint({name}) does not protect it any more"
-        )
+        let key = ResourceKey::global(Kind::HostEndpoint, name);
+        let text = format!(
+            "host {node} accepts all traffic on {place} now{exception}: {key} does not protect it any more"
+        );
+        Message::from(text).about(key, "")
     };
     before.iter().filter(|old| !all.iter().any(|other| covers(other, old))).map(warning).collect()
 }

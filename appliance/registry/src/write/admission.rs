@@ -7,7 +7,8 @@ use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier;
 use appliance_resources::nat;
 use appliance_resources::{
-    AnyResource, Cause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status, Unknown,
+    AnyResource, Cause, FailureCause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status,
+    Unknown,
 };
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -32,25 +33,25 @@ pub(crate) struct NewMetadata {
 
 /// Refuses operations on objects that every cluster needs. Calico's clients search for these texts.
 pub(crate) fn protect(kind: Kind, name: &str, operation: Operation) -> Result<(), ApiError> {
-    let why = match (kind, operation) {
+    match (kind, operation) {
         (Kind::Tier, Operation::Delete) if tier::built_in_values(name).is_some() => {
-            format!("The built-in tier {name} cannot be deleted")
+            Err(Status::forbidden(kind, name, format!("The built-in tier {name} cannot be deleted")).into())
         }
         (Kind::Profile, Operation::Update | Operation::Delete) if name == DEFAULT_ALLOW_PROFILE => {
             let past = if operation == Operation::Update { "updated" } else { "deleted" };
-            format!(
+            let why = format!(
                 "operation {operation:?} is not supported on {name}: The profile \"{name}\" is a default provided by Calico and cannot be {past}"
-            )
+            );
+            Err(Status::forbidden(kind, name, why).with_cause(FailureCause::Unsupported).into())
         }
-        _ => return Ok(()),
-    };
-    Err(Status::forbidden(kind, name, &why).into())
+        _ => Ok(()),
+    }
 }
 
 /// The error for a tier that still has policies.
 pub(crate) fn tier_in_use(name: &str) -> ApiError {
     let why = format!("operation delete is not supported on {name}: Cannot delete a non-empty tier");
-    Status::forbidden(Kind::Tier, name, &why).into()
+    Status::forbidden(Kind::Tier, name, why).with_cause(FailureCause::Unsupported).into()
 }
 
 /// The error for a write to a NodeReport.
@@ -233,19 +234,17 @@ pub(crate) fn required_objects(resource: &AnyResource) -> Vec<ResourceKey> {
     resource.tier().map(|tier| ResourceKey::global(Kind::Tier, tier)).into_iter().collect()
 }
 
-/// The error for a required object that does not exist.
+/// The error for a required object that does not exist. Only tiers are required.
 pub(crate) fn missing_object(resource: &AnyResource, required: &ResourceKey) -> ApiError {
-    let path = match required.kind {
-        Kind::Tier => "spec.tier",
-        _ => "spec",
-    };
     let errors = FieldErrors(vec![FieldError {
-        path: path.to_owned(),
+        path: "spec.tier".to_owned(),
         value: Some(required.name.clone().into()),
         reason: format!("resource does not exist: {required}"),
         cause: Cause::Invalid,
     }]);
-    Status::invalid(resource.kind(), &resource.meta().name, &errors).into()
+    Status::invalid(resource.kind(), &resource.meta().name, &errors)
+        .with_cause(FailureCause::MissingTier)
+        .into()
 }
 
 /// A client that does not know a field does not send it back. The field is kept, or the write is refused.

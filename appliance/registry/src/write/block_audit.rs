@@ -12,9 +12,9 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_consensus::{LeaderTask, Pace};
 use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::never_block::Remainder;
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::LIST;
-use appliance_resources::{AnyResource, Kind, Reason, ResourceKey};
+use appliance_resources::{AnyResource, Kind, Message, Reason, ResourceKey};
 use appliance_storage::{Key, Revision};
 use ipnet::IpNet;
 use tokio::time::{Instant, sleep};
@@ -99,7 +99,7 @@ pub struct Audit {
     /// The revision of the record of the open trial.
     trial: Option<Revision>,
     /// The blocks that need an operator.
-    findings: BTreeMap<Key, Vec<String>>,
+    findings: BTreeMap<Key, Vec<Message>>,
 }
 
 impl Audit {
@@ -127,7 +127,7 @@ impl Audit {
     }
 
     /// The first problems that remain.
-    pub fn findings(&self) -> Vec<String> {
+    pub fn findings(&self) -> Vec<Message> {
         self.findings.values().flatten().take(FINDINGS_MAX).cloned().collect()
     }
 
@@ -159,14 +159,19 @@ impl Audit {
             let mut findings = self.blocked_members(&block);
             match Remainder::of(&block, &self.never) {
                 Remainder::Unaffected => {}
-                Remainder::Conflict(net) => findings.push(format!(
-                    "the block of {net} contains a network that is never blocked, and still applies to it. To end it: {}",
-                    command_line(["unblock", &net.to_string()])
-                )),
-                _ if trial.as_ref().is_some_and(|trial| trial.value.changes(&key)) => findings.push(format!(
-                    "{} keeps a network that is never blocked until the open trial ends",
-                    block.key()
-                )),
+                Remainder::Conflict(net) => {
+                    let text = format!(
+                        "the block of {net} contains a network that is never blocked, and still applies to it"
+                    );
+                    findings.push(Message::from(text).then(". To end it: ").ctl(format!("unblock {net}")));
+                }
+                _ if trial.as_ref().is_some_and(|trial| trial.value.changes(&key)) => {
+                    let text = format!(
+                        "{} keeps a network that is never blocked until the open trial ends",
+                        block.key()
+                    );
+                    findings.push(text.into());
+                }
                 Remainder::Nothing => changes.push(if_unchanged::delete(block.key(), record.mod_revision)),
                 Remainder::Part(rest) => changes.push(if_unchanged::replace(*rest, record.mod_revision)),
             }
@@ -185,7 +190,7 @@ impl Audit {
         self.never.overlaps(&net) || self.members.range(net.network()..=net.broadcast()).next().is_some()
     }
 
-    fn blocked_members(&self, block: &AnyResource) -> Vec<String> {
+    fn blocked_members(&self, block: &AnyResource) -> Vec<Message> {
         let mut blocked = BTreeMap::new();
         for net in entries(block) {
             blocked.extend(self.members.range(net.network()..=net.broadcast()));
@@ -197,11 +202,13 @@ impl Audit {
                 Some(list) => format!("the list {list}"),
                 None => block.key().to_string(),
             };
-            findings.push(format!(
-                "the member {name} has the address {address}, which {place} blocks. If the host is stolen: {}. Otherwise: {}",
-                command_line(["member", "remove", name, "--stolen"]),
-                command_line(["never-block", &address.to_string()])
-            ));
+            let finding =
+                Message::from(format!("the member {name} has the address {address}, which {place} blocks"))
+                    .then(". If the host is stolen: ")
+                    .ctl(quoted_words(["member", "remove", name, "--stolen"]))
+                    .then(". Otherwise: ")
+                    .ctl(format!("never-block {address}"));
+            findings.push(finding);
         }
         findings
     }

@@ -119,10 +119,10 @@ impl<'a> Commit<'a> {
 /// The error of a request that has already deleted `count` objects. If it was 503, it becomes a timeout, because 503
 /// means that nothing was done.
 pub fn after_deleting(count: usize, error: ApiError) -> ApiError {
-    let message = format!("{count} objects were deleted, then: {error}");
+    let done = format!("{count} objects were deleted, then: ");
     match count {
         0 => error,
-        _ if error.is_temporary() => Status::timeout(message).into(),
-        _ => Status { message, ..error.status().clone() }.into(),
+        _ if error.is_temporary() => Status::timeout(done).then(error.status().text()).into(),
+        _ => error.into_status().context(done).into(),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Dependents that do not fit into the command that deletes the object are deleted in steps before it.
 
-use appliance_resources::{ResourceKey, Status};
+use appliance_resources::{FailureCause, ResourceKey, Status};
 use appliance_storage::{Key, Op, Reader, Record, Reply};
 
 use super::admission::{self, Operation, creation_time};
@@ -75,18 +75,23 @@ pub(super) fn find(reader: &Reader, key: &ResourceKey, options: &DeleteOptions) 
     admission::protect(key.kind, &key.name, Operation::Delete)?;
     let record = reader.get(&Key::from(key.path()))?;
     let record = record.ok_or_else(|| Status::not_found(key.kind, &key.name))?;
-    let check = |field: &str, wanted: Option<&str>, stored: &str| match wanted {
+    let check = |field: &str, wanted: Option<&str>, stored: &str, cause| match wanted {
         Some(wanted) if wanted != stored => {
             let why = format!(
                 "Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {stored}"
             );
-            Err(ApiError::from(Status::conflict_because(key.kind, &key.name, &why)))
+            Err(ApiError::from(Status::conflict_because(key.kind, &key.name, why).with_cause(cause)))
         }
         _ => Ok(()),
     };
     let version = options.resource_version.map(|version| version.to_string());
-    check("UID", options.uid.as_deref(), &uid_of(&record.value).unwrap_or_default())?;
-    check("ResourceVersion", version.as_deref(), &record.mod_revision.to_string())?;
+    check("UID", options.uid.as_deref(), &uid_of(&record.value).unwrap_or_default(), FailureCause::Other)?;
+    check(
+        "ResourceVersion",
+        version.as_deref(),
+        &record.mod_revision.to_string(),
+        FailureCause::StaleVersion,
+    )?;
     Ok(record)
 }
 

@@ -12,8 +12,9 @@ use std::time::Duration;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_cluster::records::{self, REMOVED, RemovedRecord, TEST_GUARD};
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
+use appliance_resources::message::Flag;
 use appliance_resources::protection::endpoint_key;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
+use appliance_resources::{AnyResource, FailureCause, Kind, Message, ResourceKey, Status};
 use appliance_storage::{Author, Compare, Key, Op, Reader, Revision};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
@@ -168,9 +169,18 @@ impl<'a> Guard<'a> {
         {
             return Ok(());
         }
-        let why = "the settings of this cluster require a trial for each change of rules: add --confirm 60s to the command, or \
-                   use undo and rollback without --now. Other clients of the API create a Trial";
-        Err(Status::forbidden(changed.kind, &changed.name, why).into())
+
+        let why = Message::from("the settings of this cluster require a trial for each change of rules: ")
+            .hint(
+                Flag::Confirm,
+                "add --confirm 60s to the command",
+                "make the change with `apply --confirm 60s`",
+            )
+            .hint(Flag::Now, ", or use undo and rollback without --now", "")
+            .then(". Other clients of the API create a Trial");
+        Err(Status::forbidden(changed.kind, &changed.name, why)
+            .with_cause(FailureCause::TrialRequired)
+            .into())
     }
 
     /// Refuses to write the objects of the open trial. If its time is over, the trial is ended, so that it blocks nothing.
@@ -212,7 +222,7 @@ impl<'a> Guard<'a> {
         site_sets::add_following(self.registry, &mut changes)?;
         self.registry.test_runs.broken(&policy, changes).await.ok_or_else(|| {
             let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
-            unavailable(why).with_cause(StatusCause::TESTS_RUNNING)
+            unavailable(why).with_cause(FailureCause::PolicyTestsRunning)
         })?
     }
 

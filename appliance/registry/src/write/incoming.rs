@@ -3,7 +3,8 @@
 //! The body may omit what the URL contains (version, kind, namespace). Fields that only the server sets are dropped.
 
 use appliance_resources::{
-    AnyResource, DecodeError, FieldWarning, Kind, Status, Unknown, UnknownFields, empty_conditions, kubectl,
+    AnyResource, DecodeError, FailureCause, FieldWarning, Kind, Message, Status, Unknown, UnknownFields,
+    empty_conditions, kubectl,
 };
 use serde_json::{Map, Value};
 
@@ -78,14 +79,14 @@ impl Incoming {
     ///
     /// A field that this version does not know is an error of the client, unless the `stored` object has it too: then a
     /// newer version wrote it, and the client sends it back.
-    pub fn accept(mut self, stored: Option<&AnyResource>) -> Result<(AnyResource, Vec<String>), ApiError> {
+    pub fn accept(mut self, stored: Option<&AnyResource>) -> Result<(AnyResource, Vec<Message>), ApiError> {
         let none = UnknownFields::default();
         let stored_fields = stored.map_or(&none, |stored| &stored.meta().unknown_fields);
         if let Some(field) = self.resource.meta().unknown_fields.misplaced_names(stored_fields) {
             let why = format!(
                 "unknown field {field:?}: without it, the rule would match all addresses; write destination.domains"
             );
-            return Err(malformed(self.resource.kind(), &why));
+            return Err(malformed(self.resource.kind(), &why, Some(&field)));
         }
         let removed = self.resource.meta_mut().unknown_fields.retain_stored(stored_fields);
         let mut warnings = self.duplicates;
@@ -94,14 +95,14 @@ impl Incoming {
             FieldValidation::Ignore => warnings.clear(),
             FieldValidation::Strict if !warnings.is_empty() => {
                 let why = format!("strict decoding error: {}", warnings.join(", "));
-                return Err(malformed(self.resource.kind(), &why));
+                return Err(malformed(self.resource.kind(), &why, removed.first().map(String::as_str)));
             }
             FieldValidation::Warn | FieldValidation::Strict => {}
         }
 
-        warnings.extend(
-            self.empty_conditions.iter().map(|warning| format!("{}: {warning}", self.resource.key())),
-        );
+        let of_conditions =
+            self.empty_conditions.iter().map(|warning| warning.in_object(&self.resource.key()));
+        let warnings = warnings.iter().map(Message::from).chain(of_conditions).collect();
         Ok((self.resource, warnings))
     }
 }
@@ -178,13 +179,20 @@ fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Re
 fn decode_error(expected: Expected<'_>, error: &DecodeError) -> ApiError {
     match error {
         DecodeError::Invalid { kind, name, errors } => Status::invalid(*kind, name, errors).into(),
-        other => malformed(expected.kind, &other.to_string()),
+        other => malformed(expected.kind, &other.to_string(), None),
     }
 }
 
-fn malformed(kind: Kind, why: &str) -> ApiError {
+fn malformed(kind: Kind, why: &str, unknown_field: Option<&str>) -> ApiError {
     let (name, version) = (kind.name(), kind.version());
-    Status::bad_request(format!("{name} in version {version:?} cannot be handled as a {name}: {why}")).into()
+    let mut status =
+        Status::bad_request(format!("{name} in version {version:?} cannot be handled as a {name}: {why}"));
+
+    if let Some(field) = unknown_field {
+        status.failure_mut().cause = FailureCause::UnknownField;
+        status.failure_mut().field = field.to_owned();
+    }
+    status.into()
 }
 
 /// A decoded body and its duplicate fields.
@@ -207,6 +215,7 @@ mod tests {
         let body = Decoded { value, duplicates: Vec::new() };
         read(expected, body, validation)
             .and_then(|incoming| incoming.accept(None))
+            .map(|(resource, warnings)| (resource, warnings.iter().map(Message::to_string).collect()))
             .map_err(|error| format!("{} {}", error.status().code, error.status().message))
     }
 
@@ -279,7 +288,10 @@ mod tests {
             duplicates: vec![r#"duplicate field "spec.order""#.to_owned()],
         };
         let read = |validation| read(TIER, body(), validation)?.accept(None);
-        assert_eq!(read(FieldValidation::Warn).unwrap().1, [r#"duplicate field "spec.order""#]);
+        assert_eq!(
+            read(FieldValidation::Warn).unwrap().1,
+            [Message::from(r#"duplicate field "spec.order""#)]
+        );
         assert!(read(FieldValidation::Ignore).unwrap().1.is_empty());
         assert_eq!(
             read(FieldValidation::Strict).unwrap_err().status().message,

@@ -2,14 +2,12 @@
 //!
 //! As for `appliance disarm`, neither a required trial nor the PolicyTests apply. The guard for blocks does.
 
-use std::time::Duration;
-
 use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
+use appliance_planner::facts::Facts;
 use appliance_planner::local::command_of;
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::request::Request;
 use appliance_planner::text;
-use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, Status};
 use appliance_storage::{Key, Op};
 use tokio::time::Instant;
@@ -22,9 +20,7 @@ use crate::planner_source::StoreSource;
 
 pub struct LocalCommand<'a> {
     pub request: &'a Request,
-    pub now: Time,
-    /// How long its objects last from now on, also those that exist already.
-    pub duration: Duration,
+    pub facts: &'a Facts,
     pub dry_run: bool,
 }
 
@@ -39,7 +35,7 @@ impl Write<'_> {
         let change = |objects: &mut LocalObjects| {
             let mut source = StoreSource::new(self.registry)?;
             source.local = objects.values().map(|local| local.object.clone()).collect();
-            let plan = command.request.plan(&source, command.now, false)?;
+            let plan = command.request.plan(&source, command.facts)?;
             let mut changed = objects.clone();
             let commands = self.apply_locally(&plan, command, &mut changed)?;
             if !command.dry_run {
@@ -56,16 +52,20 @@ impl Write<'_> {
         command: &LocalCommand<'_>,
         objects: &mut LocalObjects,
     ) -> Result<Vec<String>, ApiError> {
-        let (ends, mut commands) = (Instant::now() + command.duration, Vec::new());
-        for step in &plan.steps {
+        // The objects that exist already get the new end too.
+        let duration = command.facts.local_for.unwrap_or_default();
+        let ends = Instant::now() + duration;
+
+        let mut commands = Vec::new();
+        for step in plan.steps() {
             match &step.operation {
                 Operation::Put(object) | Operation::Keep(object) => {
                     self.check_local(object)?;
                     let line = command_of(object)
-                        .map(|line| format!("{line} --for {}", text::duration(command.duration.as_secs())));
+                        .map(|line| format!("{line} --for {}", text::duration(duration.as_secs())));
                     let description = line
                         .as_ref()
-                        .map(|line| format!("root has added a local rule at {}: {line}", command.now));
+                        .map(|line| format!("root has added a local rule at {}: {line}", command.facts.now));
                     let timer = match objects.get(&step.key) {
                         Some(earlier) => earlier.timer,
                         None => free_timer(objects)?,

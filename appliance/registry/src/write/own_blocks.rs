@@ -6,10 +6,9 @@ use std::sync::LazyLock;
 
 use appliance_planner::list_source::part_prefix;
 use appliance_planner::nets::{NetSet, entries};
-use appliance_planner::text::command_line;
 use appliance_resources::blocks::LIST;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
+use appliance_resources::{AnyResource, FailureCause, Kind, Message, ResourceKey, Status};
 use appliance_storage::{Key, Op, Reader};
 use ipnet::IpNet;
 
@@ -40,20 +39,20 @@ pub(super) fn check(reader: &Reader, ops: &[Op], user: &ClientAddresses) -> Resu
         stored_lists: StoredLists::default(),
     };
     for block in blocks {
-        let refused = |why: &str| Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, why);
+        let refused = |why: Message| Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, why);
         for net in entries(&block) {
             if let Some(address) =
                 user.own.iter().find(|address| net.contains(*address) && !address.is_loopback())
             {
                 let why =
                     format!("{} your own address: the block would lock you out", subject(net, *address));
-                return Err(refused(&why).with_cause(StatusCause::LOCK_OUT).into());
+                return Err(refused(why.into()).with_cause(FailureCause::LockOut).into());
             }
             if let Some(why) = check.tunnel_refusal(&block, net)? {
-                return Err(refused(&why).with_cause(StatusCause::LOCK_OUT).into());
+                return Err(refused(why.into()).with_cause(FailureCause::LockOut).into());
             }
             if let Some(why) = check.refusal(&block, net)? {
-                return Err(refused(&why).into());
+                return Err(refused(why).into());
             }
         }
     }
@@ -86,13 +85,11 @@ impl Check<'_> {
         Ok(None)
     }
 
-    fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
+    fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<Message>, ApiError> {
         if let Some(never) = self.never.overlapping(&net).first() {
             let (net, never) = (net_text(&net), net_text(never));
-            let remove = command_line(["never-block", &never, "--remove"]);
-            return Ok(Some(format!(
-                "{net} overlaps {never}, which is never blocked. To change that: {remove}"
-            )));
+            let why = format!("{net} overlaps {never}, which is never blocked. To change that: ");
+            return Ok(Some(Message::from(why).ctl(format!("never-block {never} --remove"))));
         }
         for (address, owner) in self.members.range(net.network()..=net.broadcast()) {
             // A member that has moved to an address of a list must not stop the updates of that list.
@@ -103,7 +100,7 @@ impl Check<'_> {
                 "{} an address of the member {}: the block would cut it off from the services of the others",
                 subject(net, *address),
                 owner.name
-            )));
+            ).into()));
         }
         Ok(None)
     }

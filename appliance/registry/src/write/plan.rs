@@ -169,11 +169,8 @@ pub(super) fn unchanged(record: &Record) -> Compare {
 
 /// The error for a name that another object has. Its deletion may have begun.
 pub(super) fn already_exists(kind: Kind, name: &str, record: &Record) -> Status {
-    let mut status = Status::already_exists(kind, name);
-    if finalizers::is_being_deleted(record) {
-        status.message.insert_str(0, "object is being deleted: ");
-    }
-    status
+    let status = Status::already_exists(kind, name);
+    if finalizers::is_being_deleted(record) { status.context("object is being deleted: ") } else { status }
 }
 
 /// The stored form: JSON without `resourceVersion`.

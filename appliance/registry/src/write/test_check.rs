@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::policy_tests::CaseReport;
-use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
+use appliance_resources::{Message, OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
 
 use crate::error::ApiError;
 
@@ -51,24 +51,26 @@ pub(crate) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<Api
     let lines: Vec<String> =
         causes.iter().map(|cause| format!("  {}: {}\n", cause.field, cause.message)).collect();
     let message = format!(
-        "the change breaks {count}:\n{}Correct the change or the test, or add --skip-tests REASON to the command of \"appliance ctl\"",
+        "the change breaks {count}:\n{}Correct the change or the test, or add --skip-tests REASON to the command",
         lines.concat()
     );
+    let message = Message::from(message).either(" of \"appliance ctl\"", "");
+
     let (kind, name) = (object.kind.name().to_owned(), object.name.clone());
     let details = Some(StatusDetails { kind, name, causes, ..StatusDetails::default() });
-    Some(Status { details, ..ApiError::new(422, Some(Reason::Invalid), message).status().clone() }.into())
+    Some(Status { details, ..Status::failure(422, Reason::Invalid, message) }.into())
 }
 
 /// The warnings for the response to one request. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Warnings(Arc<Mutex<Vec<String>>>);
+pub struct Warnings(Arc<Mutex<Vec<Message>>>);
 
 impl Warnings {
-    pub fn add(&self, warnings: impl IntoIterator<Item = String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    pub fn add(&self, warnings: impl IntoIterator<Item = impl Into<Message>>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings.into_iter().map(Into::into));
     }
 
-    pub fn take(&self) -> Vec<String> {
+    pub fn take(&self) -> Vec<Message> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -9,7 +9,7 @@ use appliance_cluster::records::record_store::{self, Versioned};
 use appliance_cluster::records::{OPEN_TRIAL, Other};
 use appliance_planner::plan::manifest;
 use appliance_resources::{
-    AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialPhase, TrialStatus,
+    AnyResource, Kind, Message, ResourceKey, Status, Trial, TrialDecision, TrialPhase, TrialStatus,
 };
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author, Compare, Key, Op, Revision};
 
@@ -223,7 +223,8 @@ impl Write<'_> {
                 return Err(self.changed_since(open, &key));
             }
         }
-        let why = format!("the objects cannot be written any more, because others have changed: {why}");
+        let why = Message::from("the objects cannot be written any more, because others have changed: ")
+            .then(why.status().text());
         Err(Status::conflict_because(Kind::Trial, &open.value.name, &why).into())
     }
 
@@ -231,11 +232,13 @@ impl Write<'_> {
     fn with_reason_of_start(&self, mut author: Author) -> Result<Author, ApiError> {
         let Some(open) = open_trial::read(self.registry.reader())? else { return Ok(author) };
         let Some(start) = self.registry.reader().author(open.revision)? else { return Ok(author) };
-        let own = Some(author.reason.clone()).filter(|reason| !start.reason.contains(reason));
-        let other_user = (start.name != author.name).then(|| format!("trial of {}", start.name));
-        let parts =
-            [Some(start.reason), own, other_user].into_iter().flatten().filter(|part| !part.is_empty());
-        let reason = parts.collect::<Vec<_>>().join("; ");
+
+        let mut parts = distinct_reasons(&start.reason, &author.reason);
+        if start.name != author.name {
+            parts.push(format!("trial of {}", start.name));
+        }
+
+        let reason = parts.join("; ");
         if reason.len() <= AUTHOR_FIELD_BYTES_MAX {
             author.reason = reason;
         }
@@ -272,6 +275,14 @@ impl Write<'_> {
     }
 }
 
+/// The reasons for the beginning and for the decision of a trial. A decision often repeats the first one, or some of its clauses.
+fn distinct_reasons(start: &str, decision: &str) -> Vec<String> {
+    let is_repeated = decision.split("; ").all(|clause| start.split("; ").any(|known| known == clause));
+    let reasons = [start, if is_repeated { "" } else { decision }];
+
+    reasons.into_iter().filter(|reason| !reason.is_empty()).map(str::to_owned).collect()
+}
+
 /// The first state of a trial.
 pub(super) fn opened(trial: Trial, author: &Author) -> Result<Trial, ApiError> {
     let AnyResource::Trial(mut trial) = admission::create(trial.into(), &new_metadata(author.time))? else {
@@ -294,4 +305,11 @@ impl Change {
             Action::Delete(_) => Vec::new(),
         }
     }
+}
+
+#[test]
+fn reason_of_a_decision_is_dropped_only_if_it_is_repeated() {
+    assert_eq!(distinct_reasons("ticket 12", "ticket 1"), ["ticket 12", "ticket 1"]);
+    assert_eq!(distinct_reasons("ticket 12; urgent", "urgent"), ["ticket 12; urgent"]);
+    assert_eq!(distinct_reasons("", "urgent"), ["urgent"]);
 }

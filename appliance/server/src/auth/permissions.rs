@@ -2,7 +2,7 @@
 
 use appliance_cluster::access::caller::Caller;
 use appliance_cluster::access::role::Role;
-use appliance_resources::{Kind, Writers};
+use appliance_resources::{FailureCause, Kind, Status, Writers};
 
 use crate::request::{Scope, Verb};
 
@@ -40,8 +40,8 @@ pub(crate) fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
     }
 }
 
-/// The message for a request that is not allowed, after `is forbidden: `.
-pub(crate) fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> String {
+/// The error for a request that is not allowed.
+pub(crate) fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> Status {
     let place = match &scope.namespace {
         Some(namespace) => format!("in the namespace {namespace:?}"),
         None => "at the cluster scope".to_owned(),
@@ -53,13 +53,20 @@ pub(crate) fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> String {
     } else {
         ""
     };
-    format!(
+
+    let why = format!(
         "User {:?} cannot {} resource {:?} in API group {:?} {place}{remedy}",
         caller.name(),
         verb.name(),
         scope.kind.plural(),
         scope.kind.group()
-    )
+    );
+    let mut status = Status::forbidden(scope.kind, scope.name.as_deref().unwrap_or_default(), why);
+    if !remedy.is_empty() {
+        // The author of a command has named no resource.
+        status.failure_mut().why = format!("User {:?} may not do that{remedy}", caller.name()).into();
+    }
+    status.with_cause(FailureCause::RoleLacksRight)
 }
 
 #[cfg(test)]
@@ -112,9 +119,12 @@ mod tests {
             is_local: false,
         };
         let scope = Scope { kind: Kind::Tier, namespace: None, name: Some("x".into()) };
+        let status = denial(&caller, Verb::Delete, &scope);
+
+        assert_eq!(status.why().to_string(), "User \"eve\" may not do that; this needs the role operator");
         assert_eq!(
-            denial(&caller, Verb::Delete, &scope),
-            "User \"eve\" cannot delete resource \"tiers\" in API group \"projectcalico.org\" at the cluster scope; this needs the role operator"
+            status.message,
+            "tiers.projectcalico.org \"x\" is forbidden: User \"eve\" cannot delete resource \"tiers\" in API group \"projectcalico.org\" at the cluster scope; this needs the role operator"
         );
     }
 }

@@ -218,6 +218,11 @@ pub(crate) fn takes_names(query: &str) -> bool {
     Query(query).flag("names").unwrap_or(false)
 }
 
+/// Whether the client reads the `advice` of a flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
+pub(crate) fn takes_advice(query: &str) -> bool {
+    Query(query).flag("advice").unwrap_or(false)
+}
+
 pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, ApiError> {
     let query = Query(query);
     let version = query.version()?;
@@ -373,18 +378,15 @@ fn invalid(options: &str, field: &str, rule: Rule, detail: &str) -> ApiError {
         Rule::Invalid => ("FieldValueInvalid", format!("Invalid value: {detail}")),
         Rule::Required => ("FieldValueRequired", format!("Required value: {detail}")),
     };
+    let whole = format!("{options}.meta.k8s.io \"\" is invalid: {field}: {message}");
     Status {
-        status: "Failure".to_owned(),
-        message: format!("{options}.meta.k8s.io \"\" is invalid: {field}: {message}"),
-        reason: Some(Reason::Invalid),
-        code: 422,
         details: Some(StatusDetails {
             group: "meta.k8s.io".to_owned(),
             kind: options.to_owned(),
             causes: vec![StatusCause { reason: cause.to_owned(), message, field: field.to_owned() }],
             ..StatusDetails::default()
         }),
-        ..Status::default()
+        ..Status::failure(422, Reason::Invalid, whole)
     }
     .into()
 }

@@ -6,10 +6,10 @@ pub(crate) mod columns;
 pub(crate) mod compression;
 pub(crate) mod representation;
 
-use appliance_protocol::header::STATE_WARNINGS_HEADER;
+use appliance_protocol::header::{STATE_WARNINGS_HEADER, WARNING_PARTS_HEADER};
 use appliance_registry::error::ApiError;
 use appliance_registry::warnings::WARNINGS_MAX;
-use appliance_resources::Status;
+use appliance_resources::{Message, Status};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
 use http::{Response, StatusCode};
@@ -51,20 +51,50 @@ pub(crate) fn error_response(error: &ApiError) -> Response<ApiBody> {
 /// Many clients accept only short headers.
 const WARNING_CHARS_MAX: usize = 256;
 
+/// The warnings in the headers of a response.
+#[derive(Clone, Default)]
+struct SentWarnings(Vec<Message>);
+
 /// Adds warnings to a successful response.
-pub(crate) fn warn(mut response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
-    for warning in warnings.iter().take(WARNINGS_MAX) {
-        let text: String = warning.chars().filter(|c| !c.is_control()).take(WARNING_CHARS_MAX).collect();
-        let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
+pub(crate) fn warn(
+    mut response: Response<ApiBody>,
+    warnings: impl IntoIterator<Item = impl Into<Message>>,
+) -> Response<ApiBody> {
+    for warning in warnings.into_iter().take(WARNINGS_MAX) {
+        let warning = for_header(warning.into());
+        let quoted = warning.to_string().replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
             response.headers_mut().append(WARNING, value);
+            response.extensions_mut().get_or_insert_default::<SentWarnings>().0.push(warning);
         }
     }
     response
 }
 
+/// Shortens a warning, and removes its control characters. If that changes the text, only the marks of its objects stay typed.
+fn for_header(warning: Message) -> Message {
+    let whole = warning.to_string();
+    let text: String = whole.chars().filter(|c| !c.is_control()).take(WARNING_CHARS_MAX).collect();
+    if text == whole {
+        return warning;
+    }
+
+    let marks = warning.parts().iter().filter(|part| !part.object.is_empty());
+    marks.fold(Message::from(text), |short, mark| short.about(&mark.object, &mark.field))
+}
+
+/// Repeats the warnings with their parts. Only `ctl` gets this header, because other clients limit the size of all headers.
+pub(crate) fn add_warning_parts(response: &mut Response<ApiBody>) {
+    if let Some(SentWarnings(warnings)) = response.extensions_mut().remove()
+        && let Ok(json) = serde_json::to_vec(&warnings)
+        && let Ok(value) = HeaderValue::from_bytes(&json)
+    {
+        response.headers_mut().insert(WARNING_PARTS_HEADER, value);
+    }
+}
+
 /// Adds warnings about the state after a write, and marks them: a later write can remove their cause.
-pub(crate) fn warn_of_state(response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
+pub(crate) fn warn_of_state(response: Response<ApiBody>, warnings: &[Message]) -> Response<ApiBody> {
     let count = |response: &Response<ApiBody>| response.headers().get_all(WARNING).iter().count();
     let first = count(&response);
     let mut response = warn(response, &warnings[..warnings.len().min(WARNINGS_MAX.saturating_sub(first))]);
@@ -114,6 +144,20 @@ mod tests {
         assert_eq!(error.status().message, "Timeout: Too large resource version: 9, current: 5");
         assert_eq!(error_response(&error).headers()[RETRY_AFTER], "1");
         assert_eq!(error_response(&error).status(), StatusCode::GATEWAY_TIMEOUT);
+    }
+
+    #[test]
+    fn parts_of_warnings_keep_commands_and_objects() {
+        let command = Message::from("to end it: ").ctl("allow 80 --comment 'é \"x\"'");
+        let about_tier = |length| Message::from("x".repeat(length)).about("Tier(a)", "spec.order");
+        let mut response =
+            warn(answer(StatusCode::OK, Format::Json, Vec::new()), [&command, &about_tier(1_000)]);
+
+        add_warning_parts(&mut response);
+
+        let sent: Vec<Message> =
+            serde_json::from_slice(response.headers()[WARNING_PARTS_HEADER].as_bytes()).unwrap();
+        assert_eq!(sent, [command, about_tier(WARNING_CHARS_MAX)]);
     }
 
     #[test]

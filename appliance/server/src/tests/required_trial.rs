@@ -44,9 +44,9 @@ async fn last_finalizer_of_a_node_does_not_delete_its_endpoints_without_a_trial(
     let marked = api.post(TRANSACTIONS, json!({"operations": operations})).await;
     assert_eq!(marked.value()["results"][1]["result"], "deleting", "{}", marked.summary());
 
-    let refused = api.merge("nodes/n9", json!({"metadata": {"finalizers": null}})).await.summary();
+    let refused = api.merge("nodes/n9", json!({"metadata": {"finalizers": null}})).await;
 
-    assert!(refused.contains("require a trial"), "{refused}");
+    assert_eq!(refused.value()["failure"]["cause"], "TrialRequired", "{}", refused.summary());
     assert_eq!(api.get("hostendpoints/e").await.code, 200);
 }
 

@@ -54,9 +54,8 @@ async fn store(
             result => return result,
         }
     }
-    let mut status = Status::already_exists(resource.kind(), &resource.meta().name);
-    status.message.push_str(", the server was not able to generate a unique name for the object");
-    Err(status.into())
+    let status = Status::already_exists(resource.kind(), &resource.meta().name);
+    Err(status.then(", the server was not able to generate a unique name for the object").into())
 }
 
 /// The longest prefix of a generated name, so that the whole name fits into a label.

@@ -6,7 +6,7 @@ use appliance_registry::warnings::unprotected;
 use appliance_registry::write::deletion::{Deleted, uid_of};
 use appliance_registry::write::dependents::dependents;
 use appliance_registry::write::finalizers;
-use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_resources::{Kind, Message, ResourceKey, Status};
 use appliance_storage::{Op, Record};
 use bytes::Bytes;
 use http::StatusCode;
@@ -37,7 +37,7 @@ pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
 }
 
 /// The warnings about the endpoints that are deleted together with a Node.
-pub(crate) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<String> {
+pub(crate) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<Message> {
     let reader = api.registry.reader();
     let Some(cascade) = (key.kind == Kind::Node).then(|| dependents(reader, key).ok()).flatten() else {
         return Vec::new();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::records::audit::AuditRecord;
 use appliance_cluster::records::author::Provenance;
-use appliance_cluster::records::{self, AUDIT};
+use appliance_cluster::records::{self, AUDIT, MEMBERS};
 use appliance_planner::as_command::{self, Line};
 use appliance_registry::bans;
 use appliance_registry::bans::records::net_in_key;
@@ -77,7 +77,7 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
     let spec = RevisionSpec {
         commands: commands(&change, |_| true),
-        ..spec(&change.author, changes, action(&change))
+        ..spec(&change.author, changes, Some(&change))
     };
     let record = record(change.revision, spec)?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
@@ -88,9 +88,9 @@ fn not_found(registry: &Registry, key: &ResourceKey) -> Result<Status, ApiError>
     let reader = registry.reader();
     let mut status = Status::not_found(key.kind, &key.name);
     let oldest = registry.history().oldest()?.max(Revision::FIRST.next());
-    status.message.push_str(&format!(": the history has the revisions {oldest} to {}", reader.revision()));
+    status = status.then(format!(": the history has the revisions {oldest} to {}", reader.revision()));
     if oldest < reader.compacted() {
-        status.message.push_str(&format!(", but before {} only the changes of policy", reader.compacted()));
+        status = status.then(format!(", but before {} only the changes of policy", reader.compacted()));
     }
     Ok(status)
 }
@@ -186,8 +186,10 @@ pub(crate) fn outline_spec(
 ) -> Result<Option<RevisionSpec>, ApiError> {
     let changes: Vec<ObjectChange> = outline.changes.iter().filter_map(named_change).collect();
     let is_audited = with_audit && outline.changes.iter().any(|change| change.key.as_str() == Some(AUDIT));
-    let action = if is_audited { history.change(revision)?.as_ref().and_then(action) } else { None };
-    Ok((action.is_some() || !changes.is_empty()).then(|| spec(&outline.author, changes, action)))
+    let audited = if is_audited { history.change(revision)? } else { None };
+
+    let spec = spec(&outline.author, changes, audited.as_ref());
+    Ok((!spec.action.is_empty() || !spec.changes.is_empty()).then_some(spec))
 }
 
 /// The commands for the wanted objects of a change.
@@ -217,7 +219,14 @@ fn action(change: &PastChange) -> Option<String> {
     records::decode::<AuditRecord>(&written.value).ok().map(|record| record.action)
 }
 
-pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, action: Option<String>) -> RevisionSpec {
+fn adds_member(change: &PastChange) -> bool {
+    let mut created = change.events.iter().filter(|event| event.before.is_none());
+    created.any(|event| event.key.as_str().is_some_and(|key| key.starts_with(MEMBERS)))
+}
+
+/// The spec names an administrative action only if `whole` has the events of the revision.
+pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, whole: Option<&PastChange>) -> RevisionSpec {
+    let action = whole.and_then(action);
     let (address, Provenance { host, credential, person, .. }) = Provenance::from_source(&author.source);
     RevisionSpec {
         time: creation_time(author.time),
@@ -227,6 +236,7 @@ pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, action: Option<S
         source: address.to_owned(),
         host: host.unwrap_or_default(),
         credential: credential.unwrap_or_default(),
+        is_join: action.is_some() && whole.is_some_and(adds_member),
         action: action.unwrap_or_default(),
         reason: author.reason.clone(),
         changes,

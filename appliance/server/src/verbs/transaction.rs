@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use appliance_protocol::OpenEnum;
-use appliance_protocol::queries::{OperationResult, Outcome};
+use appliance_protocol::transaction::{OperationResult, Outcome, Transaction};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{DeleteOptions, FieldValidation, WriteOptions};
 use appliance_registry::warnings;
@@ -22,11 +22,13 @@ use appliance_registry::write::admission;
 use appliance_registry::write::incoming::{self, Decoded, Expected};
 use appliance_registry::write::plan::Refused;
 use appliance_registry::write::transaction::{Action, Change, Committed, Effect, Mode};
-use appliance_resources::{Kind, ResourceKey, Status, StatusCause, StatusDetails};
+use appliance_resources::{
+    InvalidField, Kind, Message, ObjectMeta, Reason, ResourceKey, Status, StatusCause, StatusDetails,
+};
 use appliance_storage::BULK_OPS_MAX;
 use bytes::Bytes;
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::revisions;
 use crate::api::{Answer, Api};
@@ -78,11 +80,15 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             warnings.extend(api.warnings_of_state(call, &unstored, &written));
             warnings.extend(warnings::notes(written.iter()));
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
-            let answer = json!({
-                "kind": "Transaction", "apiVersion": "appliance/v1",
-                "metadata": {"resourceVersion": revision.to_string()},
-                "results": results.collect::<Vec<_>>(),
-            });
+            let answer = Transaction {
+                kind: "Transaction".to_owned(),
+                api_version: "appliance/v1".to_owned(),
+                metadata: ObjectMeta {
+                    resource_version: Some(revision.to_string()),
+                    ..ObjectMeta::default()
+                },
+                results: results.collect(),
+            };
             Ok(response::warn(response::json(StatusCode::OK, &answer), &warnings))
         }
         Err(Refused::Whole(error)) => Err(error),
@@ -113,11 +119,19 @@ fn result(change: &Change, effect: Effect) -> OperationResult {
 pub(crate) fn refused(operations: usize, errors: Vec<(usize, ApiError)>, place: Place<'_>) -> ApiError {
     let count = errors.len();
     let first = errors.first().map(|(_, error)| error.status().clone()).unwrap_or_default();
-    let causes = errors.into_iter().take(REFUSED_MAX).flat_map(|(index, error)| causes(place(index), &error));
-    let details = StatusDetails { causes: causes.collect(), ..StatusDetails::default() };
-    let message =
-        format!("{count} of {operations} operations refused, nothing was changed: {}", first.message);
-    Status { message, details: Some(details), ..first }.into()
+    let mut status =
+        first.context(format!("{count} of {operations} operations refused, nothing was changed: "));
+    if status.reason == Some(Reason::Conflict) {
+        // The reason alone would not say which of the objects has the conflict.
+        status.failure_mut().why = Message::default();
+    }
+
+    let listed = || errors.iter().take(REFUSED_MAX);
+    let causes = listed().flat_map(|(index, error)| causes(place(*index), error));
+    let fields = listed().flat_map(|(index, error)| invalid_fields(place(*index), error.status()));
+    status.details = Some(StatusDetails { causes: causes.collect(), ..StatusDetails::default() });
+    status.failure_mut().invalid_fields = fields.collect();
+    status.into()
 }
 
 /// The causes of one refused operation, with paths such as `operations[3].object.spec.order`.
@@ -131,6 +145,19 @@ fn causes(object: String, error: &ApiError) -> Vec<StatusCause> {
     let cause =
         |cause: &StatusCause| StatusCause { field: format!("{object}.{}", cause.field), ..cause.clone() };
     fields.iter().map(cause).collect()
+}
+
+/// The same as facts for `ctl`.
+fn invalid_fields(object: String, status: &Status) -> Vec<InvalidField> {
+    let cause = status.cause();
+    let fields = status.failure.as_ref().map(|failure| failure.invalid_fields.clone()).unwrap_or_default();
+    if fields.is_empty() {
+        return vec![InvalidField { path: object, value: None, reason: status.text(), cause }];
+    }
+
+    let in_object =
+        |field: InvalidField| InvalidField { path: format!("{object}.{}", field.path), cause, ..field };
+    fields.into_iter().map(in_object).collect()
 }
 
 fn operations(body: Value) -> Result<Vec<Value>, ApiError> {
@@ -234,6 +261,7 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
 #[cfg(test)]
 mod tests {
     use appliance_cluster::access::role::Role;
+    use serde_json::json;
 
     use super::*;
     use crate::harness::{Harness, Reply, endpoint, policy};

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::args::{Convert, Input};
 use crate::environment::Environment;
-use crate::error::UNKNOWN_FIELD;
+use crate::error::refusal::UNKNOWN_FIELD;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::output::{Format, json};
@@ -34,7 +34,7 @@ pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
     let mut converted = Vec::new();
     for (file, text) in manifest::read_files(&input, env)? {
         let failed =
-            |YamlError { line, message }| format!("failed to execute command: {file}:{line}: {message}");
+            |YamlError { line, message, .. }| format!("failed to execute command: {file}:{line}: {message}");
         for document in yaml::documents(&text) {
             for old in members(&document.map_err(failed)?) {
                 let (resource, warnings) = convert(old, !args.ignore_validation).map_err(failed)?;
@@ -68,7 +68,7 @@ fn members(node: &Node) -> Vec<&Node> {
 
 /// Returns the object, and warnings about the fields without a value.
 fn convert(old: &Node, validate: bool) -> Result<(AnyResource, Vec<FieldWarning>), YamlError> {
-    let at = |path: &str, message: String| YamlError { line: old.line_of(path), message };
+    let at = |path: &str, message: String| YamlError::new(old.line_of(path), message);
     let invalid =
         |errors: &FieldErrors, message| at(errors.0.first().map_or("", |error| &error.path), message);
     // The new format gives the values their types.

@@ -52,7 +52,7 @@ async fn set_ready(client: &Client, ready: bool) -> Result<String, CommandError>
         Ok(information)
     };
     let written = Writer::new(client, None).change("patch", &cluster_information(), &change).await;
-    written.map_err(|error| error.into_command_error(|cause| cause))?;
+    written.map_err(|error| error.into_command_error(""))?;
     Ok(format!("Datastore {}.\n", if ready { "unlocked" } else { "locked" }))
 }
 

@@ -78,8 +78,10 @@ impl Reports {
     pub(super) fn staged(&self, policy: &ResourceKey) -> Vec<Vec<String>> {
         let policy = policy.to_string();
         let row = |report: &Report| {
-            let entry = report.staged.iter().find(|entry| entry.id() == policy)?;
-            Some(vec![report.node.clone(), entry.packets.map(|count| count.to_string()).unwrap_or_default()])
+            let entry = report.staged.iter().find(|entry| {
+                node_reports::object_id(&entry.kind, entry.namespace.as_deref(), &entry.name) == policy
+            })?;
+            Some(vec![report.node.clone(), entry.packets.to_string()])
         };
         self.reports.iter().filter_map(row).collect()
     }
@@ -130,7 +132,7 @@ impl Reports {
             return Enforcement { result: Err(reason), revision: String::new() };
         };
         let number = |object: &Value| object::version(object).parse::<u64>().unwrap_or(0);
-        let (enforced, needed) = (report.revision.unwrap_or(0), number(endpoint).max(number(newest)));
+        let (enforced, needed) = (report.revision, number(endpoint).max(number(newest)));
         let result = match (&report.state, self.entry(&node, &id(kind, endpoint))) {
             (Known(Enforcing), _) if enforced < needed => {
                 Err(format!("the node is at revision {enforced}, the change at {needed}"))
@@ -173,7 +175,11 @@ fn applies(reported: &Entry, policy: &Value) -> bool {
         tier => tier,
     };
     let names = [format!("{tier}/{name}"), format!("{tier}/{}/{name}", text(policy, "/metadata/namespace"))];
-    reported.ingress_policies.iter().chain(&reported.egress_policies).any(|policy| names.contains(policy))
+    reported
+        .ingress_policies
+        .iter()
+        .chain(reported.egress_policies.iter())
+        .any(|policy| names.contains(policy))
         || reported.unlisted_policies.is_some()
         || reported.profiles.iter().any(|profile| profile == name)
 }

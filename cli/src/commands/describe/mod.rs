@@ -43,7 +43,7 @@ pub(super) async fn run(args: &Describe, env: &mut Environment) -> Result<ExitSt
             Ok(text) => env.console.out(&format!("\n{text}")),
             Err(error) if error.is_connection() => return Err(error.into()),
             Err(error) => {
-                env.console.err(format!("{}\n", own_cause("get", target, &error)));
+                env.console.err(own_cause("get", target, &error).then("\n"));
                 status = ExitStatus::Failure;
             }
         }

@@ -164,7 +164,7 @@ async fn write(
         Ok(object)
     };
     let result = Writer::new(client, None).change("update", &endpoint.target, &update).await;
-    result.map(drop).map_err(|error| error.into_command_error(|cause| cause))
+    result.map(drop).map_err(|error| error.into_command_error(""))
 }
 
 /// `endpoint ID profile show`.

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
-use appliance_resources::{Column, Kind, ResourceKey, yaml};
+use appliance_resources::{Column, Kind, Message, ResourceKey, yaml};
 use serde_json::{Value, json};
 
 use crate::args::Get;
@@ -105,7 +105,7 @@ pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
         let notes: BTreeSet<String> = found.iter().filter_map(|found| found.kind.note()).collect();
         notes.iter().for_each(|note| env.console.err(format!("Note: {note}\n")));
     }
-    causes.iter().for_each(|cause| env.console.err(format!("{cause}\n")));
+    causes.iter().for_each(|cause| env.console.err(cause.clone().then("\n")));
     Ok(if causes.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
@@ -130,7 +130,7 @@ impl Query {
         }
     }
 
-    fn cause(&self, error: &ClientError) -> String {
+    fn cause(&self, error: &ClientError) -> Message {
         match self {
             Query::One(target) => cause("get", target, error),
             Query::List { kind, namespace } => {
@@ -161,7 +161,7 @@ fn queries(args: &Get, env: &mut Environment) -> Result<Option<Vec<Query>>, Comm
         return Ok(manifests.map(|manifests| manifests.into_iter().map(query).collect()));
     }
     let (word, names) = kind_and_names(&args.words)?;
-    let failed = |cause: String| CommandError::from(format!("failed to get resources: {cause}"));
+    let failed = |cause: Message| CommandError::from(cause).context("failed to get resources: ");
     let kind = kind(word).map_err(failed)?;
     if names.is_empty() {
         return Ok(Some(vec![Query::List { kind, namespace: namespaces.namespace_of_list(kind)? }]));
@@ -170,7 +170,7 @@ fn queries(args: &Get, env: &mut Environment) -> Result<Option<Vec<Query>>, Comm
         return Err("selectors cannot be combined with names".into());
     }
     let named = |name: &String| match namespaces.target_of_name(kind, name) {
-        Err(cause) if name.is_empty() => Err(failed(cause)),
+        Err(cause) if name.is_empty() => Err(failed(cause.into())),
         result => result.map(Query::One).map_err(CommandError::from),
     };
     names.iter().map(named).collect::<Result<_, _>>().map(Some)

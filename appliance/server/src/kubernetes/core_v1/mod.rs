@@ -113,12 +113,8 @@ fn not_found(kind: CoreKind, name: &str) -> Status {
     let details =
         StatusDetails { name: name.to_owned(), kind: plural.to_owned(), ..StatusDetails::default() };
     Status {
-        status: "Failure".to_owned(),
-        code: 404,
-        reason: Some(Reason::NotFound),
-        message: format!("{plural} \"{name}\" not found"),
         details: Some(details),
-        ..Status::default()
+        ..Status::failure(404, Reason::NotFound, format!("{plural} \"{name}\" not found"))
     }
 }
 

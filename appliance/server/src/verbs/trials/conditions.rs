@@ -53,7 +53,7 @@ pub(crate) async fn check(
         let why = objections.join("; and ");
         let why = format!(
             "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
-             ctl trial confirm --force\" (spec.force)"
+             trial confirm --force\" (spec.force)"
         );
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
@@ -118,7 +118,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
     }
     let session = call.session().ok_or(
         "the request comes from this host and not from an SSH session, so it does not prove that you can log in; confirm on the \
-         machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add --at-console if you are at \
+         machine from which you log in, or with \"appliance trial confirm\" after a new login; add --at-console if you are at \
          the console of this host",
     )?;
     let at_console = session.strip_prefix(AT_CONSOLE).map(str::trim);

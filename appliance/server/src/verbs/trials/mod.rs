@@ -19,7 +19,7 @@ use appliance_registry::write::Written;
 use appliance_registry::write::plan::Refused;
 use appliance_registry::write::transaction::Change;
 use appliance_resources::name_list::first_names;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
+use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
 use appliance_storage::{Author, Revision};
 use serde_json::json;
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ impl Api {
         };
         let name = &open.value.name;
         let warning = format!("this is the stored policy; trial {name} is open, and changes {named}");
-        Ok(response::warn(response, &[warning]))
+        Ok(response::warn(response, &[Message::from(warning).about(&changed[0], "")]))
     }
 
     /// Waits until this host enforces a trial, so that the next connection of the client can confirm it.

@@ -6,7 +6,7 @@ mod calico_export;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::{Kind, ResourceKey, patch};
+use appliance_resources::{Kind, Message, ResourceKey, patch};
 use serde_json::Value;
 
 use super::belongs_to_cluster;
@@ -32,8 +32,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     // The summary names these kinds.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
     login_check::warn(env, &client, changes.iter().cloned()).await;
-    let describe = |why| {
-        format!("nothing was imported, because {why}\nChange or remove them in the file, and import it again")
+    let describe = |why: Message| {
+        Message::from("nothing was imported, because ")
+            .then(why)
+            .then("\nChange or remove them in the file, and import it again")
     };
     let written = transaction::commit_or(&client, &changes, args.dry_run, describe).await?;
     let suffix = if args.dry_run { " (server dry run)" } else { "" };
