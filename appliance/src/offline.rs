@@ -12,7 +12,8 @@ use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::recovery::{reseed, restore, snapshot_file};
 use appliance_dataplane::{Feature, kernel_features, probe};
 use appliance_protocol::members::Switch;
-use serde_json::{Value, json};
+use appliance_protocol::snapshot::Restored;
+use appliance_resources::Message;
 
 use crate::config::sources;
 
@@ -29,31 +30,31 @@ pub(crate) const FUNCTIONS: Offline = Offline {
 };
 
 /// Restores a snapshot, and adds a warning to the result if the node will keep its last rules instead.
-fn restore_snapshot(options: &restore::Options) -> Result<Value, Box<dyn Error + Send + Sync>> {
+fn restore_snapshot(
+    options: &restore::Options,
+) -> Result<(Restored, Option<Message>), Box<dyn Error + Send + Sync>> {
     // The restore can move the file aside with the old data.
     let policy = restore::records(&options.file, is_policy)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut made = restore::restore(options)?;
+    let made = restore::restore(options)?;
 
-    let node = made["node"].as_str().unwrap_or_default();
     let warning = match sources::load_for_command(Some(options.data_dir.display().to_string())) {
-        Err(error) => Some(format!("cannot check what the snapshot would open on this host: {error}")),
+        Err(error) => Some(format!("cannot check what the snapshot would open on this host: {error}").into()),
         Ok(config) if config.no_enforce => None,
         Ok(config) => {
             let files = config.enforcer().guard_files();
-            runtime.block_on(history_guard::opened_by_snapshot(&files, node, policy)).map(|opens| {
-                format!(
-                    "this host will keep its last rules, because the snapshot would open: {opens}. Start the node, and repeat the changes \
-                     that you need (allow rules first). If the host still keeps its rules then, run: appliance ctl cluster resume"
-                )
+            runtime.block_on(history_guard::opened_by_snapshot(&files, &made.node, policy)).map(|opens| {
+                Message::from(format!(
+                    "this host will keep its last rules, because the snapshot would open: {opens}. "
+                ))
+                .then("Start the node, and repeat the changes that you need (allow rules first). ")
+                .then("If the host still keeps its rules then, run: ")
+                .ctl("cluster resume")
             })
         }
     };
 
-    if let Some(warning) = warning {
-        made["warnings"] = json!([warning]);
-    }
-    Ok(made)
+    Ok((made, warning))
 }
 
 /// Joins a cluster with the data directory of a node that does not run.

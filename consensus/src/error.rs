@@ -36,7 +36,7 @@ pub enum ProposeError {
     /// Nothing was written. The leader would lose the command at its next start.
     #[error(
         "the data directory of the leader was deleted, moved or replaced, so a change would be lost. Do not stop that node. To \
-         see how to rescue its data: appliance ctl cluster check"
+         see how to rescue its data: `appliance cluster check`"
     )]
     FilesLost,
     /// Nothing was written. The member has stopped.

@@ -12,7 +12,7 @@ use appliance_cluster::host;
 use appliance_dataplane::TABLE;
 use appliance_dataplane::disarm::Firewall;
 use appliance_dataplane::report::format_time;
-use appliance_resources::DisarmSpec;
+use appliance_resources::{DisarmSpec, Message};
 use time::OffsetDateTime;
 
 use crate::disarm::args::{ArmArgs, DisarmArgs};
@@ -32,7 +32,7 @@ pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
     }
     firewall.disarm(args.duration)?;
     let ends = format_time(OffsetDateTime::now_utc() + args.duration);
-    print(&format!("{name} is open until {ends}. To close it now, run `appliance arm`."));
+    print(format!("{name} is open until {ends}. To close it now, run `appliance arm`."));
     warn_of_other_tables(&firewall);
     record(&record::new("disarm", Some(ends), args.reason), args.data_dir);
     Ok(())
@@ -41,10 +41,18 @@ pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
 /// Closes this host.
 pub(crate) fn arm(args: ArmArgs) -> Result<(), CommandError> {
     if !open_firewall()?.arm()? {
-        print("This host was not disarmed. Its policy is in force.");
+        print(
+            Message::from("This host was not disarmed. Its ")
+                .either("policy is", "rules are")
+                .then(" in force."),
+        );
         return Ok(());
     }
-    print("The policy of this host is in force again. Connections that were opened meanwhile continue.");
+    print(
+        Message::from("The ")
+            .either("policy of this host is", "rules of this host are")
+            .then(" in force again. Connections that were opened meanwhile continue."),
+    );
     record(&record::new("arm", None, String::new()), args.data_dir);
     Ok(())
 }

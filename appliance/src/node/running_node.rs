@@ -59,7 +59,7 @@ impl RunningNode {
     pub(crate) async fn run(mut self, mut signals: Signals) -> Result<Ending, BoxError> {
         let result = tokio::select! {
             signal = signals.next() => {
-                tracing::info!("{signal}: stopping; the kernel keeps its policy; a second signal exits at once");
+                tracing::info!("{signal}: stopping; the kernel keeps its rules; a second signal exits at once");
                 Ok(Ending::Stop)
             }
             reason = self.member.raft.stopped() => self.raft_stopped(reason),
@@ -83,7 +83,7 @@ impl RunningNode {
     /// errors.
     fn raft_stopped(&self, reason: StopReason) -> Result<Ending, BoxError> {
         let StopReason::Diverged { detail } = &reason else {
-            return Err(format!("Raft has stopped: {reason}; the kernel keeps its policy").into());
+            return Err(format!("Raft has stopped: {reason}; the kernel keeps its rules").into());
         };
         tracing::error!(
             "the data of this member differs from that of the others: {detail}; a new copy is fetched from the other members"
@@ -111,13 +111,13 @@ impl RunningNode {
             reason = self.member.raft.stopped() => self.raft_stopped(reason),
             error = self.enforcer.ended() => self.enforcer_ended(error).await,
             reason = self.cluster.restart.requested() => Ok(restart(reason)),
-            () = tokio::time::sleep(wait) => Err(format!("{failure}; the kernel keeps its policy").into()),
+            () = tokio::time::sleep(wait) => Err(format!("{failure}; the kernel keeps its rules").into()),
         }
     }
 
     fn removed(&self) -> Result<Ending, BoxError> {
         tracing::warn!(
-            "the cluster has removed this member; the node restarts, and keeps enforcing its last policy"
+            "the cluster has removed this member; the node restarts, and keeps enforcing its last rules"
         );
         node_identity::save(self.data_dir.path(), &self.identity.clone().into_removed())?;
         Ok(Ending::Restart)
@@ -134,7 +134,7 @@ impl RunningNode {
 }
 
 fn restart(reason: &str) -> Ending {
-    tracing::warn!("restarting: {reason}; the kernel keeps its policy");
+    tracing::warn!("restarting: {reason}; the kernel keeps its rules");
     Ending::Restart
 }
 

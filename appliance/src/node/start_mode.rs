@@ -55,13 +55,13 @@ pub(crate) enum StartModeError {
     )]
     OtherCluster { cluster: String, wanted: String },
     #[error(
-        "--token needs --join: to join a cluster, add --join HOST:PORT, as \"appliance ctl token create\" prints it; to form a \
+        "--token needs --join: to join a cluster, add --join HOST:PORT, as \"appliance token create\" prints it; to form a \
          new cluster, leave out --token"
     )]
     TokenWithoutJoin,
     #[error(
         "--replica-only needs --join: the host that forms a new cluster is its first voter; to join a cluster, add --join HOST:PORT, as \
-         \"appliance ctl token create\" prints it"
+         \"appliance token create\" prints it"
     )]
     ReplicaWithoutJoin,
     #[error(

@@ -87,7 +87,7 @@ async fn start_and_run(config: Config) -> Result<Ending, BoxError> {
     let started = tokio::select! {
         started = start(config) => started?,
         signal = signals.next() => {
-            tracing::info!("{signal} during the start: stopping; the kernel keeps its policy");
+            tracing::info!("{signal} during the start: stopping; the kernel keeps its rules");
             return Ok(Ending::Stop);
         }
     };
@@ -114,7 +114,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     listeners.close_unneeded(&data_dir);
     if identity.removed {
         tracing::warn!(
-            "the cluster has removed this host; it keeps its last policy. To join again: appliance ctl join"
+            "the cluster has removed this host; it keeps its last rules. To join again: appliance join"
         );
     }
 

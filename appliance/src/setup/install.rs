@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::cannot;
 use appliance_cluster::data_dir::{DataDir, node_identity, refuse_foreign};
+use appliance_resources::Message;
 
 use super::files::{self, DROP_INS};
 use super::system;
@@ -68,12 +69,13 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
     }
     system::run("systemctl", &["daemon-reload"])?;
     system::run("systemctl", &["restart", "appliance.service"]).map_err(|_| {
-        "the node does not start; the kernel keeps its last policy. `journalctl -u appliance` has the reason. To go back \
+        "the node does not start; the kernel keeps its last rules. `journalctl -u appliance` has the reason. To go back \
          to an earlier version, run `install` with its binary"
     })?;
-    print(&format!(
-        "Installed. The node runs, with its data in {data_dir}. Next: appliance ctl cluster status"
-    ));
+    print(
+        Message::from(format!("Installed. The node runs, with its data in {data_dir}. Next: "))
+            .ctl("cluster status"),
+    );
     Ok(())
 }
 

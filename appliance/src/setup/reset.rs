@@ -7,6 +7,7 @@ use appliance_cluster::data_dir::files::cannot;
 use appliance_cluster::data_dir::{DataDir, DataDirError, layout, node_identity};
 use appliance_cluster::peers::peers_file;
 use appliance_dataplane::TABLE;
+use appliance_resources::Message;
 
 use super::system;
 use crate::config::sources;
@@ -43,8 +44,8 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         );
     }
     match args.yes {
-        true => print(&describe(path, args.open)),
-        false => confirm(&describe(path, args.open))?,
+        true => print(describe(path, args.open)),
+        false => confirm(&describe(path, args.open).for_people())?,
     }
     // Also a service that fails at each start: after the reset it would succeed, and write a new identity.
     if is_used_by_service(path) {
@@ -71,17 +72,24 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         // A table that does not exist cannot be deleted.
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
-    print(match args.open {
-        true => {
-            "The data of the node is deleted. This host accepts all traffic. To join a cluster: appliance ctl join HOST:6443"
-        }
-        false => {
-            "The data of the node is deleted. This host keeps its last policy, also after a reboot. To join a cluster, create a \
-                  HostEndpoint for this host there, then run: appliance ctl join HOST:6443. Without the systemd units, run \
-                  instead: appliance run --join HOST:6443 --token TOKEN"
-        }
-    });
+    print(describe_result(args.open));
     Ok(())
+}
+
+fn describe_result(open: bool) -> Message {
+    let deleted = Message::from("The data of the node is deleted. ");
+    if open {
+        return deleted.then("This host accepts all traffic. To join a cluster: ").ctl("join HOST:6443");
+    }
+
+    deleted
+        .either("This host keeps its last policy", "This host keeps its last rules")
+        .then(
+            ", also after a reboot. To join a cluster, create a HostEndpoint for this host there, then run: ",
+        )
+        .ctl("join HOST:6443")
+        .then(". Without the systemd units, run instead: ")
+        .shell("appliance run --join HOST:6443 --token TOKEN")
 }
 
 fn is_used_by_service(path: &Path) -> bool {
@@ -92,21 +100,26 @@ fn is_used_by_service(path: &Path) -> bool {
 }
 
 /// What is lost. A damaged identity does not prevent a reset.
-fn describe(path: &Path, open: bool) -> String {
+fn describe(path: &Path, open: bool) -> Message {
     let cluster = match node_identity::load(path).ok().flatten() {
-        Some(identity) if identity.removed => String::new(),
-        Some(identity) if !peers_file::load_others(path, &identity).is_empty() => format!(
-            "\n{0} is still a member. Unless it leaves first, run `appliance ctl member remove {0}` on another member.",
-            identity.node_name
-        ),
-        _ => "\nNo other member is known, so this may be the only copy of the policy.".to_owned(),
+        Some(identity) if identity.removed => Message::default(),
+        Some(identity) if !peers_file::load_others(path, &identity).is_empty() => {
+            Message::from(format!("\n{} is still a member. Unless it leaves first, run ", identity.node_name))
+                .mention(format!("member remove {}", identity.node_name))
+                .then(" on another member.")
+        }
+        _ => "\nNo other member is known, so this may be the only copy of the policy.".into(),
     };
-    let state = if open { "This host will accept all traffic." } else { "This host keeps its last policy." };
-    format!(
-        "This deletes the objects, keys and snapshots in {}. {state}{cluster}\n\
-         This is not `ufw reset`. To open the ports and keep the cluster, use `appliance unprotect`.",
-        path.display()
-    )
+    let state = if open {
+        Message::from("This host will accept all traffic.")
+    } else {
+        Message::from("This host keeps its last ").either("policy.", "rules.")
+    };
+
+    Message::from(format!("This deletes the objects, keys and snapshots in {}. ", path.display()))
+        .then(state)
+        .then(cluster)
+        .then("\nThis is not `ufw reset`. To open the ports and keep the cluster, use `appliance unprotect`.")
 }
 
 fn confirm(question: &str) -> Result<(), CommandError> {

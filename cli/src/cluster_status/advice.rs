@@ -3,6 +3,7 @@
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
+use appliance_resources::Message;
 use appliance_resources::host::state::GapKind;
 use time::OffsetDateTime;
 
@@ -12,14 +13,18 @@ use crate::duration;
 /// Certificates are renewed long before this, so a shorter remaining time is a problem.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
-pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<String> {
+pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message> {
     let mut advice = Vec::new();
     if status.is_removed() {
-        return vec![format!(
-            "{name} was removed from the cluster, so it does not know the current status; ask another member. To join \
-             again, run `appliance ctl token create` on a member, and `appliance ctl join HOST:6443` on this host.",
-            name = status.answering_name()
-        )];
+        return vec![
+            Message::from(status.answering_name())
+                .then(" was removed from the cluster, so it does not know the current status; ")
+                .then("ask another member. To join again, run ")
+                .mention("token create")
+                .then(" on a member, and ")
+                .mention("join HOST:6443")
+                .then(" on this host."),
+        ];
     }
     if status.quorum {
         advice.extend(status.missing().map(advice_missing));
@@ -39,27 +44,23 @@ pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<String>
 }
 
 /// Advice for a cluster with several members but only one or two voters.
-fn advice_few_voters(status: &ClusterStatus) -> Option<String> {
+fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
     let learner = status
         .members
         .iter()
         .find(|member| member.role == MemberRole::Learner && status.is_reachable(member));
-    match (status.voters().count(), learner) {
-        (1, Some(learner)) => Some(format!(
-            "There is only one voter. If it fails, writes stop and recent changes can be lost. Add a voter: appliance \
-             ctl member promote {}",
-            learner.name
-        )),
-        (2, Some(learner)) => Some(format!(
-            "There are only two voters. If one fails, writes stop. Add a voter: appliance ctl member promote {}",
-            learner.name
-        )),
-        (2, None) => Some(
-            "There are only two voters. If one fails, writes stop. Add a third host: appliance ctl token create"
-                .to_string(),
-        ),
-        _ => None,
-    }
+    let risk = Message::from(match status.voters().count() {
+        1 if learner.is_some() => {
+            "There is only one voter. If it fails, writes stop and recent changes can be lost."
+        }
+        2 => "There are only two voters. If one fails, writes stop.",
+        _ => return None,
+    });
+
+    Some(match learner {
+        Some(learner) => risk.then(" Add a voter: ").ctl(format!("member promote {}", learner.name)),
+        None => risk.then(" Add a third host: ").ctl("token create"),
+    })
 }
 
 /// The names of the members that keep the cluster below the level that other members support.
@@ -71,40 +72,37 @@ pub(crate) fn members_below_highest_level(status: &ClusterStatus) -> Vec<&str> {
     below.map(|member| member.name.as_str()).collect()
 }
 
-fn advice_feature_level(status: &ClusterStatus) -> Option<String> {
+fn advice_feature_level(status: &ClusterStatus) -> Option<Message> {
     let below = members_below_highest_level(status).join(", ");
+    let level = status.feature_level.unwrap_or(0);
     (!below.is_empty()).then(|| {
-        format!(
-            "Upgrade {below}: until then the cluster stays at feature level {} and refuses objects that need more. If these \
-             hosts are switched off: appliance ctl cluster raise-feature-level",
-            status.feature_level.unwrap_or(0)
-        )
+        Message::from(format!("Upgrade {below}: until then the cluster stays at feature level {level} "))
+            .then("and refuses objects that need more. If these hosts are switched off: ")
+            .ctl("cluster raise-feature-level")
     })
 }
 
-fn advice_on_replica(status: &ClusterStatus) -> String {
+fn advice_on_replica(status: &ClusterStatus) -> Message {
     let group = status.members.iter().filter(|member| member.is_in_group());
     let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
-    format!(
-        "NO QUORUM: {} is a replica and reaches no leader, so it does not know which hosts run. Run `appliance ctl cluster \
-         status` on a voter or learner: {}. All hosts keep enforcing their policy, and `appliance ctl get --stale` still works.",
-        status.answering_name(),
-        names.join(", ")
-    )
+    Message::from(format!("NO QUORUM: {} is a replica and reaches no leader, ", status.answering_name()))
+        .then("so it does not know which hosts run. Run ")
+        .mention("cluster status")
+        .then(format!(" on a voter or learner: {}. ", names.join(", ")))
+        .then(what_works_without_quorum())
 }
 
-fn advice_quorum(status: &ClusterStatus) -> Vec<String> {
+fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
     let (reachable, all, needed) = (status.reachable_voters(), status.voters().count(), status.quorum_size());
-    let summary = format!(
-        "NO QUORUM: {reachable} of {all} voters are reachable from here, {needed} are needed. Writes are not possible. \
-         All hosts keep enforcing their policy, and `appliance ctl get --stale` still works."
-    );
+    let summary = Message::from(format!("NO QUORUM: {reachable} of {all} voters are reachable from here, "))
+        .then(format!("{needed} are needed. Writes are not possible. "))
+        .then(what_works_without_quorum());
     if reachable >= needed {
         return vec![
             summary,
             "There may be an election: check again in a few seconds. If the quorum does not return, the members cannot \
              connect to each other: check port 2380 between the hosts, in both directions."
-                .to_string(),
+                .into(),
         ];
     }
     let lost: Vec<String> =
@@ -115,18 +113,26 @@ fn advice_quorum(status: &ClusterStatus) -> Vec<String> {
             "Start {} of these hosts (`systemctl start appliance`), or repair the network to them: {}.",
             needed - reachable,
             lost.join(", ")
-        ),
+        )
+        .into(),
         "If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
          --join ADDRESS:6443."
-            .to_string(),
-        match all {
+            .into(),
+        Message::from(match all {
             // One member of two has no quorum, so it cannot give the other a new copy of the data.
-            2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: \
-                  appliance ctl recover",
-            _ => "Only if they are lost permanently, run on a reachable host: appliance ctl recover",
-        }
-        .to_string(),
+            2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: ",
+            _ => "Only if they are lost permanently, run on a reachable host: ",
+        })
+        .ctl("recover"),
     ]
+}
+
+fn what_works_without_quorum() -> Message {
+    Message::from("All hosts keep enforcing their ")
+        .either("policy", "rules")
+        .then(", and ")
+        .mention("get --stale")
+        .then(" still works.")
 }
 
 fn describe_location(member: &MemberStatus) -> String {
@@ -141,15 +147,12 @@ fn contact(member: &MemberStatus) -> String {
     }
 }
 
-fn advice_missing(member: &MemberStatus) -> String {
-    format!(
-        "{} is not reachable ({}{}): run `systemctl start appliance` there. If it is lost permanently: appliance ctl member remove {}, then add \
-         another host.",
-        member.name,
-        contact(member),
-        member.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default(),
-        member.name
-    )
+fn advice_missing(member: &MemberStatus) -> Message {
+    let failure = member.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default();
+    Message::from(format!("{} is not reachable ({}{failure}): ", member.name, contact(member)))
+        .then("run `systemctl start appliance` there. If it is lost permanently: ")
+        .ctl(format!("member remove {}", member.name))
+        .then(", then add another host.")
 }
 
 /// Whether the operator gets advice about this member.
@@ -157,45 +160,49 @@ pub(crate) fn has_problem(member: &MemberStatus, now: OffsetDateTime) -> bool {
     !advice_member(member, now).is_empty()
 }
 
-fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<String> {
+fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
     let name = &member.name;
     let mut advice = Vec::new();
     if member.diverged {
-        advice.push(format!(
+        advice.push(Message::from(format!(
             "The data of {name} differs from the leader's, so it serves no requests. It fetches a new copy automatically \
              as soon as there is a quorum without it; its log shows the progress."
-        ));
+        )));
     }
     match &member.enforcement {
-        Some(state) if *state == Disarmed => advice.push(format!(
-            "{name} reports {state}, so it accepts all traffic. To close it, run there: appliance arm"
-        )),
+        Some(state) if *state == Disarmed => advice.push(
+            Message::from(format!("{name} reports {state}, so it accepts all traffic. "))
+                .then("To close it, run there: ")
+                .shell("appliance arm"),
+        ),
         // An alarm names all such hosts, and the command for them.
         Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
-            .push(format!(
-                "{name} reports {state}. For the reason: appliance ctl get nodereport {name} -o yaml"
-            )),
+            .push(
+                Message::from(format!("{name} reports {state}. For the reason: "))
+                    .ctl(format!("get nodereport {name} -o yaml")),
+            ),
         _ => {}
     }
     match certificate_left(member, now).map(|left| left.whole_days()) {
-        Some(days) if days < 0 => advice.push(format!(
+        Some(days) if days < 0 => advice.push(Message::from(format!(
             "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
              {name}: set its clock, and check its log.",
             now.date()
-        )),
-        Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(format!(
+        ))),
+        Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(Message::from(format!(
             "The certificate of {name} expires in {days} days and was not renewed automatically. On {name}, check the clock with \
              `timedatectl`, and read `journalctl -u appliance`."
-        )),
+        ))),
         _ => {}
     }
     if member.lags() && member.reachable {
-        advice.push(format!(
-            "{name} lags by {} log entries. If this does not decrease, its disk or its network is too slow. To take it out of the quorum: \
-             appliance ctl member demote {name}",
-            member.lag.unwrap_or(0)
-        ));
+        advice.push(
+            Message::from(format!("{name} lags by {} log entries. ", member.lag.unwrap_or(0)))
+                .then("If this does not decrease, its disk or its network is too slow. ")
+                .then("To take it out of the quorum: ")
+                .ctl(format!("member demote {name}")),
+        );
     }
     advice
 }
@@ -207,17 +214,21 @@ mod tests {
 
     use super::super::tests::{NOW, status};
 
+    fn texts(status: &super::ClusterStatus) -> Vec<String> {
+        super::advice(status, NOW).iter().map(ToString::to_string).collect()
+    }
+
     #[test]
     fn healthy_cluster_has_no_advice() {
         let status = status(true, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", true, 5, 5)]);
-        assert_eq!(super::advice(&status, NOW), [] as [String; 0]);
+        assert_eq!(texts(&status), [] as [String; 0]);
     }
 
     #[test]
     fn replica_without_a_leader_names_the_members_to_ask() {
         let mut status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
         status.members[0].role = Known(MemberRole::Replica);
-        let advice = super::advice(&status, NOW).join("; ");
+        let advice = texts(&status).join("; ");
         assert!(advice.contains("a is a replica") && advice.contains("learner: b, c."), "{advice}");
         assert!(!advice.contains("systemctl start"), "it does not know whether they run: {advice}");
     }
@@ -230,7 +241,7 @@ mod tests {
             for (member, role) in status.members.iter_mut().zip(roles) {
                 member.role = Known(*role);
             }
-            super::advice(&status, NOW).join("; ")
+            texts(&status).join("; ")
         };
         let one = advice(&[Voter, Learner, Learner]);
         assert!(one.starts_with("There is only one voter.") && one.ends_with("member promote b"), "{one}");
@@ -243,7 +254,7 @@ mod tests {
     fn unreachable_member_is_named_with_the_reason() {
         let mut status = status(true, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", false, 5, 5)]);
         status.members[2].failure = Some("at c:2380: timed out".to_string());
-        let advice = super::advice(&status, NOW).join("; ");
+        let advice = texts(&status).join("; ");
         assert!(
             advice.starts_with(
                 "c is not reachable (last contact 5m ago; at c:2380: timed out): run `systemctl start"
@@ -255,7 +266,7 @@ mod tests {
     #[test]
     fn lost_quorum_names_the_hosts_to_start() {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
-        let advice = super::advice(&status, NOW);
+        let advice = texts(&status);
         assert!(
             advice[0].starts_with("NO QUORUM: 1 of 3 voters are reachable from here, 2 are needed."),
             "{advice:?}"
@@ -271,7 +282,7 @@ mod tests {
     #[test]
     fn one_of_two_voters_recovers_if_the_data_of_the_other_is_unusable() {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
-        let advice = super::advice(&status, NOW);
+        let advice = texts(&status);
         assert!(advice[3].contains("its log says that its data is unusable"), "{advice:?}");
         assert!(advice[3].ends_with("appliance ctl recover"), "{advice:?}");
     }
@@ -280,14 +291,14 @@ mod tests {
     fn removed_node_gives_no_advice_about_others() {
         let mut status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
         status.members[0].role = Known(MemberRole::Removed);
-        let advice = super::advice(&status, NOW);
+        let advice = texts(&status);
         assert!(advice.len() == 1 && advice[0].starts_with("a was removed from the cluster"), "{advice:?}");
     }
 
     #[test]
     fn enough_voters_without_quorum_suggest_an_election() {
         let status = status(false, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", false, 5, 5)]);
-        assert!(super::advice(&status, NOW)[1].starts_with("There may be an election"));
+        assert!(texts(&status)[1].starts_with("There may be an election"));
     }
 
     #[test]
@@ -297,7 +308,7 @@ mod tests {
         status.members[1].diverged = true;
         status.members[2].lag = Some(5_000);
         status.members[2].enforcement = Some(Unknown("Failing".to_string()));
-        let advice = super::advice(&status, NOW);
+        let advice = texts(&status);
         for (line, expected) in advice.iter().zip([
             "expires in 4 days",
             "automatically",

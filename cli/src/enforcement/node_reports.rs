@@ -2,65 +2,44 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::{
-    DriftReport, EndpointState, EnforcementState, Kind, ResourceKey, TrialState, UncoveredInterface,
+    EndpointReport, EndpointState, EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialReport,
+    TrialState, UncoveredInterface,
 };
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::object;
 use crate::output::first_names;
 
-/// The status of a NodeReport. Unlike `NodeReportStatus`, it accepts the states of newer nodes.
+/// A [`NodeReportStatus`] that accepts the states of newer nodes. Its own fields hide those with a closed enum.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(default)]
 pub(crate) struct Report {
     #[serde(skip)]
     pub(crate) node: String,
-    pub(crate) revision: Option<u64>,
     pub(crate) state: OpenEnum<EnforcementState>,
-    pub(crate) disconnected: Option<String>,
-    pub(crate) message: String,
-    pub(crate) contested_members: Vec<String>,
     pub(crate) endpoints: Vec<Entry>,
-    pub(crate) uncovered: Vec<UncoveredInterface>,
-    pub(crate) refusals: Vec<Entry>,
-    pub(crate) staged: Vec<Entry>,
-    pub(crate) trial: Option<TrialReport>,
-    pub(crate) drift: DriftReport,
-    pub(crate) lost_changes: Option<IgnoredAny>,
+    pub(crate) trial: Option<WithOpenState<TrialReport, TrialState>>,
+    #[serde(flatten)]
+    pub(super) rest: NodeReportStatus,
 }
 
-/// What a node reports about an endpoint, a refused object or a staged policy.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Entry {
-    pub(crate) kind: String,
-    pub(crate) name: String,
-    pub(crate) namespace: String,
-    pub(crate) interfaces: Vec<String>,
-    pub(crate) state: OpenEnum<EndpointState>,
-    pub(crate) reason: String,
-    pub(crate) ingress_policies: Vec<String>,
-    pub(crate) egress_policies: Vec<String>,
-    pub(crate) unlisted_policies: Option<u64>,
-    pub(crate) profiles: Vec<String>,
-    pub(crate) packets: Option<u64>,
+/// The same for a part of the report.
+#[derive(Deserialize)]
+pub(crate) struct WithOpenState<Part, State> {
+    #[serde(default = "OpenEnum::default")]
+    pub(crate) state: OpenEnum<State>,
+    #[serde(flatten)]
+    rest: Part,
 }
 
-/// What a node reports about a trial.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct TrialReport {
-    pub(crate) name: String,
-    pub(crate) state: OpenEnum<TrialState>,
-    pub(crate) reason: String,
-    pub(crate) connections: u64,
-}
+/// What a node reports about an endpoint.
+pub(crate) type Entry = WithOpenState<EndpointReport, EndpointState>;
 
 impl Report {
     /// Reads a NodeReport. An unreadable status has no state, so the node does not count as enforcing.
@@ -74,11 +53,33 @@ impl Report {
     }
 }
 
+impl Deref for Report {
+    type Target = NodeReportStatus;
+
+    fn deref(&self) -> &NodeReportStatus {
+        &self.rest
+    }
+}
+
+impl<Part, State> Deref for WithOpenState<Part, State> {
+    type Target = Part;
+
+    fn deref(&self) -> &Part {
+        &self.rest
+    }
+}
+
 impl Entry {
-    /// The object, in calicoctl's notation.
     pub(crate) fn id(&self) -> String {
-        let slash = if self.namespace.is_empty() { "" } else { "/" };
-        format!("{}({}{slash}{})", self.kind, self.namespace, self.name)
+        object_id(&self.kind, self.namespace.as_deref(), &self.name)
+    }
+}
+
+/// A reported object, in calicoctl's notation.
+pub(crate) fn object_id(kind: &str, namespace: Option<&str>, name: &str) -> String {
+    match namespace {
+        None | Some("") => format!("{kind}({name})"),
+        Some(namespace) => format!("{kind}({namespace}/{name})"),
     }
 }
 
@@ -133,11 +134,14 @@ pub(crate) fn not_enforced(reports: &[Report]) -> Vec<NotEnforced> {
     let mut found = Vec::new();
     for report in reports {
         let failed = report.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Error);
-        found.extend(failed.chain(&report.refusals).map(|entry| NotEnforced {
-            object: entry.id(),
-            node: report.node.clone(),
-            reason: entry.reason.clone(),
-        }));
+        let failed = failed.map(|endpoint| (endpoint.id(), &endpoint.reason));
+        let refused = report
+            .refusals
+            .iter()
+            .map(|refusal| (object_id(&refusal.kind, None, &refusal.name), &refusal.reason));
+        for (object, reason) in failed.chain(refused) {
+            found.push(NotEnforced { object, node: report.node.clone(), reason: reason.clone() });
+        }
     }
     found.sort();
     found.dedup_by(|a, b| (&a.object, &a.node) == (&b.object, &b.node));
@@ -192,6 +196,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn report_of_a_newer_node_is_read() {
+        let part = json!({"name": "a", "state": "Paused", "new": 1});
+        let status = json!({"state": "Paused", "revision": 7, "endpoints": [part], "trial": part});
+        let report = Report::read(&json!({"status": status}));
+
+        assert_eq!((report.state.to_string().as_str(), report.revision), ("Paused", 7));
+        assert_eq!(report.endpoints[0].state.to_string(), "Paused");
+        assert_eq!(report.trial.unwrap().name, "a");
+    }
 
     #[test]
     fn object_that_many_nodes_refuse_has_one_line() {

@@ -25,14 +25,17 @@ use crate::{cluster_status, object};
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(250);
 
+/// The name of a member that does not enforce a revision, and the reason.
+type Behind = (String, String);
+
 /// How far the members are with enforcing one revision.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
     Enforced,
     /// These members do not enforce the revision yet.
-    Waiting(Vec<String>),
+    Waiting(Vec<Behind>),
     /// Enforcement is switched off on these members.
-    Blocked(Vec<String>),
+    Blocked(Vec<Behind>),
 }
 
 /// With `--wait`, waits until every member enforces `revision`. The error names the members that do not, or the
@@ -64,22 +67,23 @@ pub(crate) async fn until_enforced(
         match progress(&status.members, reports, revision) {
             Progress::Enforced => return check_written(client, written, reports).await,
             Progress::Blocked(members) => {
-                let members = members.join(", ");
+                let members = with_reasons(&members);
                 return Err(format!(
                     "revision {revision} is stored, but enforcement is switched off on {members}"
                 )
                 .into());
             }
             Progress::Waiting(members) if started.elapsed() >= flags.timeout => {
-                let (members, seconds) = (members.join(", "), flags.timeout.as_secs());
+                let members = with_reasons(&members);
+                let seconds = flags.timeout.as_secs();
                 return Err(format!(
                     "revision {revision} is stored but not yet enforced after {seconds} s by {members}"
                 )
                 .into());
             }
             Progress::Waiting(waiting) => {
-                let (total, names) =
-                    (status.members.len(), waiting.iter().filter_map(|state| state.split(' ').next()));
+                let total = status.members.len();
+                let names = waiting.iter().map(|(name, _)| name);
                 let done = total.saturating_sub(waiting.len());
                 activity.update(format_args!(
                     "{done} of {total} hosts enforce it; waiting for {}",
@@ -90,6 +94,10 @@ pub(crate) async fn until_enforced(
             }
         }
     }
+}
+
+fn with_reasons(members: &[Behind]) -> String {
+    Vec::from_iter(members.iter().map(|(name, reason)| format!("{name} ({reason})"))).join(", ")
 }
 
 /// Fails if a node does not enforce one of the objects, or if the node of an endpoint is not a member.
@@ -151,24 +159,26 @@ fn progress(members: &[MemberStatus], reports: &[Report], revision: u64) -> Prog
         let report = reports.iter().find(|report| report.node == *name);
         let state = report.map(|report| report.state.to_string()).filter(|state| !state.is_empty());
         let state = state.as_deref().unwrap_or("no report");
-        let reached = report.and_then(|report| report.revision).unwrap_or(0);
-        match report {
+        let reached = report.map_or(0, |report| report.revision);
+
+        let reason = match report {
             Some(Report { state: Known(Disabled | Disarmed), .. }) => {
-                blocked.push(format!("{name} ({state})"))
+                blocked.push((name.clone(), state.to_owned()));
+                continue;
             }
-            _ if contested.contains(id) => waiting.push(format!(
-                "{name} (two machines claim to be this host; see `appliance ctl cluster check`)"
-            )),
-            Some(Report { state: Known(Enforcing), .. }) if reached >= revision => {}
-            Some(Report { disconnected: Some(_), .. }) => {
-                waiting.push(format!("{name} (not connected, at revision {reached})"))
+            _ if contested.contains(id) => {
+                "two machines claim to be this host; see `appliance cluster check`".to_owned()
             }
-            Some(Report { lost_changes: Some(_), .. }) => waiting.push(format!(
-                "{name} (the cluster has lost changes; see `appliance ctl cluster resume --help`)"
-            )),
-            _ => waiting.push(format!("{name} ({state} at revision {reached})")),
-        }
+            Some(Report { state: Known(Enforcing), .. }) if reached >= revision => continue,
+            Some(report) if report.disconnected.is_some() => format!("not connected, at revision {reached}"),
+            Some(report) if report.lost_changes.is_some() => {
+                "the cluster has lost changes; see `appliance cluster resume --help`".to_owned()
+            }
+            _ => format!("{state} at revision {reached}"),
+        };
+        waiting.push((name.clone(), reason));
     }
+
     match (blocked.is_empty(), waiting.is_empty()) {
         (false, _) => Progress::Blocked(blocked),
         (true, false) => Progress::Waiting(waiting),
@@ -195,14 +205,18 @@ mod tests {
         progress(&["a", "b"].map(member), reports, revision)
     }
 
+    fn only(name: &str, reason: &str) -> Vec<Behind> {
+        vec![(name.to_owned(), reason.to_owned())]
+    }
+
     #[test]
     fn member_does_not_count_while_a_connected_node_sees_two_machines_for_it() {
         let mut reports = [report("a", "Enforcing", 9), report("b", "Enforcing", 9)];
-        reports[0].contested_members = vec!["id-b".to_owned()];
-        let reason = "b (two machines claim to be this host; see `appliance ctl cluster check`)";
-        assert_eq!(check(&reports, 9), Progress::Waiting(vec![reason.to_owned()]));
+        reports[0].rest.contested_members = vec!["id-b".to_owned()];
+        let reason = "two machines claim to be this host; see `appliance cluster check`";
+        assert_eq!(check(&reports, 9), Progress::Waiting(only("b", reason)));
 
-        reports[0].disconnected = Some("2026-01-01T00:00:00Z".to_owned());
+        reports[0].rest.disconnected = Some("2026-01-01T00:00:00Z".to_owned());
         assert_eq!(check(&reports, 9), Progress::Enforced);
     }
 
@@ -210,15 +224,15 @@ mod tests {
     fn every_member_must_enforce_the_revision() {
         let both = [report("a", "Enforcing", 9), report("b", "Enforcing", 12)];
         assert_eq!(check(&both, 9), Progress::Enforced);
-        let behind = vec!["a (Enforcing at revision 9)".to_string()];
+        let behind = only("a", "Enforcing at revision 9");
         assert_eq!(check(&both, 10), Progress::Waiting(behind));
         let mut lost = report("a", "Enforcing", 9);
-        lost.disconnected = Some("2026-01-01T00:00:00Z".to_string());
-        let waiting = Progress::Waiting(vec!["a (not connected, at revision 9)".to_string()]);
+        lost.rest.disconnected = Some("2026-01-01T00:00:00Z".to_string());
+        let waiting = Progress::Waiting(only("a", "not connected, at revision 9"));
         assert_eq!(check(&[lost, report("b", "Enforcing", 12)], 10), waiting);
-        let silent = vec!["b (no report at revision 0)".to_string()];
+        let silent = only("b", "no report at revision 0");
         assert_eq!(check(&both[..1], 9), Progress::Waiting(silent));
         let disarmed = [report("a", "Disarmed", 9), report("b", "Enforcing", 1)];
-        assert_eq!(check(&disarmed, 9), Progress::Blocked(vec!["a (Disarmed)".to_string()]));
+        assert_eq!(check(&disarmed, 9), Progress::Blocked(only("a", "Disarmed")));
     }
 }

@@ -5,19 +5,22 @@
 use std::path::{Path, PathBuf};
 
 use appliance_protocol::members::Switch;
+use appliance_protocol::snapshot::{Restored, SnapshotSummary};
+use appliance_resources::Message;
 use appliance_resources::network::HostNetwork;
-use serde_json::Value;
 
-/// The functions. Each returns JSON to print, or an error message.
+/// The new cluster, and a warning if this host may keep its last rules.
+type Restoration = (Restored, Option<Message>);
+
+/// The functions. Their errors are only printed.
 #[derive(Clone, Copy, Debug)]
 pub struct Offline {
-    /// Verifies a whole snapshot file: `{cluster, revision, compacted, applied, records, bytes, chain, date, hosts,
-    /// hostsWithoutEndpoint, rules}`.
-    pub inspect: fn(&Path) -> Result<Value, String>,
-    /// Creates a data directory from a snapshot: `{cluster, revision, records, node, dataDir}`, and optionally `warnings`.
-    pub restore: fn(RestoreArgs) -> Result<Value, String>,
-    /// Writes a reseed request into the data directory of a stopped node: `{node, message}`.
-    pub reseed: fn(&Path) -> Result<Value, String>,
+    /// Verifies a whole snapshot file.
+    pub inspect: fn(&Path) -> Result<SnapshotSummary, String>,
+    /// Creates a data directory from a snapshot.
+    pub restore: fn(RestoreArgs) -> Result<Restoration, String>,
+    /// Writes a reseed request into the data directory of a stopped node. Returns the message for the operator.
+    pub reseed: fn(&Path) -> Result<String, String>,
     /// Joins a cluster with a data directory that has no member; `None` for that of the settings. Returns the node name. It must
     /// be called outside of a runtime.
     pub join: fn(Option<String>, &Switch) -> Result<String, String>,

@@ -1,6 +1,7 @@
 //! The text of `cluster status`: a summary, a table of members, and advice.
 
 use appliance_protocol::status::{ClusterStatus, History, MemberRole, MemberStatus};
+use appliance_resources::Message;
 use time::OffsetDateTime;
 
 use super::printable;
@@ -12,27 +13,41 @@ use crate::duration;
 /// More replicas without a problem are only counted.
 const REPLICAS_LISTED_MAX: usize = 5;
 
-/// The whole output of `cluster status`. `refused` lists the objects that nodes do not enforce.
-pub(crate) fn status(status: &ClusterStatus, refused: &[String], now: OffsetDateTime, wide: bool) -> String {
-    let mut text = summary(status);
-    text.push('\n');
-    text.push_str(&members_with_summary(status, now, wide).render());
+/// The whole output of `cluster status`. `refused` lists the objects that nodes do not enforce, and `uncovered` the open interfaces of
+/// protected hosts.
+pub(crate) fn status(
+    status: &ClusterStatus,
+    refused: &[Message],
+    uncovered: &[Message],
+    now: OffsetDateTime,
+    wide: bool,
+) -> Message {
+    let notes = [&Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
+    let alarms = Message::all_received(&status.alarm_parts, &status.alarms);
     let advice = advice(status, now);
-    let sections = [("Alarms", &status.alarms[..]), ("Not enforced", refused), ("What to do", &advice)];
-    for (title, lines) in [("Notes", &status.notes[..])].into_iter().chain(sections) {
+    let problems = [("Alarms", &alarms[..]), ("Not enforced", refused), ("What to do", &advice)];
+
+    let mut text = summary(status).then("\n").then(members_with_summary(status, now, wide).render());
+    for (title, lines) in [("Notes", &notes[..])].into_iter().chain(problems) {
         if !lines.is_empty() {
-            text.push_str(&format!("{title}:\n"));
-            text.extend(lines.iter().map(|line| format!("  - {}\n", printable(line))));
+            text += format!("{title}:\n");
+            text += list("  - ", lines);
         }
     }
-    if sections.iter().all(|(_, lines)| lines.is_empty()) {
-        text.push_str("No problems found.\n");
+    if problems.iter().all(|(_, lines)| lines.is_empty()) {
+        text += "No problems found.\n";
     }
     text
 }
 
+/// Each message gets one line, whatever a host has reported.
+pub(crate) fn list(bullet: &str, messages: &[Message]) -> Message {
+    let line = |message: &Message| Message::from(bullet).then(message.clone().printable()).then("\n");
+    Message::join(messages.iter().map(line), "")
+}
+
 /// Cluster id, quorum, leader and revision.
-fn summary(status: &ClusterStatus) -> String {
+fn summary(status: &ClusterStatus) -> Message {
     let name = |id: &str| status.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let quorum = if status.quorum { "yes" } else { "NO" };
     let (reachable, all) = (status.reachable_voters(), status.voters().count());
@@ -51,17 +66,19 @@ fn summary(status: &ClusterStatus) -> String {
     ];
     lines.extend(status.feature_level.map(|level| ("Features", format!("level {level}"))));
     lines.extend(status.history.as_ref().map(|usage| ("History", history(usage))));
-    lines.extend(status.quorum.then(|| ("Restart", restarts(status))));
+
     let line = |(title, text): (&str, String)| format!("{:<10}{}\n", format!("{title}:"), printable(&text));
-    lines.into_iter().map(line).collect()
+    let text = Message::join(lines.into_iter().map(line), "");
+    if status.quorum { text.then("Restart:  ").then(restarts(status).printable()).then("\n") } else { text }
 }
 
 /// Which members can be restarted now, for example for an upgrade.
-fn restarts(status: &ClusterStatus) -> String {
+fn restarts(status: &ClusterStatus) -> Message {
     let needed = status.voters().filter(|voter| !status.can_restart(voter));
     match needed.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(", ") {
-        names if names.is_empty() => "safe for any one member".to_string(),
-        names => format!("stops writes if it is {names}; policy stays in force"),
+        names if names.is_empty() => "safe for any one member".into(),
+        names => Message::from(format!("stops writes if it is {names}; "))
+            .either("policy stays in force", "the rules stay in force"),
     }
 }
 
@@ -190,6 +207,20 @@ mod tests {
             enforcement: serde_json::from_value(enforcement.into()).unwrap(),
             ..MemberStatus::default()
         }
+    }
+
+    #[test]
+    fn alarm_keeps_the_words_of_a_user_in_one_line() {
+        let mut cluster = ClusterStatus::default();
+        cluster.add_alarms([Message::from("case 'appliance ctl x until\nits last policy.': ").ctl("test")]);
+        let text = |cluster: &ClusterStatus| status(cluster, &[], &[], OffsetDateTime::UNIX_EPOCH, false);
+        let line = |command| format!("  - case 'appliance ctl x until its last policy.': {command}\n");
+
+        assert!(text(&cluster).to_string().contains(&line("appliance ctl test")));
+        assert!(text(&cluster).for_people().contains(&line("appliance test")));
+
+        let of_older_node = ClusterStatus { alarm_parts: Vec::new(), ..cluster };
+        assert!(text(&of_older_node).for_people().contains(&line("appliance ctl test")));
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod trial;
 mod views;
 mod write;
 
+use appliance_protocol::snapshot::{Restored, SnapshotFile, SnapshotSummary};
 use clap::Parser;
 use serde_json::Value;
 
@@ -129,15 +130,23 @@ const OFFLINE: crate::Offline = crate::Offline {
     join: |_, _| Err("no data directory".into()),
     try_modules: || Ok(Vec::new()),
     inspect: |file| match file.file_name().is_some_and(|name| name == "good.snapshot") {
-        true => Ok(serde_json::json!({"cluster": "c1", "revision": 42, "bytes": 1_000})),
+        true => {
+            let file = SnapshotFile {
+                cluster: Some("c1".to_owned()),
+                revision: 42,
+                bytes: 1_000,
+                ..SnapshotFile::default()
+            };
+            Ok(SnapshotSummary { file, rules: 3, ..SnapshotSummary::default() })
+        }
         false => Err(format!("{}: its hash does not match", file.display())),
     },
     restore: |args| {
-        Ok(serde_json::json!({"cluster": "c2", "dataDir": args.data_dir, "file": args.file,
-                              "node": args.node_name, "revision": 42 + args.revision_jump}))
+        let node = args.node_name.unwrap_or_default();
+        Ok((Restored { node, revision: 42 + args.revision_jump, ..Restored::default() }, None))
     },
     reseed: |data_dir| match data_dir.file_name().is_some_and(|name| name == "stopped") {
-        true => Ok(serde_json::json!({"node": "n1", "message": "n1 fetches a new copy at its next start"})),
+        true => Ok("n1 fetches a new copy at its next start".to_owned()),
         false => Err(format!("data directory {}: in use", data_dir.display())),
     },
 };

@@ -1,10 +1,9 @@
 //! `snapshot status`: the date, the hosts and the number of rules of a snapshot file.
 
+use appliance_protocol::snapshot::SnapshotSummary;
 use appliance_resources::name_list::first_names;
-use serde_json::Value;
 
 use super::page::{Page, Span};
-use crate::object::text;
 
 /// Further hosts are only counted.
 const HOSTS_MAX: usize = 20;
@@ -12,18 +11,16 @@ const HOSTS_MAX: usize = 20;
 /// The column of the values.
 const INDENT: usize = 15;
 
-pub(crate) fn write(page: &mut Page, snapshot: &Value) {
-    let names = |field: &str| {
-        first_names(snapshot[field].as_array().into_iter().flatten().filter_map(Value::as_str), HOSTS_MAX)
-    };
+pub(crate) fn write(page: &mut Page, snapshot: &SnapshotSummary) {
+    let SnapshotSummary { file, date, hosts, hosts_without_endpoint, rules } = snapshot;
     let rows = [
-        ("Date:", text(snapshot, "/date")),
-        ("Hosts:", names("hosts")),
-        ("Not protected:", names("hostsWithoutEndpoint")),
-        ("Rules:", text(snapshot, "/rules")),
-        ("Cluster:", text(snapshot, "/cluster")),
-        ("Revision:", text(snapshot, "/revision")),
-        ("File:", format!("{} bytes, verified", text(snapshot, "/bytes"))),
+        ("Date:", date.clone().unwrap_or_default()),
+        ("Hosts:", first_names(hosts, HOSTS_MAX)),
+        ("Not protected:", first_names(hosts_without_endpoint, HOSTS_MAX)),
+        ("Rules:", rules.to_string()),
+        ("Cluster:", file.cluster.clone().unwrap_or_default()),
+        ("Revision:", file.revision.to_string()),
+        ("File:", format!("{} bytes, verified", file.bytes)),
     ];
 
     for (label, value) in rows.iter().filter(|(_, value)| !value.is_empty()) {

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::Message;
 use serde::{Deserialize, Serialize};
 
 /// The note for an administrator who lists or revokes credentials.
-pub const UNRECORDED: &str = "Certificates from before the upgrade to feature level 8 have no record. They end only when they expire, or with their \
-                              CA: appliance ctl ca rotate";
+pub fn unrecorded_note() -> Message {
+    Message::from("Certificates from before the upgrade to feature level 8 have no record. ")
+        .then("They end only when they expire, or with their CA: ")
+        .ctl("ca rotate")
+}
 
 /// A list of tokens or credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -78,8 +82,10 @@ pub struct IssuedToken {
     pub info: TokenInfo,
     /// The whole token.
     pub token: String,
-    /// The command for the new host.
+    /// The command that starts the node of the new host as a member.
     pub join: String,
+    /// `host:port` of the API at which the new host joins. Older nodes do not send it.
+    pub address: Option<String>,
 }
 
 /// The request for a credential.

@@ -13,6 +13,8 @@ pub mod members;
 mod open_enum;
 pub mod path;
 pub mod queries;
+pub mod snapshot;
 pub mod status;
+pub mod transaction;
 
 pub use open_enum::OpenEnum;

@@ -2,14 +2,30 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::Message;
 use serde::{Deserialize, Serialize};
 
 /// The response to a command that has no other result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Message {
+pub struct Done {
     /// What has happened, for the operator.
     pub message: String,
+    /// The same text, with its commands as separate parts. Older nodes do not send it.
+    pub parts: Message,
+}
+
+impl Done {
+    /// A response for clients of all versions.
+    pub fn new(message: impl Into<Message>) -> Done {
+        let parts = message.into();
+        Done { message: parts.to_string(), parts }
+    }
+
+    /// What a printer shows.
+    pub fn text(&self) -> Message {
+        Message::received(&self.parts, &self.message)
+    }
 }
 
 /// The response to a dry run of `cluster resume`.
@@ -17,9 +33,22 @@ pub struct Message {
 #[serde(rename_all = "camelCase", default)]
 pub struct ResumePreview {
     /// The names of the hosts that keep their last rules, one in each line.
-    pub message: String,
+    #[serde(rename = "message")]
+    hosts: String,
     /// What the rules of the cluster would open, by host. Hosts with 0.5.0 do not report that.
     pub opens: BTreeMap<String, String>,
+}
+
+impl ResumePreview {
+    /// A response for clients of all versions.
+    pub fn new(hosts: &[&str], opens: BTreeMap<String, String>) -> ResumePreview {
+        ResumePreview { hosts: hosts.join("\n"), opens }
+    }
+
+    /// The names of the hosts that keep their last rules.
+    pub fn hosts(&self) -> Vec<&str> {
+        self.hosts.lines().collect()
+    }
 }
 
 /// The identity of a member.
@@ -54,7 +83,8 @@ pub struct Preview {
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberChanged {
     /// What has happened, for the operator.
-    pub message: String,
+    #[serde(flatten)]
+    pub done: Done,
     /// The changed member.
     pub member: MemberName,
 }
@@ -106,7 +136,8 @@ pub struct PingResult {
 #[serde(rename_all = "camelCase", default)]
 pub struct LevelRaised {
     /// What has happened, for the operator.
-    pub message: String,
+    #[serde(flatten)]
+    pub done: Done,
     /// The new level.
     pub feature_level: u32,
     /// The members that do not support it.
@@ -155,9 +186,9 @@ pub struct Switched {
     #[serde(flatten)]
     pub member: MemberName,
     /// What happens to the objects of this node. Empty if it has none.
-    pub summary: String,
+    pub summary: Message,
     /// Why the cluster lacks some of the objects that this node has brought along.
-    pub refusal: Option<String>,
+    pub refusal: Option<Message>,
     /// Whether the host will follow the cluster even if that opens something.
     pub has_consent: bool,
 }

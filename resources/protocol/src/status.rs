@@ -1,7 +1,7 @@
 //! The status of a cluster as one member sees it. During a network partition, the members give different responses.
 
-use appliance_resources::EnforcementState;
 use appliance_resources::host::state::HostState;
+use appliance_resources::{EnforcementState, Message};
 use serde::{Deserialize, Serialize};
 
 use crate::open_enum::OpenEnum;
@@ -44,6 +44,12 @@ pub struct ClusterStatus {
     /// The members of the cluster before a recovery that have not joined again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_returned: Vec<AbsentHost>,
+    /// The texts of `alarms`, with their commands as separate parts. Older versions do not report it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarm_parts: Vec<Message>,
+    /// The same for `notes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub note_parts: Vec<Message>,
 }
 
 /// A host that has not returned after a recovery.
@@ -59,6 +65,14 @@ pub struct AbsentHost {
 }
 
 impl ClusterStatus {
+    /// Adds alarms for clients of all versions.
+    pub fn add_alarms(&mut self, alarms: impl IntoIterator<Item = impl Into<Message>>) {
+        for alarm in alarms.into_iter().map(Into::into) {
+            self.alarms.push(alarm.to_string());
+            self.alarm_parts.push(alarm);
+        }
+    }
+
     /// Finds a member by name or id.
     pub fn member(&self, name: &str) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.id == name || member.name == name)

@@ -59,19 +59,19 @@ pub enum EnforcerError {
     Kernel(String),
     #[error(
         "this host already enforces policy in table inet {TABLE} (host endpoints {endpoints}), but its data directory is \
-         empty. If the data volume is not mounted, mount it. To join a cluster, run \"appliance ctl join\", or \
+         empty. If the data volume is not mounted, mount it. To join a cluster, run \"appliance join\", or \
          start with --join and --token. To restore a backup, run \"appliance \
-         ctl snapshot restore\". To start without the policy, run \"appliance reset --open\". Or \
+         snapshot restore\". To start without the policy, run \"appliance reset --open\". Or \
          run only the store and the API with --no-enforce"
     )]
     AlreadyEnforcing { endpoints: String },
     #[error("cannot find out whether this host already enforces policy: {0}")]
     ReadKernel(NftError),
-    #[error("cannot start enforcement: {0}; the kernel keeps its policy")]
+    #[error("cannot start enforcement: {0}; the kernel keeps its rules")]
     Start(#[from] StartError),
-    #[error("cannot read policy from the store: the store failed: {0}; the kernel keeps its policy")]
+    #[error("cannot read policy from the store: the store failed: {0}; the kernel keeps its rules")]
     Sync(#[from] Fatal),
-    #[error("{part} ended unexpectedly: {reason}; the kernel keeps its policy")]
+    #[error("{part} ended unexpectedly: {reason}; the kernel keeps its rules")]
     Ended { part: &'static str, reason: String },
 }
 

@@ -14,7 +14,7 @@ use appliance_cluster::status::node_reports::NodeReports;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::Write;
-use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
+use appliance_resources::{Message, NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
 use crate::enforce::translator::Refusals;
@@ -59,8 +59,10 @@ impl StatusWriter {
             let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
             let host_state = Some(host.reported_state());
             let depends_on_network = host.older_endpoint().is_some();
+            let alarm_parts = self.alarms.messages();
             let status = NodeReportStatus {
-                alarms: self.alarms.texts(),
+                alarms: alarm_parts.iter().map(Message::to_string).collect(),
+                alarm_parts,
                 contested_members: self.reports.contested(),
                 host_state,
                 ..status
@@ -103,6 +105,7 @@ impl StatusWriter {
             metadata: ObjectMeta::named(&self.node_name),
             status: NodeReportStatus {
                 alarms: Vec::new(),
+                alarm_parts: Vec::new(),
                 contested_members: Vec::new(),
                 host_state: None,
                 ..status.clone()

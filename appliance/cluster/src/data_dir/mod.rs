@@ -35,7 +35,7 @@ pub enum DataDirError {
     Foreign { path: PathBuf, example: String },
     #[error(
         "data directory {path} is in use: appliance runs there as process {process}; stop it, or name another \
-         directory with --data-dir. To let that node join a cluster, use \"appliance ctl join\""
+         directory with --data-dir. To let that node join a cluster, use \"appliance join\""
     )]
     Locked { path: PathBuf, process: String },
     #[error(

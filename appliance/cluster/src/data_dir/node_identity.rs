@@ -145,7 +145,7 @@ pub fn cluster_number(id: &str) -> Option<u128> {
 pub enum IdentityError {
     #[error(
         "{0}; without this file the host does not know which member it is: restore the file from a backup. Or, if \
-         the cluster has other members, run \"appliance ctl member remove\" for this host on one of them, then \
+         the cluster has other members, run \"appliance member remove\" for this host on one of them, then \
          \"appliance reset\" here, and join again"
     )]
     Unreadable(FileError),

@@ -55,12 +55,12 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shown to clients while a member replaces its data.
 const DATA_DAMAGED: &str = "the data of this member is damaged, and it waits for a copy from the other members; policy stays \
                             in force. Send requests to another member. If the others have no quorum without this member, run \
-                            \"appliance ctl recover\" there, and let this host join again";
+                            \"appliance recover\" there, and let this host join again";
 
 /// Why a node did not become a member.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    #[error("--join {target} needs --token; create a token with \"appliance ctl token create\" on a member")]
+    #[error("--join {target} needs --token; create a token with \"appliance token create\" on a member")]
     NoToken { target: String },
     #[error("--token {0}")]
     Token(NotAToken),
@@ -76,7 +76,7 @@ pub enum JoinError {
     Key(#[from] rcgen::Error),
     #[error(
         "the data directory contains no address of another member, or no certificate; remove this host on another \
-         member (\"appliance ctl member remove\"), run \"appliance reset\" here, and join again"
+         member (\"appliance member remove\"), run \"appliance reset\" here, and join again"
     )]
     NoPeers,
     #[error("cannot set up TLS: {0}")]
@@ -200,7 +200,7 @@ impl JoiningNode<'_> {
             }
             tracing::warn!(
                 "this host has not finished an earlier join as node {name}, and now joins as another member. If \
-                 \"appliance ctl cluster status\" lists member {member}, remove it: appliance ctl member remove \
+                 \"appliance cluster status\" lists member {member}, remove it: appliance member remove \
                  {member}"
             );
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_protocol::path;
+use appliance_resources::Message;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
@@ -37,11 +38,11 @@ pub enum Answer {
 pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTarget, peer_port: u16) {
     let name = &identity.node_name;
     let unused = |why: &str| {
-        format!(
-            "--join {target} has no effect on {name}, which belongs to cluster {}: {why}. Remove the setting, and use \
-             \"appliance ctl join\" to change the cluster",
-            identity.cluster_id
-        )
+        Message::from(format!("--join {target} has no effect on {name}, "))
+            .then(format!("which belongs to cluster {}: {why}. ", identity.cluster_id))
+            .then("Remove the setting, and use ")
+            .mention_in_quotes("join")
+            .then(" to change the cluster")
     };
     let mut is_first = true;
     loop {

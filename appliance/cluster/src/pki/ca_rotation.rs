@@ -14,6 +14,7 @@
 //! Each function calculates the next record. It is written on the condition that the record has not changed, so no
 //! step is taken twice.
 
+use appliance_resources::Message;
 use time::OffsetDateTime;
 
 use crate::clock;
@@ -28,16 +29,11 @@ use crate::records::{CaPhase, CaRecord, MemberRecord};
 pub enum RotationError {
     #[error(
         "the previous rotation is not finished, and the old CA is still trusted. Create new certificates and \
-         kubeconfigs for all clients, then run \"appliance ctl ca rotate --finish\""
+         kubeconfigs for all clients, then run \"appliance ca rotate --finish\""
     )]
     Unfinished,
     /// The names of the members that have not completed the current step.
-    #[error(
-        "the rotation of the CA waits for {}: start these members. With --force the rotation continues without \
-         them. Then remove them (\"appliance ctl member remove\"), and join them again later with empty data \
-         directories",
-        .0.join(", ")
-    )]
+    #[error("{}", waiting_message(.0).for_people())]
     Waiting(Vec<String>),
     #[error("cannot store a new seal key: {0}")]
     Seal(String),
@@ -45,6 +41,14 @@ pub enum RotationError {
     NotRotating,
     #[error(transparent)]
     Ca(#[from] CaError),
+}
+
+/// The alarm and the error about the members that have not completed the current step.
+pub(crate) fn waiting_message(members: &[String]) -> Message {
+    Message::from(format!("the rotation of the CA waits for {}: start these members. ", members.join(", ")))
+        .then("With --force the rotation continues without them. Then remove them (")
+        .mention_in_quotes("member remove")
+        .then("), and join them again later with empty data directories")
 }
 
 /// Begins a rotation; the newest key in `seal` encrypts the next CA. Returns the unchanged record if a rotation is in progress.

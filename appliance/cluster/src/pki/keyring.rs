@@ -49,7 +49,7 @@ pub enum KeyringError {
     Kubeconfig(#[from] FileError),
     #[error(
         "the certificate of this node is missing or damaged, and the store does not contain the CA to issue a new \
-         one. Restore {directory} from a backup. Or run \"appliance ctl member remove\" for this host on another \
+         one. Restore {directory} from a backup. Or run \"appliance member remove\" for this host on another \
          member, run \"appliance reset\" here, and join again"
     )]
     Lost { directory: PathBuf },

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use appliance_planner::text::quoted;
+use appliance_resources::Message;
 
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
@@ -14,7 +15,7 @@ use crate::members::cluster_handle::ClusterHandle;
 pub const ALARM: &str = "lost data";
 
 /// Saves the data from the open files of the node, also without a quorum.
-const SAVE: &str = "appliance ctl snapshot save --stale rescue.snapshot";
+const SAVE: &str = "snapshot save --stale rescue.snapshot";
 
 /// Runs until Raft stops.
 pub async fn run(cluster: ClusterHandle) {
@@ -39,34 +40,38 @@ pub(super) fn is_lost(cluster: &ClusterHandle) -> Result<bool, FileError> {
     Ok(!has_log || cluster.records.raft().status().lost_file.is_some())
 }
 
-fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> String {
-    format!(
+fn describe(cluster: &ClusterHandle, file: &Path, voters: &[u64]) -> Message {
+    let alarm = format!(
         "the data directory of {} has lost {}: the file was deleted, moved or replaced. The host enforces its rules, but cannot store \
-         changes. If you have moved the data, delete anything new at its path, and move it back. Otherwise {}",
+         changes. If you have moved the data, delete anything new at its path, and move it back. Otherwise ",
         cluster.node_name,
         file.display(),
-        remedy(cluster, voters)
-    )
+    );
+    Message::from(alarm).then(remedy(cluster, voters))
 }
 
-fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> String {
+fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> Message {
     let name = &cluster.node_name;
     let directory = quoted(&cluster.data_dir.to_string_lossy());
     let is_voter = voters.contains(&cluster.member.0);
     let join = format!(
         "delete any remaining data on {name} with `appliance reset --data-dir {directory}`, and let it join again"
     );
-    let remove = format!("stop its node, run `appliance ctl member remove {name}` on another member, {join}");
+    let remove = Message::from("stop its node, run ")
+        .mention(format!("member remove {name}"))
+        .then(format!(" on another member, {join}"));
+    let backup = Message::from("make a backup with ").mention(SAVE).then(format!(" on {name}. Then "));
 
     match voters.len() {
         _ if !is_voter => remove,
-        1 => format!(
-            "run `{SAVE}` on {name} while its node still runs. Then stop the node, run `appliance ctl snapshot restore \
-             rescue.snapshot --data-dir {directory} --node-name {name}`, and start the node"
-        ),
-        2 => format!(
-            "make a backup with `{SAVE}` on {name}. Then stop its node, run `appliance ctl recover` on the other voter, {join}"
-        ),
-        _ => format!("make a backup with `{SAVE}` on {name}. Then {remove}"),
+        1 => Message::from("run ")
+            .mention(SAVE)
+            .then(format!(" on {name} while its node still runs. Then stop the node, run "))
+            .mention(format!("snapshot restore rescue.snapshot --data-dir {directory} --node-name {name}"))
+            .then(", and start the node"),
+        2 => {
+            backup.then("stop its node, run ").mention("recover").then(format!(" on the other voter, {join}"))
+        }
+        _ => backup.then(remove),
     }
 }

@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use appliance_consensus::{Config as RaftConfig, offline};
+use appliance_protocol::snapshot::Restored;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{
     Command, Key, NewCluster, Op, Outcome, SnapshotInfo, Store, StoreOptions, inspect, write_new_cluster,
 };
-use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::data_dir::layout;
@@ -45,8 +45,8 @@ pub(crate) struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Builds the new data in `staging`, and puts it in place. Returns the result as `appliance ctl` prints it.
-    pub(crate) fn run(&self, snapshot: &Path, staging: Staging) -> Result<Value, OperatorError> {
+    /// Builds the new data in `staging`, and puts it in place.
+    pub(crate) fn run(&self, snapshot: &Path, staging: Staging) -> Result<Restored, OperatorError> {
         let now = OffsetDateTime::now_utc();
         let (info, ca) = self.build(snapshot, staging.path(), now)?;
         let quarantine = staging.commit(ca != SnapshotCa::Kept, now)?;
@@ -56,17 +56,17 @@ impl Plan<'_> {
                 "deleted, because they may have been revoked after the backup: create join tokens and kubeconfigs again"
             }
         };
-        Ok(json!({
-            "cluster": self.identity.cluster_id,
-            "member": self.identity.member_id,
-            "node": self.identity.node_name,
-            "revision": info.revision.0,
-            "records": info.records,
-            "authority": ca.describe(),
-            "tokens": tokens,
-            "dataDir": self.data_dir.display().to_string(),
-            "quarantine": quarantine.map(|path| path.display().to_string()),
-        }))
+        Ok(Restored {
+            cluster: self.identity.cluster_id.clone(),
+            member: self.identity.member_id.to_string(),
+            node: self.identity.node_name.clone(),
+            revision: info.revision.0,
+            records: info.records,
+            authority: ca.describe().to_owned(),
+            tokens: tokens.to_owned(),
+            data_dir: self.data_dir.display().to_string(),
+            quarantine: quarantine.map(|path| path.display().to_string()),
+        })
     }
 
     /// Builds store, log and identity in an empty directory.

@@ -81,7 +81,7 @@ fn recover_once(data_dir: &Path) -> Result<(), OperatorError> {
         return Err(format!(
             "--force-new-cluster is refused, because {member} reports that the cluster has a quorum. Nothing was \
              changed. Start without the flag to stay a member. To make a second cluster on purpose, restore a \
-             snapshot file with \"appliance ctl snapshot restore\""
+             snapshot file with \"appliance snapshot restore\""
         )
         .into());
     }
@@ -94,7 +94,7 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
     if old.removed {
         return Err(
             "the cluster has removed this member, so its data may be old. If no other data exists, restore \
-                    its newest snapshot file with \"appliance ctl snapshot restore\""
+                    its newest snapshot file with \"appliance snapshot restore\""
                 .into(),
         );
     }
@@ -111,7 +111,7 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
         is_backup: false,
         is_default_name: false,
     };
-    let result = plan.run(&snapshot, staging)?;
+    let result = serde_json::to_string(&plan.run(&snapshot, staging)?)?;
     let (cluster, applied, uncertain) = (&old.cluster_id, replayed.applied, replayed.uncertain());
     tracing::warn!(
         "this node is now the only member of a new cluster, with the data of cluster {cluster} up to log entry \
@@ -143,7 +143,7 @@ fn replay_log(
     let raft = RaftConfig { cluster: old.log_cluster(), ..RaftConfig::new(old.member_id.0, data_dir) };
     let replayed = offline::replay(&raft, &mut copy).map_err(|error| {
         format!(
-            "{error}. To recover without the log, use \"appliance ctl snapshot restore\" with the newest file in \
+            "{error}. To recover without the log, use \"appliance snapshot restore\" with the newest file in \
              store/snapshots or snapshots"
         )
     })?;

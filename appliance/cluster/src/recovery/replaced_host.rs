@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
+use appliance_resources::Message;
 
 use crate::access::caller::Caller;
 use crate::data_dir::hardware;
@@ -65,10 +66,14 @@ pub fn check_caller(cluster: &ClusterHandle, caller: &Caller, name: &str) -> Res
 }
 
 /// The text of both alarms. `host` describes the replaced machine.
-pub(crate) fn describe(host: &str, name: &str) -> String {
-    format!(
-        "{host} receives no policy, because a copy of its data has taken its place as {name}. To give the place back, run \
-         `appliance ctl member remove {name}` and `appliance ctl token create` on another member, and the printed join command on \
-         {host}. To keep the copy, stop the node on {host}, and run `appliance reset` there"
-    )
+pub(crate) fn describe(host: &str, name: &str) -> Message {
+    Message::from(format!(
+        "{host} receives no policy, because a copy of its data has taken its place as {name}. "
+    ))
+    .then("To give the place back, run ")
+    .mention(format!("member remove {name}"))
+    .then(" and ")
+    .mention("token create")
+    .then(format!(" on another member, and the printed join command on {host}. "))
+    .then(format!("To keep the copy, stop the node on {host}, and run `appliance reset` there"))
 }

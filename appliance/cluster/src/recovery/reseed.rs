@@ -8,8 +8,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::data_dir::{DataDir, DataDirError, layout};
@@ -27,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The answer to a request for a node that is not a member any more.
 pub const REMOVED: &str = "the cluster has removed this node, so no member sends it data; to use the host \
-                                  again, run \"appliance ctl join\"";
+                                  again, run \"appliance join\"";
 
 /// Why a member's data was not replaced.
 #[derive(Debug, thiserror::Error)]
@@ -61,14 +59,14 @@ pub async fn reseed(
 ) -> Result<NodeIdentity, ReseedError> {
     tracing::error!(
         "replacing the data of this member by a copy from the other members: {reason}; the host keeps enforcing \
-         its last policy"
+         its last rules"
     );
     let identity = loop {
         match node.replace(old).await {
             Err(error) if error.is_temporary() => {
                 tracing::warn!(
                     "no other member can provide the data now: {error}; trying again. If the other members have no \
-                     quorum without this member, run \"appliance ctl recover\" on one of them. Then run \
+                     quorum without this member, run \"appliance recover\" on one of them. Then run \
                      \"appliance reset\" on this host, and join again"
                 );
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -102,7 +100,7 @@ fn set_aside(data_dir: &Path) -> Result<(), FileError> {
 }
 
 /// Writes the request to replace the data of a node that does not start.
-pub fn request_while_stopped(path: &Path) -> Result<Value, OperatorError> {
+pub fn request_while_stopped(path: &Path) -> Result<String, OperatorError> {
     let shown = path.display();
     let no_node = || {
         format!(
@@ -131,19 +129,18 @@ pub fn request_while_stopped(path: &Path) -> Result<Value, OperatorError> {
         let missing = if has_peers { "readable certificate" } else { "address of another member" };
         return Err(format!(
             "data directory {shown} contains no {missing}, so {name} cannot copy the data from another member. If \
-             the cluster has other members, run \"appliance ctl member remove {name}\" and \"appliance ctl token \
+             the cluster has other members, run \"appliance member remove {name}\" and \"appliance token \
              create\" on one of them, move this directory away, and run the printed command here. Otherwise use \
-             \"appliance ctl snapshot restore\""
+             \"appliance snapshot restore\""
         )
         .into());
     }
     request(data_dir.path(), "requested while the node was stopped")?;
-    let message = format!(
+    Ok(format!(
         "{name} copies the data from the other members at its next start (systemctl start appliance), and then \
          moves its old data aside. To cancel this, remove {}",
         data_dir.join(layout::RESEED_REQUEST).display()
-    );
-    Ok(json!({"node": name, "message": message}))
+    ))
 }
 
 #[cfg(test)]
@@ -228,7 +225,7 @@ mod tests {
         );
         drop(running);
         let answer = request_while_stopped(directory.path()).expect("written");
-        assert_eq!(answer["node"], "n1");
+        assert!(answer.starts_with("n1 copies"), "{answer}");
         assert_eq!(requested(directory.path()).as_deref(), Some("requested while the node was stopped"));
     }
 
@@ -243,7 +240,7 @@ mod tests {
         let identity = write_member(directory.path());
         write(directory.path(), "identity.json", "{");
         let error = refusal(directory.path());
-        assert!(error.contains("identity.json") && error.contains("appliance ctl member remove"), "{error}");
+        assert!(error.contains("identity.json") && error.contains("appliance member remove"), "{error}");
         node_identity::save(directory.path(), &identity.clone().into_removed()).expect("saved");
         assert!(refusal(directory.path()).contains("has removed this node"));
         node_identity::save(directory.path(), &identity).expect("saved");

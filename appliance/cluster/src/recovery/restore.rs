@@ -7,8 +7,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use appliance_dataplane::saved_ruleset::REVISION_FILE;
+use appliance_protocol::snapshot::Restored;
 use appliance_storage::{Key, Record};
-use serde_json::Value;
 
 use crate::address::parse_node_name;
 use crate::data_dir::files::{self, FileError, cannot};
@@ -45,7 +45,7 @@ pub fn records(file: &Path, wanted: impl Fn(&Key) -> bool) -> Result<Vec<Record>
 }
 
 /// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.
-pub fn restore(options: &Options) -> Result<Value, OperatorError> {
+pub fn restore(options: &Options) -> Result<Restored, OperatorError> {
     if options.revision_jump < REVISION_JUMP_MIN {
         return Err(format!(
             "--revision-jump {} is too little: clients could see a revision again with other data; use at least \

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use appliance_planner::as_command::is_shared;
+use appliance_protocol::snapshot::{SnapshotFile, SnapshotSummary};
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::COMMAND;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Key, SnapshotContents, read_contents};
-use serde_json::{Value, json};
 
 use crate::recovery::OperatorError;
 
@@ -17,7 +17,7 @@ const KINDS: [Kind; 5] =
     [Kind::Node, Kind::HostEndpoint, Kind::GlobalNetworkPolicy, Kind::NetworkPolicy, Kind::NatPolicy];
 
 /// Verifies a snapshot file and describes it. Its date is that of its newest change, which a copy of the file keeps.
-pub fn describe(file: &Path) -> Result<Value, OperatorError> {
+pub fn describe(file: &Path) -> Result<SnapshotSummary, OperatorError> {
     let SnapshotContents { info, changed, records } = read(file, |key| described_key(key).is_some())?;
 
     let mut hosts = BTreeSet::new();
@@ -38,19 +38,21 @@ pub fn describe(file: &Path) -> Result<Value, OperatorError> {
         }
     }
 
-    Ok(json!({
-        "cluster": info.cluster.map(|cluster| cluster.to_string()),
-        "revision": info.revision.0,
-        "compacted": info.compacted.0,
-        "applied": info.applied,
-        "records": info.records,
-        "bytes": info.bytes,
-        "chain": info.history_hash.to_string(),
-        "date": changed.map(|milliseconds| Time(milliseconds / 1_000).to_string()),
-        "hosts": hosts,
-        "hostsWithoutEndpoint": Vec::from_iter(hosts.difference(&with_endpoint)),
-        "rules": rules,
-    }))
+    Ok(SnapshotSummary {
+        file: SnapshotFile {
+            cluster: info.cluster.map(|cluster| cluster.to_string()),
+            revision: info.revision.0,
+            compacted: info.compacted.0,
+            applied: info.applied,
+            records: info.records,
+            bytes: info.bytes,
+            chain: info.history_hash.to_string(),
+        },
+        date: changed.map(|milliseconds| Time(milliseconds / 1_000).to_string()),
+        hosts_without_endpoint: hosts.difference(&with_endpoint).cloned().collect(),
+        hosts: Vec::from_iter(hosts),
+        rules,
+    })
 }
 
 /// Verifies a file, and reads the wanted records. The error names the file.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
+use appliance_resources::Message;
 use time::OffsetDateTime;
 
 use crate::address::parse_member_address;
@@ -51,6 +52,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
                 now.date()
             ));
         }
+
+        let mut alarms = Vec::from_iter(texts.iter().map(Message::from));
         if !incidents.is_empty() {
             let members = cluster.records.members_local().unwrap_or_default();
             let has_quorum = status.has_quorum();
@@ -61,12 +64,12 @@ pub(crate) async fn run(cluster: ClusterHandle) {
                 has_quorum,
                 now,
             };
-            texts.extend(incidents.iter().filter_map(|incident| observer.describe(incident)));
+            alarms.extend(incidents.iter().filter_map(|incident| observer.describe(incident)));
         }
 
         // The change of the alarms causes the next report, so it comes last.
         cluster.reports.set_contested(contested_members(&incidents, cluster.member));
-        cluster.alarms.set(ALARM, texts);
+        cluster.alarms.set(ALARM, alarms);
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -103,7 +106,7 @@ struct Observer<'a> {
 }
 
 impl Observer<'_> {
-    fn describe(&self, incident: &Incident) -> Option<String> {
+    fn describe(&self, incident: &Incident) -> Option<Message> {
         let own = self.name;
         let today = self.now.date();
         let record_of = |member: &u64| self.members.iter().find(|record| record.id.0 == *member);
@@ -113,44 +116,44 @@ impl Observer<'_> {
             Incident::Copy { member, .. } if self.incidents.contains(&Incident::Displaced(*member)) => None,
             Incident::Copy { member, address } => {
                 let name = &record_of(member)?.name;
-                Some(format!(
+                Some(Message::from(format!(
                     "the host at {address} runs with a copy of the data directory of {name}: {COPY_REMEDY}. If that host is \
                      the real {name}, stop the node on the other machine instead"
-                ))
+                )))
             }
             Incident::Displaced(member) => {
                 let MemberRecord { name, peer, .. } = record_of(member)?;
-                Some(format!(
-                    "the real {name} receives no policy, because the quorum depends on a copy of it at {}: start the voters that \
-                     are off, or remove them with \"appliance ctl member remove\"; {name} then replaces the copy",
-                    peer.join(", ")
-                ))
+                let alarm = Message::from(format!("the real {name} receives no policy, "))
+                    .then(format!("because the quorum depends on a copy of it at {}: ", peer.join(", ")))
+                    .then("start the voters that are off, or remove them with ")
+                    .mention_in_quotes("member remove");
+                Some(alarm.then(format!("; {name} then replaces the copy")))
             }
             Incident::Replaced { member, address } => {
                 Some(replaced_host::describe(&format!("the host at {address}"), &record_of(member)?.name))
             }
-            Incident::Rival(addresses) => Some(format!(
+            Incident::Rival(addresses) => Some(Message::from(format!(
                 "two machines run as {own}, and one of them has the address {}: find out which is the copy, {COPY_REMEDY}",
                 addresses.join(", ")
-            )),
+            ))),
             // The other members have accepted this process again.
             Incident::Superseded if self.has_quorum => None,
-            Incident::Superseded => Some(format!(
+            Incident::Superseded => Some(Message::from(format!(
                 "this host runs with a copy of the data directory of {own}, and receives no policy: {COPY_REMEDY}"
-            )),
+            ))),
             Incident::ExpiredThere(address) if self.has_quorum => {
                 let is_there = |peer: &String| {
                     parse_member_address(peer).is_ok_and(|peer| peer.host.to_string() == *address)
                 };
                 let name = &self.members.iter().find(|record| record.peer.iter().any(is_there))?.name;
-                Some(format!(
+                Some(Message::from(format!(
                     "the clock of {name} is wrong, so it rejects the certificates of the members and receives no policy; set it to {today}"
-                ))
+                )))
             }
-            Incident::ExpiredHere if !self.has_quorum => Some(format!(
+            Incident::ExpiredHere if !self.has_quorum => Some(Message::from(format!(
                 "the clock of {own} shows {today}, when the certificates of other members have expired; if that date is wrong, set the \
                  clock of {own}, and otherwise theirs"
-            )),
+            ))),
             Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
         }
     }

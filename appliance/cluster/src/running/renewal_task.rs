@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_protocol::OpenEnum;
+use appliance_resources::Message;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
@@ -15,7 +16,7 @@ use crate::members::rotation;
 use crate::peers::peers_file::MemberAddresses;
 use crate::pki::authority::IssueError;
 use crate::pki::ca_record::{key_of, opens_all};
-use crate::pki::ca_rotation::{self, RotationError};
+use crate::pki::ca_rotation::{self, waiting_message};
 use crate::pki::certificate::Certificate;
 use crate::pki::keyring::KeyringError;
 use crate::pki::node_keys::Rights;
@@ -52,7 +53,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         let was_replica = roles.borrow_and_update().is_replica;
         let is_idle = was_replica
             && interval == CHECK_INTERVAL
-            && cluster.alarms.texts().is_empty()
+            && cluster.alarms.messages().is_empty()
             && cluster.keyring.seal().is_none();
         let due = async {
             sleep(interval).await;
@@ -106,7 +107,7 @@ async fn check(cluster: &ClusterHandle) -> Duration {
         }
         match advance_rotation(cluster, &record).await {
             Ok(waiting) if waiting.is_empty() => cluster.alarms.clear(ALARM_ROTATION),
-            Ok(waiting) => cluster.alarms.raise(ALARM_ROTATION, RotationError::Waiting(waiting).to_string()),
+            Ok(waiting) => cluster.alarms.raise(ALARM_ROTATION, waiting_message(&waiting)),
             Err(error) => tracing::warn!("cannot continue the rotation of the CA: {error}"),
         }
     }
@@ -213,15 +214,15 @@ fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTi
     match expires {
         Ok(expires) if expires - now < AUTHORITY_EXPIRES_SOON => cluster.alarms.raise(
             ALARM_AUTHORITY,
-            format!(
-                "the CA of the cluster expires on {}: replace it with \"appliance ctl ca rotate\"",
-                expires.date()
-            ),
+            Message::from(format!("the CA of the cluster expires on {}: ", expires.date()))
+                .then("replace it with ")
+                .mention_in_quotes("ca rotate"),
         ),
         _ if is_stolen_trusted(record) && cluster.records.raft().status().is_leader() => {
-            let text = "a stolen host may have the key of a CA that is still trusted: follow \"appliance ctl ca status\" until \
-                        the rotation is finished";
-            cluster.alarms.raise(ALARM_AUTHORITY, text.to_owned());
+            let text = Message::from("a stolen host may have the key of a CA that is still trusted: follow ")
+                .mention_in_quotes("ca status")
+                .then(" until the rotation is finished");
+            cluster.alarms.raise(ALARM_AUTHORITY, text);
         }
         _ => cluster.alarms.clear(ALARM_AUTHORITY),
     }

@@ -2,26 +2,28 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::Message;
 use tokio::sync::watch;
 
 /// The texts of the alarms, by name.
-type Texts = BTreeMap<&'static str, Vec<String>>;
+type Texts = BTreeMap<&'static str, Vec<Message>>;
 
 /// The alarms of this node. Clones share the same alarms.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms(watch::Sender<Texts>);
 
 impl Alarms {
-    pub fn raise(&self, name: &'static str, text: String) {
+    pub fn raise(&self, name: &'static str, text: impl Into<Message>) {
         self.set(name, vec![text]);
     }
 
     pub fn clear(&self, name: &'static str) {
-        self.set(name, Vec::new());
+        self.set(name, Vec::<Message>::new());
     }
 
     /// Replaces the alarms with this name, and logs the difference.
-    pub fn set(&self, name: &'static str, texts: Vec<String>) {
+    pub fn set(&self, name: &'static str, texts: Vec<impl Into<Message>>) {
+        let texts: Vec<Message> = texts.into_iter().map(Into::into).collect();
         self.0.send_if_modified(|alarms| {
             let old = alarms.entry(name).or_default();
             texts.iter().filter(|text| !old.contains(text)).for_each(|text| tracing::warn!("alarm: {text}"));
@@ -31,12 +33,12 @@ impl Alarms {
     }
 
     /// The texts of all alarms, in the order of their names.
-    pub fn texts(&self) -> Vec<String> {
+    pub fn messages(&self) -> Vec<Message> {
         self.0.borrow().values().flatten().cloned().collect()
     }
 
     /// The texts of the alarms with this name.
-    pub fn texts_of(&self, name: &str) -> Vec<String> {
+    pub fn messages_of(&self, name: &str) -> Vec<Message> {
         self.0.borrow().get(name).cloned().unwrap_or_default()
     }
 
@@ -59,12 +61,12 @@ mod tests {
     fn alarm_lasts_until_it_is_cleared() {
         let alarms = Alarms::default();
         let clone = alarms.clone();
-        alarms.raise("b", "second".to_owned());
-        alarms.raise("a", "first".to_owned());
-        alarms.raise("a", "first, again".to_owned());
-        assert_eq!(clone.texts(), ["first, again", "second"]);
+        alarms.raise("b", "second");
+        alarms.raise("a", "first");
+        alarms.raise("a", "first, again");
+        assert_eq!(clone.messages(), ["first, again", "second"].map(Message::from));
         alarms.clear("a");
         alarms.clear("a");
-        assert_eq!(clone.texts(), ["second"]);
+        assert_eq!(clone.messages(), ["second"].map(Message::from));
     }
 }

@@ -10,7 +10,7 @@ use appliance_consensus::transport::{OutboundState, PeerConnections};
 use appliance_consensus::{Status, StatusReport};
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::status::{AbsentHost, Autopilot, ClusterStatus, MemberRole, MemberStatus};
-use appliance_resources::EnforcementState;
+use appliance_resources::{EnforcementState, Message};
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
 
@@ -88,7 +88,7 @@ pub struct StatusInputs<'a> {
     pub replace_after: Option<Duration>,
     /// Whether the cluster has removed this member.
     pub removed: bool,
-    pub alarms: Vec<String>,
+    pub alarms: Vec<Message>,
     /// The connections to the other members.
     pub connections: &'a BTreeMap<u64, PeerConnections>,
 }
@@ -99,40 +99,23 @@ impl StatusInputs<'_> {
         let ids: BTreeSet<MemberId> =
             recorded.chain(self.raft.group().map(MemberId)).chain([self.own]).collect();
         let quorum = self.raft.has_quorum() && !self.removed;
-        let mut alarms = self.alarms.clone();
         let records: BTreeMap<MemberId, &MemberRecord> =
             self.records.iter().map(|record| (record.id, record)).collect();
         let mut members: Vec<MemberStatus> =
             ids.into_iter().map(|id| self.member(id, records.get(&id).copied())).collect();
-        alarms.extend(lost_changes_alarm(self.records, self.hosts));
-        alarms.extend(self.alarms_of_others());
-        alarms.extend(members.iter().filter(|member| member.diverged).map(|member| {
-            format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
-        }));
-        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
-        alarms.extend(self.behind(&members).filter(|_| quorum));
-        alarms.extend(self.outdated_members());
-        alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
-            format!(
-                "the disk of {} is nearly full, and a full disk stops its node: free some space (for example with `journalctl \
-                 --vacuum-size=50M`), or lower historyLimitMiB in the SafetySettings",
-                record.name
-            )
-        }));
+        let alarms_of_members = self.alarms_of_members(&members, quorum);
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
+
         let mut status = ClusterStatus {
             cluster: self.cluster.to_owned(),
             quorum,
             leader: self.raft.leader.filter(|_| !self.removed).map(|id| MemberId(id).to_string()),
             term: Some(self.raft.term),
             revision: Some(self.revision),
-            policy_revision: None,
             feature_level: Some(self.feature_level),
             node: self.own.to_string(),
             members,
             autopilot: Autopilot { replace_after_seconds: self.replace_after.map(|after| after.as_secs()) },
-            alarms,
-            notes: self.missing_voters().into_iter().collect(),
             not_returned: self
                 .absent
                 .iter()
@@ -142,16 +125,24 @@ impl StatusInputs<'_> {
                     restricted: host.restricted,
                 })
                 .collect(),
-            history_hash: None,
-            history: None,
+            ..ClusterStatus::default()
         };
+
+        status.add_alarms(&self.alarms);
+        status.add_alarms(lost_changes_alarm(self.records, self.hosts));
+        status.add_alarms(self.alarms_of_others());
+        status.add_alarms(alarms_of_members);
+
         let is_member_missing = status.missing().next().is_some();
-        status.notes.extend(trust_notes::all(
+        status.note_parts.extend(self.missing_voters().map(Message::from));
+        status.note_parts.extend(trust_notes::all(
             self.records,
             self.absent,
             self.has_cluster_access,
             is_member_missing,
         ));
+        status.notes = status.note_parts.iter().map(Message::to_string).collect();
+
         for index in 0..status.members.len() {
             status.members[index].can_restart = Some(status.can_restart(&status.members[index]));
         }
@@ -159,22 +150,43 @@ impl StatusInputs<'_> {
     }
 
     /// The alarms in the reports of other nodes, each with the first node that has it.
-    fn alarms_of_others(&self) -> Vec<String> {
-        let mut nodes: BTreeMap<&String, &str> = BTreeMap::new();
+    fn alarms_of_others(&self) -> Vec<Message> {
+        let own = Vec::from_iter(self.alarms.iter().map(Message::to_string));
+        let mut by_text = BTreeMap::new();
         for record in self.records.iter().filter(|record| record.id != self.own) {
-            let host = self.hosts.get(&record.id).filter(|host| host.connected);
-            for alarm in
-                host.iter().flat_map(|host| &host.alarms).filter(|alarm| !self.alarms.contains(alarm))
-            {
-                nodes.entry(alarm).or_insert(&record.name);
+            let Some(host) = self.hosts.get(&record.id).filter(|host| host.connected) else { continue };
+            for alarm in Message::all_received(&host.alarm_parts, &host.alarms) {
+                by_text.entry(alarm.to_string()).or_insert((&record.name, alarm));
             }
         }
-        let more = nodes.len().saturating_sub(ALARMS_MAX);
-        let listed =
-            nodes.into_iter().take(ALARMS_MAX).map(|(alarm, node)| format!("{node} reports: {alarm}"));
-        let more =
-            (more > 0).then(|| format!("{more} more; to see them all: appliance ctl get nodereport -o yaml"));
+        by_text.retain(|text, _| !own.contains(text));
+
+        let more = by_text.len().saturating_sub(ALARMS_MAX);
+        let listed = by_text.into_values().take(ALARMS_MAX);
+        let listed = listed.map(|(node, alarm)| Message::from(format!("{node} reports: ")).then(alarm));
+        let more = (more > 0)
+            .then(|| Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml"));
         listed.chain(more).collect()
+    }
+
+    /// The problems that this member sees in the state and the records of the members.
+    fn alarms_of_members(&self, members: &[MemberStatus], quorum: bool) -> Vec<String> {
+        let mut alarms = Vec::from_iter(members.iter().filter(|member| member.diverged).map(|member| {
+            format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
+        }));
+        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
+        if quorum {
+            alarms.extend(self.behind(members));
+        }
+        alarms.extend(self.outdated_members());
+        alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
+            format!(
+                "the disk of {} is nearly full, and a full disk stops its node: free some space (for example with `journalctl \
+                 --vacuum-size=50M`), or lower historyLimitMiB in the SafetySettings",
+                record.name
+            )
+        }));
+        alarms
     }
 
     /// Why a cluster with enough hosts has too few voters to survive the loss of one.
@@ -399,10 +411,7 @@ mod tests {
             revision: 39,
             state: EnforcementState::Enforcing,
             connected: true,
-            age_ms: 0,
-            alarms: Vec::new(),
-            host_state: None,
-            lost_changes: None,
+            ..HostStatus::default()
         };
         let inputs = StatusInputs {
             absent: &[],
@@ -418,7 +427,7 @@ mod tests {
             hosts: &[(MemberId(2), host)].into(),
             replace_after: Some(Duration::from_secs(600)),
             removed,
-            alarms: vec!["the disk is slow".to_owned()],
+            alarms: vec!["the disk is slow".into()],
             connections,
         };
         inputs.status()

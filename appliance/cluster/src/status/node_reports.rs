@@ -13,7 +13,8 @@ use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
 use appliance_resources::host::state::{HostState, lost_changes_message};
 use appliance_resources::{
-    AnyResource, EnforcementState, Kind, LostChanges, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
+    AnyResource, EnforcementState, Kind, LostChanges, Message, NodeReport, NodeReportStatus, ObjectMeta,
+    ResourceKey,
 };
 use appliance_storage::{
     ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
@@ -59,7 +60,7 @@ const HISTORY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const REVISIONS_PER_MILLISECOND: u64 = 1_000;
 
 /// What a node reported last, for the cluster status.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HostStatus {
     pub state: EnforcementState,
@@ -71,6 +72,9 @@ pub struct HostStatus {
     pub age_ms: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
+    /// The same texts, with their commands as separate parts. Older nodes do not report it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alarm_parts: Vec<Message>,
     /// Older nodes do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_state: Option<HostState>,
@@ -82,7 +86,7 @@ pub struct HostStatus {
 pub fn lost_changes_alarm(
     members: &[MemberRecord],
     hosts: &BTreeMap<MemberId, HostStatus>,
-) -> Option<String> {
+) -> Option<Message> {
     let holds = |member: &&MemberRecord| {
         let lost = hosts.get(&member.id).and_then(|host| host.lost_changes.as_ref());
         lost.is_some_and(|lost| member.resumed != Some(lost.last_change))
@@ -102,6 +106,7 @@ struct LatestReport {
     state: EnforcementState,
     revision: u64,
     alarms: Vec<String>,
+    alarm_parts: Vec<Message>,
     host_state: Option<HostState>,
     lost_changes: Option<Box<LostChanges>>,
     /// A [`NodeReportStatus`].
@@ -223,6 +228,7 @@ impl NodeReports {
             state: report.state,
             revision: report.revision,
             alarms: report.alarms.clone(),
+            alarm_parts: report.alarm_parts.clone(),
             host_state: report.host_state.clone(),
             lost_changes: report.lost_changes.clone(),
             connected: report.disconnected_since().is_none(),
@@ -304,7 +310,15 @@ impl NodeReports {
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
-                Some(Ok(NodeReportStatus { state, revision, alarms, host_state, lost_changes, .. })) => {
+                Some(Ok(NodeReportStatus {
+                    state,
+                    revision,
+                    alarms,
+                    alarm_parts,
+                    host_state,
+                    lost_changes,
+                    ..
+                })) => {
                     let status = report.unwrap_or_default();
                     let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
                     if latest.get(&id).is_some_and(is_known) {
@@ -317,6 +331,7 @@ impl NodeReports {
                             state,
                             revision,
                             alarms,
+                            alarm_parts,
                             host_state,
                             lost_changes,
                             status,

@@ -1,5 +1,6 @@
 //! The notes in the cluster status about who can administer the cluster, and who can reach it.
 
+use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use crate::records::MemberRecord;
@@ -9,31 +10,32 @@ pub(crate) fn all(
     absent: &[MemberRecord],
     has_cluster_access: bool,
     is_member_missing: bool,
-) -> Vec<String> {
+) -> Vec<Message> {
     let trusted = || members.iter().filter(|member| !member.restricted);
     let mut notes = Vec::new();
     if members.len() > 1
         && let Some(names) = names(trusted().map(|member| &member.name))
     {
-        notes.push(format!(
-            "Root on an unrestricted host, or a thief of its disk, can administer the whole cluster: {names}. For a host that is not \
-             physically safe: appliance ctl member restrict NAME"
-        ));
+        let risk = "Root on an unrestricted host, or a thief of its disk, can administer the whole cluster";
+        let note = format!("{risk}: {names}. For a host that is not physically safe: ");
+        notes.push(Message::from(note).ctl("member restrict NAME"));
     }
     if let Some(names) = names(absent.iter().map(|host| &host.name)) {
-        notes.push(format!("Not returned since the recovery: {names}. If a host is lost: appliance ctl member remove NAME [--stolen]"));
+        notes.push(
+            Message::from(format!("Not returned since the recovery: {names}. If a host is lost: "))
+                .ctl("member remove NAME [--stolen]"),
+        );
     }
     if has_cluster_access && (is_member_missing || !absent.is_empty()) {
         let note = "A missing member may have a new address, so the kernel lets every address connect to the cluster's ports on some \
                     hosts. The API still applies the ClusterAccess.";
-        notes.push(note.to_owned());
+        notes.push(note.into());
     }
     let public = trusted().filter(|member| member.public && !has_cluster_access);
     if let Some(names) = names(public.map(|member| &member.name)) {
-        notes.push(format!(
-            "The whole internet can connect to the cluster's ports on hosts with a public address: {names}. To limit that, create a \
-             ClusterAccess: appliance ctl explain clusteraccess"
-        ));
+        let risk = "The whole internet can connect to the cluster's ports on hosts with a public address";
+        let note = format!("{risk}: {names}. To limit that, create a ClusterAccess: ");
+        notes.push(Message::from(note).ctl("explain clusteraccess"));
     }
     notes
 }

@@ -212,7 +212,7 @@ async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str
     let then = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));
     if existing.len() - then.len() >= CREDENTIALS_MAX {
         return Err(conflict(format!(
-            "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance ctl credential revoke\""
+            "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance credential revoke\""
         )));
     }
     let CredentialRecord { id, user, role, .. } = record;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::members::raise_feature_level::{self, Raised};
 use appliance_cluster::records::MemberId;
-use appliance_protocol::members::LevelRaised;
+use appliance_protocol::members::{Done, LevelRaised};
 use appliance_registry::error::ApiError;
 use appliance_resources::Reason;
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub(crate) async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
                 ));
             }
             tracing::warn!("{message}, by {}", call.caller.name());
-            let answer = LevelRaised { message, feature_level: level, without };
+            let answer = LevelRaised { done: Done::new(message), feature_level: level, without };
             Ok(response::json(StatusCode::OK, &answer))
         }
         Raised::HeldBack { level, by } => {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use appliance_cluster::records::MemberId;
 use appliance_cluster::records::author::Provenance;
 use appliance_registry::error::ApiError;
+use appliance_resources::Message;
 use tokio::task::coop::consume_budget;
 
 use crate::api::Api;
@@ -15,7 +16,7 @@ pub(super) async fn list(
     api: &Api,
     origins: &BTreeSet<MemberId>,
     limit: usize,
-) -> Result<Vec<String>, ApiError> {
+) -> Result<Vec<Message>, ApiError> {
     let history = api.registry.history();
     let (mut lines, mut more) = (Vec::new(), 0);
     for revision in history.revisions()?.into_iter().rev() {
@@ -30,20 +31,21 @@ pub(super) async fn list(
         }
         match outline_spec(history, revision, &outline, true)? {
             Some(spec) if lines.len() < limit => {
-                lines.push(format!("{revision}  {}  {}  {}", spec.time, spec.author, spec.summary()))
+                lines.push(format!("{revision}  {}  {}  {}", spec.time, spec.author, spec.summary()).into())
             }
             Some(_) => more += 1,
             None => {}
         }
     }
     lines.extend(
-        (more > 0).then(|| format!("{more} older ones: appliance ctl history --limit 10000 -o wide")),
+        (more > 0)
+            .then(|| Message::from(format!("{more} older ones: ")).ctl("history --limit 10000 -o wide")),
     );
     Ok(lines)
 }
 
 /// A heading with indented lines. Empty without lines.
-pub(super) fn section(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
-    let lines: String = lines.into_iter().map(|line| format!("\n  {line}")).collect();
-    if lines.is_empty() { lines } else { format!("\n{heading}:{lines}") }
+pub(super) fn section(heading: &str, lines: impl IntoIterator<Item = impl Into<Message>>) -> Message {
+    let lines = Message::join(lines, "\n  ");
+    if lines.is_empty() { lines } else { Message::from(format!("\n{heading}:\n  ")).then(lines) }
 }

@@ -18,8 +18,8 @@ pub(crate) fn lifetime(
         Ok(lifetime) if (TTL_MIN..=max).contains(&lifetime) => Ok(lifetime),
         _ => {
             let (min, max, days) = (TTL_MIN.whole_seconds(), max.whole_seconds(), max.whole_days());
-            let message = format!("ttlSeconds: must be between {min} (1m) and {max} ({days}d)");
-            Err(Status::bad_request(message).into())
+            let why = format!("must be between {min} (1m) and {max} ({days}d)");
+            Err(Status::bad_field("ttlSeconds", why).into())
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::MemberId;
-use appliance_protocol::members::{Demotion, MemberChanged, MemberName, Transfer, Transferred};
+use appliance_protocol::members::{Demotion, Done, MemberChanged, MemberName, Transfer, Transferred};
+use appliance_resources::Message;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -44,9 +45,9 @@ async fn audited(api: &Api, call: &Call<'_>, member: &MemberRef, action: &str, r
     changed(member, format!("{member} {result}"))
 }
 
-pub(super) fn changed(member: &MemberRef, message: String) -> Answer {
+pub(super) fn changed(member: &MemberRef, message: impl Into<Message>) -> Answer {
     let member = MemberName { id: member.id.to_string(), name: member.name.clone() };
-    Ok(response::json(StatusCode::OK, &MemberChanged { message, member }))
+    Ok(response::json(StatusCode::OK, &MemberChanged { done: Done::new(message), member }))
 }
 
 pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

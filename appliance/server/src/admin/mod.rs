@@ -36,7 +36,7 @@ use appliance_cluster::records::record_store::{self, TxnResult};
 use appliance_cluster::records::{self, reported_addresses};
 use appliance_protocol::credentials::List;
 use appliance_registry::error::{ApiError, unavailable};
-use appliance_resources::{Reason, Status};
+use appliance_resources::{Message, Reason, Status};
 use appliance_storage::{Compare, Key, Op};
 use bytes::Bytes;
 use http::StatusCode;
@@ -174,7 +174,7 @@ fn rfc3339(time: OffsetDateTime) -> String {
     time.format(&Rfc3339).unwrap_or_default()
 }
 
-fn conflict(message: impl Into<String>) -> ApiError {
+fn conflict(message: impl Into<Message>) -> ApiError {
     ApiError::new(409, Some(Reason::Conflict), message)
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn post(api: &Api, call: &Call<'_>) -> Answer {
     }
     let cluster = api.cluster();
     if !cluster.removed {
-        return Err(conflict("this host is a member of its cluster; run \"appliance ctl leave --open\""));
+        return Err(conflict("this host is a member of its cluster; run \"appliance leave --open\""));
     }
     if !left_open::is_set(&cluster.data_dir) {
         left_open::set(&cluster.data_dir, cluster.member).map_err(Status::internal)?;

@@ -8,8 +8,8 @@ use appliance_cluster::recovery::{quorum_probe, recover, reseed};
 use appliance_cluster::status::cluster_status::reachable_within;
 use appliance_consensus::Status as RaftStatus;
 use appliance_consensus::transport::OutboundState;
-use appliance_protocol::members::{Message, Recovery};
-use appliance_resources::Status;
+use appliance_protocol::members::{Done, Recovery};
+use appliance_resources::{Message, Status};
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -36,7 +36,7 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
     if let Some(member) = quorum_probe::find_quorum(&cluster.data_dir, &identity).await {
         return Err(conflict(format!(
             "{member} reports that the cluster has a quorum, so a recovery would make a second cluster. Nothing was \
-             changed. Repair the connection to the other members; \"appliance ctl cluster status\" shows the cause"
+             changed. Repair the connection to the other members; \"appliance cluster status\" shows the cause"
         )));
     }
     recover::request(&cluster.data_dir).map_err(Status::internal)?;
@@ -61,7 +61,9 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     reseed::request(&cluster.data_dir, &reason).map_err(Status::internal)?;
     cluster.restart.request(format!("replacing the data of this member, {reason}"));
     accepted(
-        "this member restarts and copies the data from the other members; the host keeps enforcing its last policy",
+        Message::from("this member restarts and copies the data from the other members; ")
+            .then("the host keeps enforcing its last ")
+            .either("policy", "rules"),
     )
 }
 
@@ -73,8 +75,9 @@ fn requested_by(call: &Call<'_>) -> String {
 /// recovery would split a healthy cluster.
 fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool) -> Result<(), String> {
     if status.has_quorum() {
-        return Err("the cluster has a quorum; to remove lost members, use \"appliance ctl member remove\""
-            .to_owned());
+        return Err(
+            "the cluster has a quorum; to remove lost members, use \"appliance member remove\"".to_owned()
+        );
     }
     let answering = |voters: &[u64]| {
         voters.iter().filter(|voter| **voter == own || is_alive(status, tick, **voter)).count()
@@ -110,7 +113,7 @@ fn check_others_have_majority(
     let others: Vec<u64> = status.voters.iter().copied().filter(|voter| *voter != own).collect();
     if others.is_empty() {
         return Err(
-            "this member has the only copy of the data; use \"appliance ctl snapshot restore\"".to_owned()
+            "this member has the only copy of the data; use \"appliance snapshot restore\"".to_owned()
         );
     }
     let reachable = others.iter().filter(|voter| is_alive(status, tick, **voter)).count();
@@ -118,7 +121,7 @@ fn check_others_have_majority(
     if others.len() < needed {
         return Err(format!(
             "the other voters are no majority of the {} voters, so they could not add this member again. First run \
-             appliance ctl member demote {name}, then repeat this command, and finally run appliance ctl member \
+             appliance member demote {name}, then repeat this command, and finally run appliance member \
              promote {name}",
             status.voters.len()
         ));
@@ -138,8 +141,8 @@ fn check_others_have_majority(
     Ok(())
 }
 
-fn accepted(message: &str) -> Answer {
-    Ok(response::json(StatusCode::ACCEPTED, &Message { message: message.to_owned() }))
+fn accepted(message: impl Into<Message>) -> Answer {
+    Ok(response::json(StatusCode::ACCEPTED, &Done::new(message)))
 }
 
 #[cfg(test)]

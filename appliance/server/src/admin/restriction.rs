@@ -3,6 +3,7 @@
 use appliance_cluster::members::{restriction, theft};
 use appliance_cluster::records::{self, TokenRecord};
 use appliance_protocol::members::Preview;
+use appliance_resources::Message;
 use bytes::Bytes;
 
 use super::decode;
@@ -24,31 +25,30 @@ pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &By
     if !dry_run {
         restriction::restrict(cluster, &call.author()?, &member).await?;
     }
-    let mut message = format!(
+    let mut message = Message::from(format!(
         "{member} {} restricted: it enforces policy, reports about itself, and root can only read there. Its admin.kubeconfig \
          is not valid any more, and it listens on no port.",
         if dry_run { "would be" } else { "is" }
-    );
+    ));
     if !before.always_restricted {
         let had = if before.keyless { "the certificate of a server" } else { "the key of the CA" };
-        message += &format!(
-            "\nOld copies of its disk may have {had}. To make them harmless: appliance ctl ca rotate"
-        );
+        message += Message::from(format!("\nOld copies of its disk may have {had}. To make them harmless: "))
+            .ctl("ca rotate");
     }
     for token in cluster.records.list_local::<TokenRecord>(records::TOKENS)? {
         let TokenRecord { id, restricted, used_by, origin, .. } = token.value;
         if origin == Some(member.id)
             || !restricted && (before.token.as_ref() == Some(&id) || used_by.contains(&member.name))
         {
-            message += &format!("\nA join token may be on its disk: appliance ctl token revoke {id}");
+            message += Message::from("\nA join token may be on its disk: ").ctl(format!("token revoke {id}"));
         }
     }
     let changes =
         host_changes::list(api, &theft::ids_of_host(&cluster.records, member.id)?, CHANGES_MAX).await?;
-    message.push_str(&section(
+    message += section(
         "Scripts that write there need a credential now. Changes that were made with its rights",
         changes,
-    ));
+    );
     changed(&member, message)
 }
 

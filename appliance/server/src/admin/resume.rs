@@ -2,15 +2,13 @@
 //!
 //! A host is first protected again if the cluster has lost its protection too. Only then does its record tell it to go on.
 
-use std::collections::BTreeMap;
-
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberRecord, record_store};
-use appliance_protocol::members::{Message, Preview, ResumePreview};
+use appliance_protocol::members::{Done, Preview, ResumePreview};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::protection::{FORWARD, OUTGOING};
 use appliance_resources::text::printable;
-use appliance_resources::{KeptProtection, LostChanges};
+use appliance_resources::{KeptProtection, LostChanges, Message};
 use appliance_storage::Author;
 use bytes::Bytes;
 use http::StatusCode;
@@ -28,35 +26,40 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         .await?
         .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
 
-    let mut lines = Vec::new();
-    let mut opens = BTreeMap::new();
-    let mut has_failed = false;
+    let mut held = Vec::new();
     for member in cluster.records.members_local()? {
         let lost = reports.remove(&member.id).and_then(|report| report.lost_changes);
         let Some(lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
-        if dry_run {
-            if !lost.opens.is_empty() {
-                opens.insert(member.name.clone(), printable(&lost.opens));
-            }
-            lines.push(member.name);
-            continue;
-        }
+        held.push((member, *lost));
+    }
+    held.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
+    if dry_run {
+        return Ok(response::json(StatusCode::OK, &preview(&held)));
+    }
 
+    let mut lines = Vec::new();
+    let mut has_failed = false;
+    for (member, lost) in held {
         // A restricted host can report nonsense, which must not stop the others.
-        let result = resume(api, call, &member, *lost).await;
+        let result = resume(api, call, &member, lost).await;
         has_failed |= result.is_err();
         lines.push(result.unwrap_or_else(|error| {
-            let name = &member.name;
-            printable(&format!("{name} keeps its last rules: {error}. Repeat the command, if necessary after: appliance ctl protect {name}"))
+            Message::from(format!("{} keeps its last rules: ", member.name))
+                .then(error.into_status().text().printable())
+                .then(". Repeat the command, if necessary after: ")
+                .ctl(format!("protect {}", member.name))
         }));
     }
 
-    lines.sort_unstable();
-    let message = lines.join("\n");
-    if dry_run {
-        return Ok(response::json(StatusCode::OK, &ResumePreview { message, opens }));
-    }
-    if has_failed { Err(conflict(message)) } else { Ok(response::json(StatusCode::OK, &Message { message })) }
+    let message = Message::join(lines, "\n");
+    if has_failed { Err(conflict(message)) } else { Ok(response::json(StatusCode::OK, &Done::new(message))) }
+}
+
+fn preview(held: &[(MemberRecord, LostChanges)]) -> ResumePreview {
+    let hosts = Vec::from_iter(held.iter().map(|(member, _)| member.name.as_str()));
+    let known = held.iter().filter(|(_, lost)| !lost.opens.is_empty());
+    let opens = known.map(|(member, lost)| (member.name.clone(), printable(&lost.opens)));
+    ResumePreview::new(&hosts, opens.collect())
 }
 
 /// Returns the line for the operator.
@@ -65,14 +68,14 @@ async fn resume(
     call: &Call<'_>,
     member: &MemberRecord,
     lost: LostChanges,
-) -> Result<String, ApiError> {
+) -> Result<Message, ApiError> {
     let note = match lost.protection {
         Some(kept) => protect_again(api, call, member, kept).await?,
-        None => String::new(),
+        None => Message::default(),
     };
 
     membership::resume(api.cluster(), &author(call)?, &MemberRef::from(member), lost.last_change).await?;
-    Ok(format!("{} follows the cluster again.{note}", member.name))
+    Ok(Message::from(format!("{} follows the cluster again.", member.name)).then(note))
 }
 
 /// Returns what the operator must know about the protection, as sentences that continue a line.
@@ -81,7 +84,7 @@ async fn protect_again(
     call: &Call<'_>,
     member: &MemberRecord,
     mut kept: KeptProtection,
-) -> Result<String, ApiError> {
+) -> Result<Message, ApiError> {
     let name = &member.name;
     if member.restricted {
         // Other labels could open ports of other hosts to it.
@@ -89,16 +92,13 @@ async fn protect_again(
     }
 
     let was_missing = api.registry.protect_again(author(call)?, member, &kept).await?;
+    let note = " The cluster had forgotten its protection or some of its settings, so it is protected again.";
     Ok(match (was_missing, member.restricted) {
-        (false, _) => String::new(),
-        (true, false) => {
-            " The cluster had forgotten its protection or some of its settings, so it is protected again."
-                .to_owned()
-        }
-        (true, true) => format!(
-            " The cluster had forgotten its protection or some of its settings, so it is protected again. A restricted host is not trusted with its labels, so add \
-             those that it lacks: appliance ctl protect {name} --label KEY=VALUE"
-        ),
+        (false, _) => Message::default(),
+        (true, false) => note.into(),
+        (true, true) => Message::from(note)
+            .then(" A restricted host is not trusted with its labels, so add those that it lacks: ")
+            .ctl(format!("protect {name} --label KEY=VALUE")),
     })
 }
 

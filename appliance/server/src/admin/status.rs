@@ -15,7 +15,7 @@ use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::expired_protection;
 use appliance_registry::history::Usage;
 use appliance_resources::host::state::expired_trial_message;
-use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
+use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::Key;
 use http::StatusCode;
 
@@ -38,7 +38,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
         }
         _ => {
             add_own_state(api, &mut status);
-            status.alarms.extend(expired_protections(api)?);
+            add_expired_protections(api, &mut status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
             let oldest_time = oldest_time.map(rfc3339);
@@ -63,18 +63,17 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     }
 }
 
-/// An alarm for each host whose last `protect` was not confirmed.
-fn expired_protections(api: &Api) -> Result<Vec<String>, ApiError> {
+/// Adds an alarm for each host whose last `protect` was not confirmed.
+fn add_expired_protections(api: &Api, status: &mut ClusterStatus) -> Result<(), ApiError> {
     let expired = expired_protection::by_host(&api.registry)?;
-    let mut alarms: Vec<String> =
-        expired.iter().take(EXPIRED_MAX).map(|(host, trial)| expired_trial_message(host, trial)).collect();
+    status
+        .add_alarms(expired.iter().take(EXPIRED_MAX).map(|(host, trial)| expired_trial_message(host, trial)));
     if expired.len() > EXPIRED_MAX {
         let count = expired.len();
-        alarms.push(format!(
-            "the trial of protect has expired for {count} hosts; to see them all: appliance ctl status --all"
-        ));
+        let alarm = format!("the trial of protect has expired for {count} hosts; to see them all: ");
+        status.add_alarms([Message::from(alarm).ctl("status --all")]);
     }
-    Ok(alarms)
+    Ok(())
 }
 
 pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
@@ -97,7 +96,7 @@ pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
         hosts: &hosts(api).await?,
         replace_after: cluster.replace_after,
         removed: cluster.removed,
-        alarms: cluster.alarms.texts(),
+        alarms: cluster.alarms.messages(),
         connections: &cluster.transport.connections(),
     };
     Ok(inputs.status())
@@ -149,18 +148,7 @@ fn stored_hosts(cluster: &ClusterHandle) -> Result<Hosts, ApiError> {
         let Some(record) = cluster.records.reader().get(&key)? else { continue };
         if let Ok(NodeReport { status, .. }) = serde_json::from_slice(&record.value) {
             let NodeReportStatus { state, revision, .. } = status;
-            hosts.insert(
-                member.id,
-                HostStatus {
-                    state,
-                    revision,
-                    connected: false,
-                    age_ms: 0,
-                    alarms: Vec::new(),
-                    host_state: None,
-                    lost_changes: None,
-                },
-            );
+            hosts.insert(member.id, HostStatus { state, revision, ..HostStatus::default() });
         }
     }
     Ok(hosts)

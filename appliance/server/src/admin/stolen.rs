@@ -3,10 +3,10 @@
 use appliance_cluster::members::theft::Theft;
 use appliance_cluster::records::feature_level::RESTRICTIONS;
 use appliance_cluster::records::{self, CredentialRecord};
-use appliance_protocol::credentials::UNRECORDED;
+use appliance_protocol::credentials::unrecorded_note;
 use appliance_protocol::members::Preview;
 use appliance_registry::error::ApiError;
-use appliance_resources::Status;
+use appliance_resources::{Message, Status};
 use bytes::Bytes;
 
 use super::host_changes::{self, section};
@@ -32,15 +32,15 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
             .map_err(Status::internal)??,
     };
     let is = if dry_run { "will be" } else { "is" };
-    let mut message = format!(
+    let mut message = Message::from(format!(
         "{} {is} removed, and its certificates {} not valid any more.",
         theft.host,
         if dry_run { "will be" } else { "are" }
-    );
+    ));
     let tokens = theft.tokens.iter().map(|token| format!("join token {}", token.value.id));
     let revoked = tokens.chain(theft.credentials.iter().map(|credential| describe(&credential.value)));
     message +=
-        &section(&format!("What it has joined with, or was created with its rights, {is} revoked"), revoked);
+        section(&format!("What it has joined with, or was created with its rights, {is} revoked"), revoked);
     let admitted = match theft.spares_admitted {
         true => {
             "These hosts have joined with its tokens, like the one that answers. They keep their rights; remove those that you do not know"
@@ -50,33 +50,34 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
             "These hosts have joined with its tokens, and are restricted. Remove those that you do not know"
         }
     };
-    message += &section(admitted, theft.admitted.iter().map(|member| member.name.clone()));
-    message += &section("NOT restricted", failures);
+    message += section(admitted, theft.admitted.iter().map(|member| member.name.clone()));
+    message += section("NOT restricted", failures);
     let newest = theft.same_token.iter().take(HOSTS_MAX).cloned();
     message +=
-        &section("The newest hosts that have joined with the same token; check that you know them", newest);
+        section("The newest hosts that have joined with the same token; check that you know them", newest);
     let changes = host_changes::list(api, &theft.suspects, CHANGES_MAX).await?;
-    message += &match section("Changes that were made with its rights stay in force; check them", changes) {
-        none if none.is_empty() => {
-"\nThe history has no change that was made with its rights. It does not reach back before a recovery, and older versions did not record hosts.".to_owned()
-}
-        changes => changes,
-    };
-    message += &match theft.had_key {
+    if changes.is_empty() {
+        message += "\nThe history has no change that was made with its rights. It does not reach back before a recovery, and older \
+                    versions did not record hosts.";
+    }
+    message += section("Changes that were made with its rights stay in force; check them", changes);
+
+    message += match theft.had_key {
         true => rotation(api, &theft).await?,
-        false if theft.was_trusted => "\nIt has never had the key of the CA, but clients accept its certificate as that of a server until you \
-                                       replace the CA: appliance ctl ca rotate"
-            .to_owned(),
-false => "\nIt has always been restricted, so no rotation is needed.".to_owned(), };
+        false if theft.was_trusted => Message::from("\nIt has never had the key of the CA, ")
+            .then("but clients accept its certificate as that of a server until you replace the CA: ")
+            .ctl("ca rotate"),
+        false => "\nIt has always been restricted, so no rotation is needed.".into(),
+    };
     if theft.was_trusted {
         message += "\nAn unrestricted host can write under any name, so these lists may be incomplete. Also check \"member list\", \
                     \"credential list\", \"token list\" and \"history\".";
     }
-    changed(&theft.host, format!("{message}\n{UNRECORDED}"))
+    changed(&theft.host, message.then("\n").then(unrecorded_note()))
 }
 
 /// What the end of the rotation will cut off.
-async fn rotation(api: &Api, theft: &Theft) -> Result<String, ApiError> {
+async fn rotation(api: &Api, theft: &Theft) -> Result<Message, ApiError> {
     let status = status::status(api).await?;
     let missing = status.missing().filter(|member| member.name != theft.host.name).map(|member| &member.name);
     let absent = status.not_returned.iter().map(|host| &host.name).filter(|name| **name != theft.host.name);
@@ -91,11 +92,15 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<String, ApiError> {
         hosts.chain(credentials).chain(["each copy of an admin.kubeconfig, and each join token".to_owned()]);
     let when =
         if api.cluster().records.has_level(RESTRICTIONS)? { "" } else { " when all members are upgraded" };
-    Ok(format!(
-        "\nIt may have had the key of the CA, with which a thief can act as any administrator. The leader begins a rotation{when}; follow it \
-         with \"appliance ctl ca status\", and finish it soon with \"appliance ctl ca rotate --finish\".{}",
-        section("That cuts off the following, so create new kubeconfigs first", cut_off)
-    ))
+    Ok(Message::from(
+        "\nIt may have had the key of the CA, with which a thief can act as any administrator. ",
+    )
+    .then(format!("The leader begins a rotation{when}; follow it with "))
+    .mention_in_quotes("ca status")
+    .then(", and finish it soon with ")
+    .mention_in_quotes("ca rotate --finish")
+    .then(".")
+    .then(section("That cuts off the following, so create new kubeconfigs first", cut_off)))
 }
 
 fn describe(credential: &CredentialRecord) -> String {

@@ -14,8 +14,8 @@ use appliance_registry::options::Freshness;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::{default_content, handover};
-use appliance_resources::Status;
 use appliance_resources::blocks::LIST;
+use appliance_resources::{Message, Status};
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -79,9 +79,9 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         Ok(own) => off_runtime(|| summary(api, &request, &own)),
         Err(refusal) => {
             switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
-            return Err(conflict(format!(
-                "this node changed during the join. At {address}, run \"appliance ctl member remove {id}\"; {refusal}"
-            )));
+            let advice = format!("At {address}, run \"appliance member remove {id}\"; ");
+            let start = Message::from("this node changed during the join. ").then(advice);
+            return Err(conflict(start.then(refusal.into_status().text())));
         }
     };
 
@@ -110,7 +110,7 @@ async fn repeat(api: &Api, request: &Switch) -> Answer {
     }
 
     if request.keep_rules {
-        switched.refusal = handover::complete(cluster, &api.registry).await?;
+        switched.refusal = handover::complete(cluster, &api.registry).await?.map(Message::from);
     } else if request.discard {
         switched.summary = summary(api, request, &Handover::default());
         consent::give(&cluster.data_dir, cluster.member).map_err(Status::internal)?;
@@ -167,7 +167,7 @@ fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
     // A node that has just joined has no records yet.
     if others > 0 || cluster.records.raft().status().voters != [cluster.member.0] {
         return Err(conflict(format!(
-            "{} is a member of cluster {}, which has other members; run \"appliance ctl leave\" first, or \"appliance reset\" if \
+            "{} is a member of cluster {}, which has other members; run \"appliance leave\" first, or \"appliance reset\" if \
              that cluster is lost",
             cluster.node_name, cluster.cluster_id
         )));
@@ -176,7 +176,7 @@ fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
 }
 
 /// Says what happens to the objects of this node.
-fn summary(api: &Api, request: &Switch, own: &Handover) -> String {
+fn summary(api: &Api, request: &Switch, own: &Handover) -> Message {
     let cluster = api.cluster();
     let objects = own.describe_objects(prepared::now(api.registry.reader()));
 
@@ -207,7 +207,7 @@ fn summary(api: &Api, request: &Switch, own: &Handover) -> String {
         );
     }
     if own.left.iter().any(|left| left.key.is_some()) {
-        text += "These objects would affect the whole cluster. Adapt the ones that you need, and write them with `appliance ctl apply -f FILE`.\n";
+        text += "These objects would affect the whole cluster. Adapt the ones that you need, and write them with `appliance apply -f FILE`.\n";
     }
-    text
+    text.trim_end().into()
 }

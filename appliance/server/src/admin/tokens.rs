@@ -86,7 +86,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
     if existing.len() >= TOKENS_MAX {
         let message =
-            format!("there are {TOKENS_MAX} tokens already; revoke some with \"appliance ctl token revoke\"");
+            format!("there are {TOKENS_MAX} tokens already; revoke some with \"appliance token revoke\"");
         return Err(ApiError::new(409, Some(Reason::Conflict), message));
     }
     // Everything that can fail comes before the write, because only this response contains the token.
@@ -120,7 +120,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     create_record(api, call, records::token_key(&token.id), &record, &action, Vec::new()).await?;
     let name = record.node_name.iter().map(|name| format!(" --node-name {name}")).collect::<String>();
     let join = format!("appliance run --join {address}{name} --token {token}");
-    let response = IssuedToken { info: info(record), token: token.to_string(), join };
+    let response =
+        IssuedToken { info: info(record), token: token.to_string(), join, address: Some(address.clone()) };
     let warning = reachable_host(&address).is_none().then(|| {
         format!(
             "other hosts cannot connect to {address}, the only known address of this cluster: restart this node with \
@@ -150,9 +151,9 @@ fn check(request: &TokenRequest) -> Result<(), ApiError> {
         TokenRequest { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
             invalid(format!("description: is longer than {DESCRIPTION_BYTES_MAX} bytes"))
         }
-        TokenRequest { node_name: Some(name), .. } => {
-            parse_node_name(name).map(drop).or_else(|why| invalid(format!("nodeName: {name:?} {why}")))
-        }
+        TokenRequest { node_name: Some(name), .. } => parse_node_name(name)
+            .map(drop)
+            .map_err(|why| Status::bad_field("nodeName", format!("{name:?} {why}")).into()),
         _ => Ok(()),
     }
 }

@@ -40,7 +40,7 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
 fn question(args: &CaRotate, waiting: &str) -> Result<String, String> {
     if !waiting.is_empty() && !args.force {
         return Err(format!(
-            "{waiting} would no longer be trusted: wait until `appliance ctl ca status` no longer prints \"Waiting for\", or \
+            "{waiting} would no longer be trusted: wait until `appliance ca status` no longer prints \"Waiting for\", or \
              exclude them with --force"
         ));
     }

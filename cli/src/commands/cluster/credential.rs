@@ -1,11 +1,11 @@
 //! `credential`: lists and revokes the certificates and bearer tokens of kubeconfigs.
 
-use appliance_protocol::credentials::{CredentialInfo, CredentialKind, List, Revocation, UNRECORDED};
+use appliance_protocol::credentials::{CredentialInfo, CredentialKind, List, Revocation, unrecorded_note};
 use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::{Credential, Revoke};
-use super::{cluster_error, cluster_path, get, post, print_message, render};
+use super::{cluster_error, cluster_path, get, post, print_revocation, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -17,20 +17,21 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
             let answer = get(&env.client()?, path::CREDENTIALS).await?;
             let List { items } = decode(&answer)?;
             env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
-            env.console.err(format!("Each unrestricted host also has an admin.kubeconfig.\n{UNRECORDED}\n"));
+            env.console.err("Each unrestricted host also has an admin.kubeconfig.\n");
+            env.console.err(unrecorded_note().then("\n"));
         }
         Credential::Revoke(Revoke { id: None, user, host }) => {
             let is_for_user = user.is_some();
             let answer = post(&env.client()?, path::REVOCATIONS, &Revocation { user, host }).await;
             if is_for_user {
-                env.console.err(format!("{UNRECORDED}\n"));
+                env.console.err(unrecorded_note().then("\n"));
             }
-            print_message(env, &answer?, "The credentials are revoked.");
+            print_revocation(env, &answer?, "The credentials are revoked.");
         }
         Credential::Revoke(Revoke { id: Some(id), .. }) => {
             let path = cluster_path(path::CREDENTIALS, &id, "");
             let answer = env.client()?.delete(&path, &json!({})).await.map_err(cluster_error)?;
-            print_message(env, &answer, &format!("Credential {id} is revoked."));
+            print_revocation(env, &answer, &format!("Credential {id} is revoked."));
         }
     }
     Ok(ExitStatus::Success)

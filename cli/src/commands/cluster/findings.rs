@@ -2,12 +2,12 @@
 //! `images/monitoring/alerts.yml`.
 
 use appliance_protocol::status::ClusterStatus;
+use appliance_resources::Message;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use crate::enforcement::node_reports::Report;
-use crate::output::printable;
 
 /// Fewer repairs can come from a restart of another firewall.
 const REPAIRS_MIN: u64 = 3;
@@ -16,7 +16,7 @@ const REPAIRS_MIN: u64 = 3;
 const REPAIRS_RECENT: Duration = Duration::HOUR;
 
 /// One line for each member whose protection needs an operator, and for each whose rules another program keeps changing.
-pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<String> {
+pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<Message> {
     let mut findings = Vec::new();
     for member in &status.members {
         let Some(state) = &member.host_state else { continue };
@@ -32,7 +32,8 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
                     | GapKind::DnsName
             )
         }) {
-            findings.push(printable(&format!("{} is only partly protected: {}", member.name, gap.message)));
+            findings
+                .push(Message::from(format!("{} is only partly protected: ", member.name)).then(gap.text()));
         }
     }
     let reports = reports.iter().filter(|report| status.member(&report.node).is_some());
@@ -40,22 +41,33 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
     findings
 }
 
-fn protection(host: &str, state: &HostState) -> Option<String> {
+fn protection(host: &str, state: &HostState) -> Option<Message> {
     match state.protection {
-        Protection::Open if state.is_unprotected() => Some(format!(
-            "{host} is unprotected: no HostEndpoint applies to its interfaces. Run `appliance ctl protect {host}`, or write one \
-             as in docs/yaml/protect-a-host.md, then: appliance ctl apply -f FILE --confirm 60s"
-        )),
-        Protection::Observed => Some(format!(
-            "{host} is unprotected: it is only observed, and accepts all traffic. To enforce its rules: appliance ctl protect {host}"
-        )),
-        Protection::OnTrial => Some(format!(
-            "{host} is protected only on trial. To keep its protection: appliance ctl trial confirm"
-        )),
-        Protection::Partial if state.has_gap(GapKind::Ipv6) => Some(format!(
-            "{host} is only partly protected: it accepts all traffic over IPv6. Remove `ipv6Support: false` from the \
-             FelixConfiguration that this command names: appliance ctl get nodereport {host} -o yaml"
-        )),
+        Protection::Open if state.is_unprotected() => Some(
+            Message::from(format!("{host} is unprotected: "))
+                .either("no HostEndpoint applies to its interfaces", "all its ports are open")
+                .then(". Run ")
+                .mention(format!("protect {host}"))
+                .either(
+                    ", or write one as in docs/yaml/protect-a-host.md, then: \
+                     appliance ctl apply -f FILE --confirm 60s",
+                    ".",
+                ),
+        ),
+        Protection::Observed => Some(
+            Message::from(format!("{host} is unprotected: it is only observed, "))
+                .then("and accepts all traffic. To enforce its rules: ")
+                .ctl(format!("protect {host}")),
+        ),
+        Protection::OnTrial => Some(
+            Message::from(format!("{host} is protected only on trial. To keep its protection: "))
+                .ctl("trial confirm"),
+        ),
+        Protection::Partial if state.has_gap(GapKind::Ipv6) => Some(
+            Message::from(format!("{host} is only partly protected: it accepts all traffic over IPv6. "))
+                .then("Remove `ipv6Support: false` from the FelixConfiguration that this command names: ")
+                .ctl(format!("get nodereport {host} -o yaml")),
+        ),
         // An open interface and --no-enforce can be intended. The status of the cluster has advice for the other gaps.
         Protection::Protected
         | Protection::Partial
@@ -65,15 +77,15 @@ fn protection(host: &str, state: &HostState) -> Option<String> {
     }
 }
 
-fn drift(report: &Report, now: OffsetDateTime) -> Option<String> {
-    let Report { node, drift, .. } = report;
+fn drift(report: &Report, now: OffsetDateTime) -> Option<Message> {
+    let node = &report.node;
+    let drift = &report.drift;
     let last = OffsetDateTime::parse(drift.last_repair.as_deref()?, &Rfc3339).ok()?;
-    (drift.repairs >= REPAIRS_MIN && now - last < REPAIRS_RECENT).then(|| {
-        format!(
-            "Another program has changed the rules of {node} {} times. Stop it, or remove `flush ruleset` from its configuration. \
-             To see which it is: appliance ctl describe nodereport {node}",
-            drift.repairs
-        )
+    let repairs = drift.repairs;
+    (repairs >= REPAIRS_MIN && now - last < REPAIRS_RECENT).then(|| {
+        Message::from(format!("Another program has changed the rules of {node} {repairs} times. "))
+            .then("Stop it, or remove `flush ruleset` from its configuration. To see which it is: ")
+            .ctl(format!("describe nodereport {node}"))
     })
 }
 

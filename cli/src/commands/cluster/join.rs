@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use appliance_analysis::exposure::{ExposureStatus, HostExposure};
+use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_protocol::path;
+use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::command::WarningReason;
 use appliance_resources::host::state::Protection;
-use appliance_resources::{EnforcementState, Kind, ResourceKey};
+use appliance_resources::{EnforcementState, Kind, LostChanges, Message, ResourceKey};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
@@ -20,6 +21,7 @@ use crate::client::api_path::object_path;
 use crate::commands::login_check;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
+use crate::enforcement::node_reports::Report;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -58,13 +60,13 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
             Err(ClientError::SocketMissing(socket)) if socket.as_os_str() == DEFAULT_SOCKET => true,
             Err(ClientError::Api(api)) if api.code == 503 => {
                 let remedy = "To give that up, run `appliance reset`, and repeat this command";
-                return Err(format!("{}. {remedy}", api.message).into());
+                return Err(api.message.then(". ").then(remedy).into());
             }
             Err(error) => return Err(cluster_error(error)),
         };
     let text = match given_token.filter(|token| token != "-") {
         Some(token) => token,
-        None => env.read_secret("Token (from `appliance ctl token create` on a member): ")?,
+        None => env.read_secret("Token (from `appliance token create` on a member): ")?,
     };
     let address = with_port(&address);
     let token = token_in(&text)?;
@@ -92,8 +94,8 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
 
     let before = own_exposure(&client).await.ok();
     let mut switched: Switched = decode(&post(&client, path::SWITCH, &request).await?)?;
-    if keep_rules || discard {
-        env.console.err(&switched.summary);
+    if (keep_rules || discard) && !switched.summary.is_empty() {
+        env.console.err(switched.summary.clone().then("\n"));
     }
 
     let member = switched.member.clone();
@@ -107,12 +109,10 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         switched = decode(&post(&client, path::SWITCH, &request).await?)?;
     }
     if let Some(refusal) = &switched.refusal {
-        return Err(format!(
-            "{} has joined, but {refusal}.\nUntil the cluster has these rules, the host keeps its last ones. To give up the missing \
-             rules, repeat the join with --discard",
-            member.name
-        )
-        .into());
+        return Err(CommandError::from(format!("{} has joined, but ", member.name))
+            .then(refusal)
+            .then(".\nUntil the cluster has these rules, the host keeps its last ones. ")
+            .then("To give up the missing rules, repeat the join with --discard"));
     }
     let status = wait_until_following(&client, &switched, is_new_member).await?;
     drop(activity);
@@ -126,7 +126,13 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
     let state = report.ok().and_then(|report| host_states::of_report(&report, &[]));
     if state.is_some_and(|state| state.protection == Protection::Open && state.is_unprotected()) {
-        env.console.say("No HostEndpoint applies to it, so it accepts all traffic. To protect it: appliance ctl protect\n");
+        env.console.say(
+            Message::default()
+                .either("No HostEndpoint applies to it", "It is not protected")
+                .then(", so it accepts all traffic. To protect it: ")
+                .ctl("protect")
+                .then("\n"),
+        );
     }
     if is_new_member {
         warn_of_closed_ports(env, &client, before.as_ref()).await;
@@ -136,14 +142,15 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
 }
 
 /// The two words can stand in any order. A token does not contain the address of its cluster.
-fn address_and_token(args: &Join) -> Result<(String, Option<String>), String> {
+fn address_and_token(args: &Join) -> Result<(String, Option<String>), Message> {
     let is_token = |word: &str| word.starts_with(TOKEN_PREFIX) && word.len() > TOKEN_BYTES_MIN;
 
     match &args.token_word {
         Some(word) if is_token(&args.address) => Ok((word.clone(), Some(args.address.clone()))),
         None if is_token(&args.address) => {
-            Err("the token does not say where its cluster is, so add the address of the host that has created it: appliance ctl join ADDRESS TOKEN"
-                .to_owned())
+            Err(Message::from("the token does not say where its cluster is, ")
+                .then("so add the address of the host that has created it: ")
+                .ctl("join ADDRESS TOKEN"))
         }
         word => Ok((args.address.clone(), word.clone().or_else(|| args.token.clone()))),
     }
@@ -164,7 +171,7 @@ async fn ask_for_handover(
     }
 
     (env.discard_typed)();
-    confirm(env, false, summary.trim_end())?;
+    confirm(env, false, summary)?;
     Ok(true)
 }
 
@@ -176,9 +183,13 @@ async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Op
                 env.console.warn_with_reason(WarningReason::ClosesMore, &warning);
             }
         }
-        Err(why) => env.console.warn(format!(
-            "cannot check whether the join has closed listening ports: {why}; `appliance ctl status` lists them"
-        )),
+        Err(why) => env.console.warn(
+            Message::from("cannot check whether the join has closed listening ports: ")
+                .then(why.message)
+                .then("; ")
+                .mention("status")
+                .then(" lists them"),
+        ),
     }
 }
 
@@ -211,15 +222,19 @@ async fn wait_until_following(
             return Ok(status);
         }
 
-        let report = client.get(&report_path).await.unwrap_or_default();
-        let Some(opens) = report["status"]["lostChanges"]["opens"].as_str() else { continue };
-        if !has_consent && held_since.get_or_insert_with(Instant::now).elapsed() >= COMPARISON_TIME {
+        let report = Report::read(&client.get(&report_path).await.unwrap_or_default());
+        let Some(LostChanges { opens, .. }) = report.lost_changes.as_deref() else { continue };
+        // An older node reports neither what would open nor a consent.
+        if !opens.is_empty()
+            && !has_consent
+            && held_since.get_or_insert_with(Instant::now).elapsed() >= COMPARISON_TIME
+        {
             // `--discard` has no effect on a member that has followed its cluster.
             let or_discard = if is_new_member { ", or repeat the join with --discard" } else { "" };
             return Err(format!(
                 "{} has joined, but keeps its last rules, because those of the cluster would open {opens}. It follows the cluster as soon \
-                 as that closes as much, so add its allow rules first. Then add its other rules, and run `appliance ctl protect` for it. \
-                 To give up its last rules, run `appliance ctl cluster resume`{or_discard}",
+                 as that closes as much, so add its allow rules first. Then add its other rules, and run `appliance protect` for it. \
+                 To give up its last rules, run `appliance cluster resume`{or_discard}",
                 member.name
             ));
         }
@@ -261,7 +276,7 @@ fn token_in(text: &str) -> Result<String, &'static str> {
     let token = words.filter(|word| word.starts_with(TOKEN_PREFIX)).max_by_key(|word| word.len());
     match token.unwrap_or(text.trim()) {
         "" => Err(
-            "there is no token: create one with `appliance ctl token create` on a member, and give it with --token",
+            "there is no token: create one with `appliance token create` on a member, and give it with --token",
         ),
         token => Ok(token.to_string()),
     }

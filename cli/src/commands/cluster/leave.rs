@@ -11,7 +11,7 @@ use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedC
 use appliance_protocol::members::Opening;
 use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{FailureCause, Kind, Message, ResourceKey};
 use serde_json::json;
 
 use super::args::Leave;
@@ -24,6 +24,9 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
+
+/// Opens a host whose node is removed.
+const OPEN_COMMAND: &str = "appliance reset --open";
 
 /// The lifetime of the token, in case the command cannot revoke it.
 const TOKEN_SECONDS: u64 = 10 * 60;
@@ -39,9 +42,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let local = local_client(env, "leave")?;
     let status = cluster_status(&local).await?;
     let own = check(&status)?;
-    delete_node(&local, own, Some(DryRun::Server))
-        .await
-        .map_err(|why| format!("{why}\nnothing was changed"))?;
+    delete_node(&local, own, Some(DryRun::Server)).await.map_err(|why| why.then("\nnothing was changed"))?;
     // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
@@ -54,9 +55,12 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     left?;
     let state = match opens {
         true => open(&local, &own.name).await?,
-        false => "It keeps its last policy, also after a reboot. To open it: appliance reset --open",
+        false => Message::from("It keeps its last ")
+            .either("policy", "rules")
+            .then(", also after a reboot. To open it: ")
+            .shell(OPEN_COMMAND),
     };
-    env.console.say(format!("{} has left the cluster. {state}\n", own.name));
+    env.console.say(Message::from(format!("{} has left the cluster. ", own.name)).then(state).then("\n"));
     Ok(ExitStatus::Success)
 }
 
@@ -64,92 +68,99 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
     let name = &own.name;
     cluster_status(other)
         .await
-        .map_err(|why| format!("no other member responds: {why}\nnothing was changed"))?;
+        .map_err(|why| why.context("no other member responds: ").then("\nnothing was changed"))?;
     if opens {
-        delete_node(local, own, None).await.map_err(|why| match why.to_string().contains("require a trial") {
-            true => format!(
-                "nothing was changed, because the cluster requires a trial to open {name}. First run: appliance ctl unprotect {name} \
-                 --confirm 60s"
-            ),
-            false => why.to_string(),
+        delete_node(local, own, None).await.map_err(|why| {
+            if why.cause != FailureCause::TrialRequired {
+                return why;
+            }
+            let refusal = format!("nothing was changed, because the cluster requires a trial to open {name}");
+            Message::from(refusal).then(". First run: ").ctl(format!("unprotect {name} --confirm 60s")).into()
         })?;
     }
+
     let removed =
         other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);
     removed.map_err(|why| match opens {
-        true => format!("{name} accepts all traffic that is not blocked, but may still be a member: {why}"),
-        false => why.to_string(),
+        true => why
+            .context(format!("{name} accepts all traffic that is not blocked, but may still be a member: ")),
+        false => why,
     })?;
+
     let rest = match opens {
-        true => "\nBlocks may still apply. To open it: appliance reset --open".to_owned(),
-        false => format!("\nIts Node is still stored. On a member, run: appliance ctl delete node {name}"),
+        true => Message::from("\nBlocks may still apply. To open it: ").shell(OPEN_COMMAND),
+        false => {
+            Message::from("\nIts Node is still stored. On a member, run: ").ctl(format!("delete node {name}"))
+        }
     };
-    let unfinished = |why| CommandError::from(format!("{name} is removed, but {why}{rest}"));
+    let unfinished = |why: CommandError| why.context(format!("{name} is removed, but ")).then(&rest);
     let noticed = wait_for_status(local, WAIT_MAX, ClusterStatus::is_removed).await;
-    noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})")))?;
+    noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})").into()))?;
     if !opens {
-        delete_node(other, own, None).await.map_err(|why| unfinished(why.to_string()))?;
+        delete_node(other, own, None).await.map_err(unfinished)?;
     }
     Ok(())
 }
 
 /// Waits until the removed node enforces no policy. Returns the sentence about the state of its host.
-async fn open(local: &Client, name: &str) -> Result<&'static str, CommandError> {
+async fn open(local: &Client, name: &str) -> Result<Message, CommandError> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         let why = match local.create(path::OPEN, &json!({})).await {
-            Ok(answer) if decode::<Opening>(&answer)?.open => return Ok("It accepts all traffic."),
-            Ok(_) => "its kernel still has the old rules".to_owned(),
+            Ok(answer) if decode::<Opening>(&answer)?.open => return Ok("It accepts all traffic.".into()),
+            Ok(_) => "its kernel still has the old rules".into(),
             Err(ClientError::Api(error)) if error.code == 404 => {
-                return Ok(
-                    "It accepts all traffic that is not blocked. Its node is too old to remove blocks; for that, run: \
-                           appliance reset --open",
-                );
+                return Ok(Message::from("It accepts all traffic that is not blocked. ")
+                    .then("Its node is too old to remove blocks; for that, run: ")
+                    .shell(OPEN_COMMAND));
             }
-            Err(error) => error.to_string(),
+            Err(error) => CommandError::from(error),
         };
         if Instant::now() >= deadline {
-            return Err(format!(
-                "{name} has left the cluster, but may not be open: {why}\nTo open it: appliance reset --open"
-            )
-            .into());
+            return Err(why
+                .context(format!("{name} has left the cluster, but may not be open: "))
+                .then(Message::from("\nTo open it: ").shell(OPEN_COMMAND)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns this member, unless the cluster cannot go on without it.
-fn check(status: &ClusterStatus) -> Result<&MemberStatus, String> {
+fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
     let own = status.answering_member().ok_or("the node does not know its own member yet; try again")?;
     let name = &own.name;
     let voters = status.voters().count() - usize::from(own.role == MemberRole::Voter);
     let reachable = status.voters().filter(|voter| voter.reachable && voter.id != own.id).count();
     let why = if status.is_removed() {
-        format!("{name} has left its cluster already. To open it: appliance reset --open")
+        Message::from(format!("{name} has left its cluster already. To open it: ")).shell(OPEN_COMMAND)
     } else if own.restricted {
-        format!(
-            "{name} is restricted. Run \"appliance ctl member remove {name}\" on an unrestricted host, then \"appliance reset\" here"
-        )
+        Message::from(format!(
+            "{name} is restricted. Run \"appliance member remove {name}\" on an unrestricted host, then \"appliance reset\" here"
+        ))
     } else if status.members.len() == 1 {
-        format!("{name} is the only member of its cluster. To delete the cluster: appliance reset")
+        Message::from(format!("{name} is the only member of its cluster. To delete the cluster: "))
+            .shell("appliance reset")
     } else if !status.quorum {
-        "the cluster has no quorum; `appliance ctl cluster status` says what to do. If it is lost for good: appliance reset".to_string()
+        Message::from("the cluster has no quorum; `appliance cluster status` says what to do. ")
+            .then("If it is lost for good: ")
+            .shell("appliance reset")
     } else if voters == 0 {
-        format!("{name} is the only voter. First promote another member: appliance ctl member promote NAME")
+        Message::from(format!("{name} is the only voter. First promote another member: "))
+            .ctl("member promote NAME")
     } else if reachable <= voters / 2 {
-        format!(
+        Message::from(format!(
             "without {name}, the cluster would have no quorum. First start or remove the voters that are not reachable"
-        )
+        ))
     } else {
         return Ok(own);
     };
-    Err(format!("nothing was changed: {why}"))
+    Err(Message::from("nothing was changed: ").then(why))
 }
 
 fn ask_whether_to_open(env: &mut Environment, name: &str) -> Result<bool, CommandError> {
     let choice = format!(
-        "{name} will leave the cluster, which deletes its Node and its endpoints. Afterwards the host is\n  \
-         closed  it keeps its last policy, which nobody can change until it joins a cluster\n  \
+        "{name} will leave the cluster, which deletes its labels and its protection. Afterwards the host is\n  \
+         closed  it keeps its last rules, which nobody can change until it joins a cluster\n  \
          open    it accepts all traffic\n"
     );
     if !env.interactive {
@@ -170,9 +181,7 @@ async fn delete_node(
 ) -> Result<(), CommandError> {
     let deleted =
         Writer::new(client, dry_run).delete(&ResourceKey::global(Kind::Node, &own.name), None, true).await;
-    deleted
-        .map(drop)
-        .map_err(|error| error.into_command_error(|cause| format!("the Node cannot be deleted: {cause}")))
+    deleted.map(drop).map_err(|error| error.into_command_error("the Node cannot be deleted: "))
 }
 
 /// A client for the other voters and learners, and the id of its token.

@@ -2,6 +2,7 @@
 
 use appliance_protocol::members::{Demotion, MemberChanged, MemberName, Preview};
 use appliance_protocol::path;
+use appliance_resources::Message;
 use serde_json::{Value, json};
 
 use super::args::Member;
@@ -16,6 +17,7 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
     match verb {
         Member::List(format) => {
             let answer = get(&env.client()?, path::STATUS).await?;
+            // The JSON is passed on as it comes, with the fields of the node's version.
             let mut list = json!({"items": answer["members"]});
             if let Some(absent) = answer.get("notReturned") {
                 list["notReturned"] = absent.clone();
@@ -52,7 +54,7 @@ async fn change(
 ) -> Result<ExitStatus, CommandError> {
     let path = cluster_path(path::MEMBERS, member, verb);
     let answer = post(&env.client()?, &path, &request).await?;
-    print_message(env, &answer, &format!("{member} {becomes}."));
+    print_message(env, &answer, format!("{member} {becomes}."));
     Ok(ExitStatus::Success)
 }
 
@@ -67,17 +69,20 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         return Err(format!("there is no member '{name}'; the members are {}", names.join(", ")).into());
     };
     let question = format!(
-        "{} ({}) will be removed from the cluster permanently. Its host keeps enforcing its last policy.",
+        "{} ({}) will be removed from the cluster permanently. Its host keeps enforcing its last rules.",
         member.name, member.id
     );
     confirm(env, yes, &question)?;
     let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
-    print_message(env, &answer, &format!("{} ({}) is removed.", member.name, member.id));
-    env.console.say(format!(
-        "Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node {}\n",
-        member.name
-    ));
+    print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
+    env.console.say(
+        Message::default()
+            .either("Its Node and its host endpoints", "Its labels and its protection")
+            .then(" are still stored. To delete them: ")
+            .ctl(format!("delete node {}", member.name))
+            .then("\n"),
+    );
     Ok(ExitStatus::Success)
 }
 
@@ -85,8 +90,8 @@ async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<E
     let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
     if !yes {
         let preview: MemberChanged = decode(&post(&client, &path, &Preview { dry_run: true }).await?)?;
-        confirm(env, false, &preview.message)?;
+        confirm(env, false, preview.done.text())?;
     }
-    print_message(env, &post(&client, &path, &Preview::default()).await?, &format!("{name} is removed."));
+    print_message(env, &post(&client, &path, &Preview::default()).await?, format!("{name} is removed."));
     Ok(ExitStatus::Success)
 }

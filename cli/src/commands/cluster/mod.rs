@@ -12,6 +12,7 @@ pub(super) mod kubeconfig;
 pub(super) mod leader;
 pub(super) mod leave;
 pub(super) mod member;
+mod older_node;
 pub(super) mod ping;
 pub(super) mod recover;
 pub(super) mod reseed;
@@ -24,10 +25,11 @@ pub(super) use crate::args::cluster as args;
 
 use std::time::{Duration, Instant};
 
-use appliance_protocol::members::Message;
+use appliance_protocol::members::Done;
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::yaml;
+use appliance_resources::{FailureCause, Message, Status};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -36,7 +38,7 @@ use crate::client::Client;
 use crate::client::api_path::encode_segment;
 use crate::cluster_status::read;
 use crate::environment::Environment;
-use crate::error::ClientError;
+use crate::error::{ClientError, read_status};
 use crate::exit::CommandError;
 use crate::output::json;
 use crate::response::decode;
@@ -108,20 +110,27 @@ pub(super) fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(boo
 }
 
 /// Prints the message of a response, or `otherwise` if it has none.
-fn print_message(env: &mut Environment, answer: &Value, otherwise: &str) {
-    let Message { message } = decode(answer).unwrap_or_default();
+fn print_message(env: &mut Environment, answer: &Value, otherwise: impl Into<Message>) {
+    let done: Done = decode(answer).unwrap_or_default();
+    let message = if done.message.is_empty() { otherwise.into() } else { done.text() };
+    env.console.say(message.then("\n"));
+}
+
+/// The same for a revocation, whose response is a `Status`. Its message has no command.
+fn print_revocation(env: &mut Environment, answer: &Value, otherwise: &str) {
+    let Status { message, .. } = read_status(answer);
     env.console.say(format!("{}\n", if message.is_empty() { otherwise } else { &message }));
 }
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.
-fn confirm(env: &mut Environment, yes: bool, question: &str) -> Result<(), CommandError> {
+fn confirm(env: &mut Environment, yes: bool, question: impl Into<Message>) -> Result<(), CommandError> {
     if yes {
         return Ok(());
     }
     if !env.interactive {
-        return Err(format!("{question}\nnothing was changed: confirm with --yes").into());
+        return Err(question.into().then("\nnothing was changed: confirm with --yes").into());
     }
-    env.console.err(format!("{question}\nContinue? Type yes: "));
+    env.console.err(question.into().then("\nContinue? Type yes: "));
     match env.read_line()?.as_str() {
         "yes" | "y" => Ok(()),
         _ => Err("nothing was changed".into()),
@@ -131,26 +140,21 @@ fn confirm(env: &mut Environment, yes: bool, question: &str) -> Result<(), Comma
 /// The message for an error from `/cluster/…`.
 fn cluster_error(error: ClientError) -> CommandError {
     let ClientError::Api(api) = &error else { return error.into() };
-    CommandError::from(match api.code {
-        401 => format!(
-            "connection is unauthorized: {}; the node does not accept these credentials",
-            api.message
+    let after = |start: &str| Message::from(start).then(&api.message);
+
+    let message = match api.code {
+        401 => after("connection is unauthorized: ").then("; the node does not accept these credentials"),
+        403 => after("connection is unauthorized: "),
+        404 if api.cause == FailureCause::UnknownPath => Message::from(
+            "this node runs an older version without this command: upgrade it, or use another node with --server",
         ),
-        403 => format!("connection is unauthorized: {}", api.message),
-        // The message for an unknown path.
-        404 if api.message.contains("requested resource") => {
-            "this node runs an older version without this command: upgrade it, or use another node with --server"
-                .to_string()
-        }
-        503 => format!(
-            "the node cannot serve this now: {}; `appliance ctl cluster status` shows why",
-            api.message
-        ),
-        504 => format!(
-            "the outcome is unknown: {}; the change may or may not have been made, check with `appliance ctl cluster status`",
-            api.message
-        ),
+        503 => after("the node cannot serve this now: ").then("; `appliance cluster status` shows why"),
+        504 => after("the outcome is unknown: ")
+            .then("; the change may or may not have been made, check with `appliance cluster status`"),
         // The operator typed the flag, not the field.
-        _ => api.message.replace("ttlSeconds:", "--ttl").replace("nodeName:", "--node-name"),
-    })
+        _ if api.field == "ttlSeconds" => Message::from("--ttl ").then(api.why()),
+        _ if api.field == "nodeName" => Message::from("--node-name ").then(api.why()),
+        _ => api.message.clone(),
+    };
+    CommandError { message, cause: api.cause }
 }

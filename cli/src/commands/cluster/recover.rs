@@ -9,6 +9,7 @@ use appliance_protocol::credentials::{IssuedToken, TokenRequest};
 use appliance_protocol::members::Recovery;
 use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
+use appliance_resources::Message;
 
 use super::args::Recover;
 use super::{cluster_status, post, wait_for_status};
@@ -29,7 +30,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let status = cluster_status(&client).await?;
     if status.quorum {
         return Err(
-            "this cluster has a quorum, so it needs no recovery. To remove lost members, use `appliance ctl member remove`"
+            "this cluster has a quorum, so it needs no recovery. To remove lost members, use `appliance member remove`"
                 .into(),
         );
     }
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let revision = wait_until_recovered(&client).await?;
     env.console
         .out(&format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"));
-    env.console.say(&join_commands(&client, &status).await?);
+    env.console.say(join_commands(&client, &status).await?);
     Ok(ExitStatus::Success)
 }
 
@@ -117,7 +118,7 @@ fn check_for_election(args: &Recover, status: &ClusterStatus) -> Result<(), Comm
     }
     Err(format!(
         "nothing was changed: {reachable} voters are reachable and {needed} are needed, so there may be an election. Check again \
-         in a few seconds with `appliance ctl cluster status`. If the quorum does not return, the members cannot connect to \
+         in a few seconds with `appliance cluster status`. If the quorum does not return, the members cannot connect to \
          each other: check port 2380 between the hosts, in both directions. Only if this cannot be repaired, use --force"
     )
     .into())
@@ -128,14 +129,14 @@ fn check_for_newer_data(args: &Recover, status: &ClusterStatus, here: &str) -> R
     if args.force {
         return Ok(());
     }
-    let command = "run `appliance ctl recover` there, or use --force here and lose the newer data";
+    let command = "run `appliance recover` there, or use --force here and lose the newer data";
     match recovery_candidate(status) {
         Some(RecoveryCandidate::One(name)) if name != here => {
             Err(format!("{name} has newer data than {here}: {command}").into())
         }
         Some(RecoveryCandidate::Unclear { best_log, most_applied }) => Err(format!(
             "no member has all data: {most_applied} has applied the most entries, {best_log} has the best log. Applied \
-             entries were acknowledged to clients, so {most_applied} is the safer choice: run `appliance ctl recover --force` there"
+             entries were acknowledged to clients, so {most_applied} is the safer choice: run `appliance recover --force` there"
         )
         .into()),
         _ => Ok(()),
@@ -176,7 +177,7 @@ fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Res
 async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
     let status = wait_for_status(client, WAIT_MAX, |status| status.quorum).await.map_err(|last| {
         format!(
-            "the node did not restart within {} s ({last}): check its log with `journalctl -u appliance`, then `appliance ctl \
+            "the node did not restart within {} s ({last}): check its log with `journalctl -u appliance`, then `appliance \
              cluster status`",
             WAIT_MAX.as_secs()
         )
@@ -186,7 +187,7 @@ async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
 
 /// The commands for another host that does not join by itself. They keep `dataplane/`, from which a host loads its last policy
 /// at boot.
-async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String, CommandError> {
+async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<Message, CommandError> {
     let others: Vec<&str> = before
         .members
         .iter()
@@ -194,7 +195,7 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String
         .map(|member| member.name.as_str())
         .collect();
     if others.is_empty() {
-        return Ok(String::new());
+        return Ok(Message::default());
     }
     let wanted = TokenRequest {
         ttl_seconds: Some(TOKEN_SECONDS),
@@ -216,19 +217,21 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String
             "The other hosts ({names}) join this cluster by themselves within two minutes. Run this on a host that does not:"
         ),
     };
-    let restricted = match before.members.iter().any(|member| member.restricted) {
-        true => {
-            "This token must not reach a restricted host. For each of these: appliance ctl token create --restricted --node-name NAME\n"
-        }
-        false => "",
-    };
-    Ok(format!(
+
+    let commands = format!(
         "\n{advice}\n  \
          systemctl stop appliance\n  \
          mkdir /var/lib/appliance.before-recovery\n  \
          find /var/lib/appliance -mindepth 1 -maxdepth 1 ! -name dataplane -exec mv -t /var/lib/appliance.before-recovery {{}} +\n  \
          {join}\n\
-         The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a reboot.\n\
-         {restricted}Remove the hosts that are lost: `appliance ctl member list` shows those that have not returned.\n"
-    ))
+         The token is valid for 24 h. Each host keeps enforcing its last "
+    );
+    let mut text =
+        Message::from(commands).either("policy", "rules").then(" meanwhile, also after a reboot.\n");
+    if before.members.iter().any(|member| member.restricted) {
+        text += "This token must not reach a restricted host. For each of these: ";
+        text = text.ctl("token create --restricted --node-name NAME").then("\n");
+    }
+    text += "Remove the hosts that are lost: ";
+    Ok(text.mention("member list").then(" shows those that have not returned.\n"))
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use appliance_protocol::path;
+use appliance_resources::Message;
 use serde_json::json;
 
 use super::{cluster_status, confirm, post, print_message};
@@ -20,12 +21,14 @@ pub(crate) async fn run(
     let client = env.client()?;
     let name = cluster_status(&client).await?.answering_name();
     let question = format!(
-        "{name} will move its data aside and fetch a new copy from its peers. It keeps enforcing its last policy meanwhile."
+        "{name} will move its data aside and fetch a new copy from its peers. It keeps enforcing its last rules meanwhile."
     );
     confirm(env, yes, &question)?;
     let answer = post(&client, path::RESEED, &json!({})).await?;
-    let done = format!("{name} fetches a new copy; `appliance ctl cluster status` shows the progress.");
-    print_message(env, &answer, &done);
+    let done = Message::from(format!("{name} fetches a new copy; "))
+        .mention("cluster status")
+        .then(" shows the progress.");
+    print_message(env, &answer, done);
     Ok(ExitStatus::Success)
 }
 
@@ -40,7 +43,7 @@ fn reseed_stopped_node(
         data_dir.display()
     );
     confirm(env, yes, &question)?;
-    let answer = (env.offline.reseed)(data_dir)?;
-    print_message(env, &answer, "The node fetches a new copy at its next start.");
+    let message = (env.offline.reseed)(data_dir)?;
+    env.console.say(message + "\n");
     Ok(ExitStatus::Success)
 }

@@ -13,19 +13,20 @@ const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let preview = post(&client, path::RESUME, &Preview { dry_run: true }).await?;
-    let ResumePreview { message: hosts, opens } = decode(&preview)?;
+    let preview: ResumePreview = decode(&preview)?;
+    let hosts = preview.hosts();
     if hosts.is_empty() {
         env.console.out(&format!("{NOTHING_TO_DO}\n"));
         return Ok(ExitStatus::Success);
     }
 
-    for (host, opens) in opens {
+    for (host, opens) in &preview.opens {
         env.console.err(format!("On {host}, the present rules of the cluster would open: {opens}\n"));
     }
     let question = format!(
         "These hosts will replace their last rules by those that the cluster has now: {}. A protected host stays protected, but each \
-         rule and block that the cluster has lost ends. `appliance ctl export` shows the rules that the cluster has.",
-        hosts.replace('\n', ", ")
+         rule and block that the cluster has lost ends. `appliance export` shows the rules that the cluster has.",
+        hosts.join(", ")
     );
     confirm(env, yes, &question)?;
 

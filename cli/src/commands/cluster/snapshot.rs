@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use appliance_resources::FailureCause;
 use appliance_protocol::path;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
@@ -16,9 +17,6 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
 use crate::views;
 use crate::views::page::Page;
-
-/// The fields that the text for a pipe omits, because scripts parse that text.
-const NOT_IN_TEXT: [&str; 5] = ["date", "hosts", "hostsWithoutEndpoint", "rules", "warnings"];
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -48,7 +46,7 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
 /// The node's message about a missing quorum names the option of `get`.
 fn save_error(error: ClientError) -> CommandError {
     match error {
-        ClientError::Api(api) if api.no_quorum => {
+        ClientError::Api(api) if api.cause == FailureCause::NoQuorum => {
             "the cluster has no quorum; to save the copy of this node, which may be old, add --stale".into()
         }
         error => cluster_error(error),
@@ -61,15 +59,16 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     let info = (env.offline.inspect)(&args.file)?;
     drop(activity);
 
+    let details = fields(&json!(info.file));
     let screen = env.console.screen();
-    env.console.out(&render(args.format.output, &info, |is_wide| match screen {
+    env.console.out(&render(args.format.output, &json!(info), |is_wide| match screen {
         Some(screen) => {
             let mut page = Page::new(screen);
             views::snapshot::write(&mut page, &info);
             let summary = page.finish();
-            if is_wide { format!("{summary}\n{}", fields(&info)) } else { summary }
+            if is_wide { format!("{summary}\n{details}") } else { summary }
         }
-        None => fields(&info),
+        None => details,
     }));
     Ok(ExitStatus::Success)
 }
@@ -84,18 +83,20 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
     let restoring = tokio::task::spawn_blocking(move || {
         restore(RestoreArgs { file, data_dir, node_name, revision_jump })
     });
-    let made = restoring.await.map_err(|error| error.to_string())??;
+    let (made, warning) = restoring.await.map_err(|error| error.to_string())??;
     drop(activity);
 
-    for warning in made["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    let mut result = json!(made);
+    let details = fields(&result);
+    if let Some(warning) = warning {
+        result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
     }
-    env.console.out(&render(output, &made, |_| {
+    env.console.out(&render(output, &result, |_| {
         format!(
-            "{}\nStart this host with --data-dir {directory}, then join the others, each after `appliance \
+            "{details}Start this host with --data-dir {directory}, then join the others, each after `appliance \
              reset`:\n  \
-             appliance ctl token create\n",
-            fields(&made).trim_end()
+             appliance ctl token create\n"
         )
     }));
     Ok(ExitStatus::Success)
@@ -103,9 +104,7 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
 
 /// The fields of an object, one per line, without empty ones.
 fn fields(object: &Value) -> String {
-    let fields =
-        object.as_object().into_iter().flatten().filter(|(name, _)| !NOT_IN_TEXT.contains(&name.as_str()));
-    let fields = fields.map(|(name, value)| (name, text(value, "")));
+    let fields = object.as_object().into_iter().flatten().map(|(name, value)| (name, text(value, "")));
     let fields: Vec<(&String, String)> = fields.filter(|(_, text)| !text.is_empty()).collect();
     let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
     fields.iter().map(|(name, text)| format!("{:<width$}{text}\n", format!("{name}:"))).collect()

@@ -5,6 +5,7 @@
 
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
+use appliance_resources::Message;
 use serde_json::{Value, json};
 
 use super::args::{OutputFlag, OutputFormat};
@@ -18,14 +19,14 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
-use crate::output::{cluster_status, printable};
+use crate::output::cluster_status;
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;
 
 pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (answer, mut status, without_quorum) = best_status(&client).await?;
+    let (answer, status, without_quorum) = best_status(&client).await?;
     if !without_quorum.is_empty() {
         env.console.err(format!(
             "{} has no quorum; this is the status of {}.\n",
@@ -33,14 +34,19 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
             status.answering_name()
         ));
     }
-    let refused = match args.output {
-        OutputFormat::Table | OutputFormat::Wide => read_reports(&client, &mut status).await.1,
-        OutputFormat::Json | OutputFormat::Yaml => Vec::new(),
+
+    let (reports, refused) = match args.output {
+        OutputFormat::Table | OutputFormat::Wide => read_reports(&client, &status).await,
+        OutputFormat::Json | OutputFormat::Yaml => Default::default(),
     };
-    let now = env.now;
-    let text = |wide| cluster_status::status(&status, &refused, now, wide);
-    let text = render(args.output, &answer, text);
+    let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
+    let text = render(args.output, &answer, |wide| {
+        // The text has a table, so it is not wrapped on a terminal.
+        let text = cluster_status::status(&status, &refused, &uncovered, env.now, wide);
+        if env.console.screen().is_some() { text.for_people() } else { text.to_string() }
+    });
     env.console.out(&text);
+
     // Scripts use the exit status to check for a quorum.
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
 }
@@ -52,45 +58,45 @@ pub(crate) async fn check(
 ) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let (_, mut status, _) = best_status(&client).await?;
-    let (reports, refused) = read_reports(&client, &mut status).await;
+    let (reports, refused) = read_reports(&client, &status).await;
     host_states::complete(&client, &mut status).await;
     let of_reports = limited(findings::of_reports(&status, &reports, env.now));
-    let refused = refused.iter().map(|line| format!("Not enforced: {line}")).collect();
-    let problems = [advice(&status, env.now), status.alarms, refused, of_reports].concat();
-    let text = |_| {
-        if problems.is_empty() && !quiet {
-            return "No problems found.\n".to_owned();
-        }
-        problems.iter().map(|problem| format!("- {}\n", printable(problem))).collect()
-    };
-    let answer = json!({"ok": problems.is_empty(), "problems": problems});
+    let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line)).collect();
+    let alarms = Message::all_received(&status.alarm_parts, &status.alarms);
+    let problems = [advice(&status, env.now), alarms, refused, of_reports].concat();
+
     match format {
-        OutputFormat::Table | OutputFormat::Wide => env.console.say(&text(false)),
-        OutputFormat::Json | OutputFormat::Yaml => env.console.out(&render(format, &answer, text)),
+        OutputFormat::Json | OutputFormat::Yaml => {
+            let texts = Vec::from_iter(problems.iter().map(Message::to_string));
+            let answer = json!({"ok": problems.is_empty(), "problems": texts});
+            env.console.out(&render(format, &answer, |_| String::new()));
+        }
+        _ if problems.is_empty() && !quiet => env.console.say("No problems found.\n"),
+        _ => env.console.say(cluster_status::list("- ", &problems)),
     }
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
 /// The reports of the nodes, and one line for each object that they do not enforce. They are read from the local copy of the member, which needs no
-/// quorum. Adds the open interfaces of protected hosts to the notes.
-async fn read_reports(client: &Client, status: &mut ClusterStatus) -> (Vec<Report>, Vec<String>) {
+/// quorum.
+async fn read_reports(client: &Client, status: &ClusterStatus) -> (Vec<Report>, Vec<Message>) {
     let (reports, endpoints) = match host_states::reports_and_endpoints(client).await {
         Ok((reports, endpoints)) => (Report::read_list(&reports), endpoints),
         Err(error) => {
-            return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}")]);
+            return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}").into()]);
         }
     };
     let mut refused = not_enforced(&reports);
     refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
-    status.notes.extend(limited(reports.iter().filter_map(node_reports::uncovered).collect()));
     (reports, limited(node_reports::lines(&refused)))
 }
 
-fn limited(mut lines: Vec<String>) -> Vec<String> {
+fn limited(lines: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
+    let mut lines = Vec::from_iter(lines.into_iter().map(Into::into));
     if lines.len() > REFUSED_MAX {
         let more = lines.len() - REFUSED_MAX;
         lines.truncate(REFUSED_MAX);
-        lines.push(format!("{more} more; to see them all: appliance ctl get nodereport -o yaml"));
+        lines.push(Message::from(format!("{more} more; to see them all: ")).ctl("get nodereport -o yaml"));
     }
     lines
 }
@@ -104,7 +110,7 @@ async fn best_status(client: &Client) -> Result<(Value, ClusterStatus, Vec<Strin
             Ok(answer) => answer,
             // The usual message for 503 would refer to this command.
             Err(ClientError::Api(api)) if without_quorum.is_empty() && api.code == 503 => {
-                return Err(format!("the node has no status yet: {}", api.message).into());
+                return Err(CommandError::from(api.message).context("the node has no status yet: "));
             }
             Err(error) if without_quorum.is_empty() => return Err(cluster_error(error)),
             Err(_) => break,

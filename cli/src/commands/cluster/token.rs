@@ -2,10 +2,11 @@
 
 use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
 use appliance_protocol::path;
+use appliance_resources::Message;
 use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
-use super::{cluster_error, cluster_path, get, post, print_message, render};
+use super::{cluster_error, cluster_path, get, older_node, post, print_revocation, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -35,7 +36,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
                 .delete(&cluster_path(path::TOKENS, id, ""), &json!({}))
                 .await
                 .map_err(cluster_error)?;
-            print_message(env, &answer, &format!("Token {id} is revoked."));
+            print_revocation(env, &answer, &format!("Token {id} is revoked."));
             Ok(ExitStatus::Success)
         }
     }
@@ -79,7 +80,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         labels: args.labels.iter().cloned().collect(),
     };
     let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
-    let IssuedToken { info, join, .. } = decode(&answer)?;
+    let issued: IssuedToken = decode(&answer)?;
     let uses = match (&args.node_name, args.uses) {
         (Some(name), _) => format!("the node name {name}"),
         (None, None) => "any number of hosts".to_string(),
@@ -88,10 +89,9 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
     };
     let rights = if args.restricted { RESTRICTED } else { UNRESTRICTED };
 
-    // `join` works whether or not the package has started the node of the new host.
-    let command = join.replace("appliance run --join", "appliance join");
+    let command = join_command(&issued);
     let is_text = matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide);
-    if let Some(screen) = env.console.screen().filter(|_| is_text) {
+    if is_text && let Some(screen) = env.console.screen() {
         let mut page = Page::new(screen);
         page.message(0, "On the new host, run this as root:", Tone::Strong);
         page.separate();
@@ -106,7 +106,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         return Ok(ExitStatus::Success);
     }
 
-    let expires = &info.expires;
+    let IssuedToken { info: TokenInfo { expires, .. }, join, .. } = &issued;
     env.console.out(&render(args.format.output, &answer, |_| {
         format!("# Valid for {uses} until {expires}. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n")
     }));
@@ -114,7 +114,28 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         env.console.err(format!("# {rights}\n"));
     }
     if env.interactive && is_text {
-        env.console.err(format!("# With the package, its node runs already, so use:\n{command}\n"));
+        env.console.err(
+            Message::from("# With the package, its node runs already, so use:\n").shell(command).then("\n"),
+        );
     }
     Ok(ExitStatus::Success)
+}
+
+/// The command for the new host. It works whether or not the package has started the node there.
+pub(crate) fn join_command(issued: &IssuedToken) -> String {
+    let Some(address) = &issued.address else { return older_node::join_command(&issued.join) };
+
+    let name = issued.info.node_name.as_ref().map(|name| format!(" --node-name {name}"));
+    format!("appliance join {address}{} --token {}", name.unwrap_or_default(), issued.token)
+}
+
+#[test]
+fn join_command_is_the_same_with_an_older_node() {
+    let current = json!({"address": "h1:6443", "nodeName": "h2", "token": "at1.a", "join": "other words"});
+    let older = json!({"join": "appliance run --join h1:6443 --node-name h2 --token at1.a"});
+
+    for response in [current, older] {
+        let command = join_command(&decode(&response).unwrap());
+        assert_eq!(command, "appliance join h1:6443 --node-name h2 --token at1.a");
+    }
 }

@@ -17,7 +17,7 @@ pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandErro
     let client = env.client()?;
     let status = match client.get(path::STATUS).await {
         Ok(status) => cluster_status::read(&status)?,
-        Err(error) => return Err(format!("Calico process is not running.\n{error}").into()),
+        Err(error) => return Err(CommandError::from(error).context("Calico process is not running.\n")),
     };
     // Scripts look for the first line, which is that of calicoctl.
     let name = status.answering_name();
@@ -28,9 +28,9 @@ pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandErro
     let own = ResourceKey::global(Kind::NodeReport, status.answering_name());
     let report = Report::read(&client.get(&object_path(&own)).await?);
     let state = format!("{} {}", report.state, report.message);
-    let revision = report.revision.map(|revision| revision.to_string()).unwrap_or_default();
+    let revision = report.revision;
     env.console.out(&format!("\nEndpoints at revision {revision}: {}\n", state.trim_end()));
-    let endpoints = report.endpoints.into_iter().map(endpoint).collect();
+    let endpoints = report.endpoints.iter().map(endpoint).collect();
     env.console.out(&table(&["NAME", "INTERFACES", "STATE", "INFO"], endpoints));
     Ok(ExitStatus::Success)
 }
@@ -47,8 +47,13 @@ fn peer(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-fn endpoint(endpoint: Entry) -> Vec<String> {
-    vec![endpoint.name, endpoint.interfaces.join(","), endpoint.state.to_string(), endpoint.reason]
+fn endpoint(endpoint: &Entry) -> Vec<String> {
+    vec![
+        endpoint.name.clone(),
+        endpoint.interfaces.join(","),
+        endpoint.state.to_string(),
+        endpoint.reason.clone(),
+    ]
 }
 
 fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {

@@ -66,10 +66,10 @@ pub(super) async fn ask(
         }
         match trial.confirm().await {
             Ok(ended) => return Ok(ended),
-            Err(why) => env.console.err(format!(
-                "{why}\nTo keep the change, run `appliance ctl trial confirm {}` after a new login.\n",
+            Err(why) => env.console.err(why.message.then(format!(
+                "\nTo keep the change, run `appliance trial confirm {}` after a new login.\n",
                 trial.name()
-            )),
+            ))),
         }
     }
 }

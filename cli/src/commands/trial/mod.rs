@@ -16,7 +16,7 @@ mod stopped_flows;
 use appliance_protocol::OpenEnum::Known;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_resources::{Kind, TrialPhase, TrialStatus};
+use appliance_resources::{Kind, Message, TrialPhase, TrialStatus};
 use serde_json::json;
 
 use self::running::{Ended, RunningTrial};
@@ -30,7 +30,7 @@ use crate::commands::login_check;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, text};
-use crate::output::impact::flow_count;
+use crate::facts::impact::flow_count;
 use crate::views::words::{countdown, since};
 
 const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
@@ -112,7 +112,7 @@ async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, C
         return Ok(trial);
     }
     let advice = match phase {
-        Known(TrialPhase::Confirmed) => "`appliance ctl undo` takes it back",
+        Known(TrialPhase::Confirmed) => "`appliance undo` takes it back",
         _ => "repeat its command to try the change again",
     };
     Err(format!("no trial is open: {name} has ended ({phase}); {advice}").into())
@@ -125,7 +125,10 @@ async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
     if user == *started_by {
         return Ok(());
     }
-    Err(format!("the open trial is that of {started_by}; to keep that change, run `appliance ctl trial confirm {name}`").into())
+    Err(format!(
+        "the open trial is that of {started_by}; to keep that change, run `appliance trial confirm {name}`"
+    )
+    .into())
 }
 
 /// The named trial, or the newest one. An open trial is always the newest.
@@ -135,9 +138,9 @@ async fn find(client: &Client, args: &TrialName) -> Result<State, CommandError> 
     let list = client.get(&path).await?;
     let mut trials = object::items(&list).iter().map(State::read);
     match &args.name {
-        Some(name) => trials.find(|trial| trial.name == *name).ok_or_else(|| {
-            format!("there is no trial '{name}'; `appliance ctl get trials` lists them").into()
-        }),
+        Some(name) => trials
+            .find(|trial| trial.name == *name)
+            .ok_or_else(|| format!("there is no trial '{name}'; `appliance get trials` lists them").into()),
         None => trials
             .max_by_key(|trial| (trial.phase == TrialPhase::Open, trial.status.started_at.clone()))
             .ok_or_else(|| "there is no trial".into()),
@@ -165,7 +168,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         "startedBy": started_by, "startedAt": started_at, "endedBy": ended_by, "endedAt": ended_at, "reason": reason});
     let (started, mut flows) = (format!("started by {started_by} at {started_at}"), None);
     let now = Time::from(env.now);
-    let mut for_people = format!("Trial {name} of {started_by} ");
+    let mut for_people = Message::from(format!("Trial {name} of {started_by} "));
     let line = if *phase == TrialPhase::Open {
         let nodes = nodes::read(&client, &trial).await?;
         flows = stopped_flows::find(&client, &trial).await;
@@ -174,17 +177,15 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
             fields["stoppedFlows"] =
                 json!({"count": flow_count(flows), "flows": flows.traffic.flows, "unknown": flows.unknown});
         }
-        for_people += &format!("is {}.\n", nodes.for_people());
+        for_people += format!("is {}.\n", nodes.for_people());
         let end = started_at.parse().map(|start: Time| start.0.saturating_add(spec.duration().as_secs()));
         let left = end.map_or(0, |end| end.saturating_sub(now.0));
 
         // The start is a time of another clock.
         let left = if left == 0 { spec.duration().as_secs() } else { left.min(spec.duration().as_secs()) };
-        for_people += &format!(
-            "It reverts within {} unless you confirm it: appliance trial confirm {name}\n",
-            countdown(left)
-        );
-        format!("{nodes}, {started} for {}", spec.duration)
+        for_people += format!("It reverts within {} unless you confirm it: ", countdown(left));
+        for_people = for_people.ctl(format!("trial confirm {name}")).then("\n");
+        format!("{}, {started} for {}", nodes.summary(), spec.duration)
     } else {
         let by = if ended_by.is_empty() { "" } else { " by " };
         let colon = if reason.is_empty() { "" } else { ": " };
@@ -194,7 +195,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
             _ => "was reverted",
         };
         let person = if *phase == TrialPhase::Expired { String::new() } else { format!("{by}{ended_by}") };
-        for_people += &format!("{end}{person} ({}){colon}{reason}.\n", since(ended_at, now));
+        for_people += format!("{end}{person} ({}){colon}{reason}.\n", since(ended_at, now));
         format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
     let mut text = format!("Trial {name}: {}, {line}\n", count(objects));
@@ -208,7 +209,7 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     }
 
     match args.format.output {
-        OutputFormat::Table | OutputFormat::Wide => env.console.say_either(&text, &for_people),
+        OutputFormat::Table | OutputFormat::Wide => env.console.say_either(&text, for_people),
         format => env.console.out(&render(format, &fields, |_| text)),
     }
     stopped_flows::warn(env, flows.as_ref());
@@ -252,7 +253,7 @@ fn report(env: &mut Environment, trial: &RunningTrial<'_>, ended: Ended) -> Exit
             if may_be_confirmed {
                 let name = trial.name();
                 env.console.err(format!(
-                    "The confirmation may still take effect: check with `appliance ctl trial status {name}`.\n"
+                    "The confirmation may still take effect: check with `appliance trial status {name}`.\n"
                 ));
             }
             ExitStatus::NoAnswer

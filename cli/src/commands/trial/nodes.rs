@@ -1,12 +1,11 @@
 //! Which nodes enforce a trial.
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
 use appliance_protocol::status::MemberRole;
-use appliance_resources::{EnforcementState, Kind, TrialState};
+use appliance_resources::{EnforcementState, Kind, Message, TrialState};
 
 use super::state::State;
 use crate::client::Client;
@@ -33,12 +32,17 @@ pub(super) struct Nodes {
     total: usize,
     pub(super) in_force: usize,
     /// The nodes that cannot enforce the whole change, with their reasons.
-    pub(super) refused: Vec<String>,
+    #[serde(serialize_with = "released_texts")]
+    pub(super) refused: Vec<Message>,
     /// The nodes that know the trial, but have not begun it, for example after a restart.
     pub(super) skipped: Vec<String>,
     /// The nodes that never enforce policy.
     disabled: Vec<String>,
     pub(super) silent: Vec<String>,
+}
+
+fn released_texts<S: serde::Serializer>(messages: &[Message], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(messages.iter().map(Message::to_string))
 }
 
 /// Waits until all nodes have answered, but not longer than [`BEGIN_TIMEOUT`]. Fails if no member answers in this time.
@@ -74,8 +78,8 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
     let path = collection_path(Kind::NodeReport, None);
     let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
     let counts = Report::read_list(&reports).into_iter().filter_map(|report| {
-        let found = report.trial.filter(|found| found.name == trial && found.connections > 0)?;
-        Some(format!("{} on {}", found.connections, report.node))
+        let found = report.trial.filter(|found| found.name == trial && found.connections > Some(0))?;
+        Some(format!("{} on {}", found.connections?, report.node))
     });
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
@@ -92,20 +96,22 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &St
         let reason = of_trial.map_or("", |found| &found.reason);
         match (of_trial.map(|found| &found.state), report.map(|report| &report.state)) {
             (Some(Known(TrialState::Refused)), _) => {
-                nodes.refused.push(format!("{name} refused it: {reason}"))
+                nodes.refused.push(format!("{name} refused it: {reason}").into())
             }
-            (_, Some(Known(EnforcementState::Disarmed))) => {
-                nodes.refused.push(format!("{name} enforces no policy (Disarmed)"))
-            }
+            (_, Some(Known(EnforcementState::Disarmed))) => nodes
+                .refused
+                .push(Message::from(name).either(" enforces no policy (Disarmed)", " is disarmed")),
             (_, Some(Known(EnforcementState::Disabled))) => nodes.disabled.push(name.to_string()),
             (Some(Known(TrialState::InForce)), _) => {
                 nodes.in_force += 1;
-                nodes.refused.extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}")));
+                nodes
+                    .refused
+                    .extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}").into()));
             }
             (Some(Known(TrialState::Returned)), _) => {
-                nodes.refused.push(format!("its time is over on {name}"))
+                nodes.refused.push(format!("its time is over on {name}").into())
             }
-            _ if report.is_some_and(|report| report.revision >= Some(created)) => {
+            _ if report.is_some_and(|report| report.revision >= created) => {
                 nodes.skipped.push(name.to_string());
             }
             _ => nodes.silent.push(name.to_string()),
@@ -114,36 +120,37 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &St
     nodes
 }
 
-/// `in force on 4 of 5 nodes; host5 did not answer`.
-impl fmt::Display for Nodes {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "in force on {} of {} nodes{}", self.in_force, self.total, self.problems())
-    }
-}
-
 impl Nodes {
+    /// `in force on 4 of 5 nodes; host5 did not answer`.
+    pub(super) fn summary(&self) -> Message {
+        Message::from(format!("in force on {} of {} nodes", self.in_force, self.total)).then(self.problems())
+    }
+
     /// `active on 4 of 5 hosts; host5 did not answer`.
     pub(super) fn for_people(&self) -> String {
         let part = if self.in_force == self.total { String::new() } else { format!("{} of ", self.in_force) };
-        format!("active on {part}{}{}", many(self.total, "host", "hosts"), self.problems())
+        format!("active on {part}{}{}", many(self.total, "host", "hosts"), self.problems().for_people())
     }
 
     /// Each problem after a semicolon.
-    fn problems(&self) -> String {
-        let mut text = String::new();
+    fn problems(&self) -> Message {
+        let mut text = Message::default();
         for refused in self.refused.iter().take(NODES_PER_STATE_MAX) {
-            text += &format!("; {refused}");
+            text = text.then("; ").then(refused);
         }
         if self.refused.len() > NODES_PER_STATE_MAX {
-            text += &format!("; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX);
+            text += format!("; and {} more cannot enforce it", self.refused.len() - NODES_PER_STATE_MAX);
         }
+
+        let is_disabled =
+            Message::default().either("cannot enforce any policy (Disabled)", "runs with --no-enforce");
         for (nodes, state) in [
-            (&self.disabled, "cannot enforce any policy (Disabled)"),
-            (&self.skipped, "did not begin it"),
-            (&self.silent, "did not answer"),
+            (&self.disabled, is_disabled),
+            (&self.skipped, "did not begin it".into()),
+            (&self.silent, "did not answer".into()),
         ] {
             if !nodes.is_empty() {
-                text += &format!("; {} {state}", first_names(nodes, NODES_PER_STATE_MAX));
+                text = text.then(format!("; {} ", first_names(nodes, NODES_PER_STATE_MAX))).then(state);
             }
         }
         text
@@ -176,7 +183,7 @@ mod tests {
         ]
         .map(|report| Report::read(&report));
         let check = |members: &[&str], expected: &str| {
-            assert_eq!(of(members.iter().copied(), &reports, &trial).to_string(), expected);
+            assert_eq!(of(members.iter().copied(), &reports, &trial).summary().to_string(), expected);
         };
         check(&["a"], "in force on 1 of 1 nodes");
         check(&["a", "b"], "in force on 1 of 2 nodes; b did not answer");

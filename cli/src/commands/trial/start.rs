@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use appliance_resources::Kind;
 use appliance_resources::packet::origin::Reference;
+use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
 
 use super::decision::Prompt;
@@ -106,8 +106,10 @@ pub(crate) fn failed(env: &mut Environment, error: ClientError) -> Result<ExitSt
     if !is_outcome_unknown(&error) {
         return Err(refusal(error));
     }
-    env.console
-        .err(format!("{error}\nThe trial may have begun. If it has, each host reverts it by itself.\n"));
+    env.console.report(
+        &CommandError::from(error)
+            .then("\nThe trial may have begun. If it has, each host reverts it by itself."),
+    );
     Ok(ExitStatus::NoAnswer)
 }
 
@@ -129,12 +131,18 @@ pub(crate) async fn follow(
     if nodes.in_force == 0 {
         trial.abort().await?;
         note_end(env, "", false);
-        return Err(format!("the change is {nodes}; the trial was ended, and nothing was changed").into());
+        return Err(CommandError::from(nodes.summary())
+            .context("the change is ")
+            .then("; the trial was ended, and nothing was changed"));
     }
     in_force(env);
     let (name, seconds) = (trial.name(), started.duration.as_secs());
     env.console.say_either(
-        &format!("Trial {name}: {}, {nodes}. All return in {seconds}s.\n", count(started.objects)),
+        &format!(
+            "Trial {name}: {}, {}. All return in {seconds}s.\n",
+            count(started.objects),
+            nodes.summary()
+        ),
         &format!("Trial {name} is {}.\n", nodes.for_people()),
     );
     if flags.detach || !flags.probe.is_empty() {
@@ -143,7 +151,9 @@ pub(crate) async fn follow(
     if flags.detach || client.is_ssh_session() {
         env.console.say_either(
             &format!("To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"),
-            &format!("To keep it, log in again and run: appliance trial confirm {name}\n"),
+            Message::from("To keep it, log in again and run: ")
+                .ctl(format!("trial confirm {name}"))
+                .then("\n"),
         );
     }
     if flags.detach {
@@ -232,16 +242,20 @@ async fn decide_by_probes(
 ) -> Result<Ended, CommandError> {
     for _ in 0..PROBE_ROUNDS {
         if let Err(why) = probe::connect(probes).await {
-            return abort(env, trial, &why).await;
+            return abort(env, trial, why).await;
         }
     }
     match trial.confirm().await {
         Ok(ended) => Ok(ended),
-        Err(why) => abort(env, trial, &why.to_string()).await,
+        Err(why) => abort(env, trial, why).await,
     }
 }
 
-async fn abort(env: &mut Environment, trial: &RunningTrial<'_>, why: &str) -> Result<Ended, CommandError> {
-    env.console.err(format!("{why}\n"));
+async fn abort(
+    env: &mut Environment,
+    trial: &RunningTrial<'_>,
+    why: impl Into<CommandError>,
+) -> Result<Ended, CommandError> {
+    env.console.report(&why.into());
     trial.abort().await
 }

@@ -1,5 +1,7 @@
 //! Tokens, credentials and the CA.
 
+use appliance_resources::Status;
+
 use super::*;
 use crate::tests::get::stripped;
 
@@ -36,7 +38,7 @@ fn tokens_are_created_listed_and_revoked() {
 #[test]
 fn errors_name_the_flag_for_the_lifetime() {
     let node = TestNode::new();
-    let status = json!({"code": 400, "message": "ttlSeconds: must be between 60 (1m) and 2592000 (30d)"});
+    let status = json!(Status::bad_field("ttlSeconds", "must be between 60 (1m) and 2592000 (30d)"));
     node.answers("POST /cluster/tokens", 400, status);
     let expected = "--ttl must be between 60 (1m) and 2592000 (30d)\n";
     assert_eq!(node.ctl("token create --ttl 1s", ""), result(1, "", expected));

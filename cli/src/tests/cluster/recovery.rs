@@ -48,7 +48,8 @@ fn incomplete_snapshot_is_not_saved() {
 #[test]
 fn snapshot_status_and_restore_need_no_node() {
     let result = ctl(&["calicoctl", "snapshot", "status", "/x/good.snapshot"], "");
-    assert_eq!(result, super::result(0, "cluster:  c1\nrevision: 42\nbytes:    1000\n", ""));
+    let fields = "cluster:   c1\nrevision:  42\ncompacted: 0\napplied:   0\nrecords:   0\nbytes:     1000\n";
+    assert_eq!(result, super::result(0, fields, ""));
     let result = ctl(&["calicoctl", "snapshot", "status", "/x/bad.snapshot"], "");
     assert_eq!(result, super::result(1, "", "/x/bad.snapshot: its hash does not match\n"));
     let line =
