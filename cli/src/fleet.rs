@@ -81,7 +81,7 @@ pub(crate) async fn resolve(client: &Client, words: &[String]) -> Result<Vec<Str
         if names.len() == count {
             let labels = labels.join(",");
             return Err(format!(
-                "no host has {labels}; `appliance ctl status --all` lists the hosts and their labels"
+                "no host has {labels}; `appliance status --all` lists the hosts and their labels"
             )
             .into());
         }

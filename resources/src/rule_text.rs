@@ -6,6 +6,7 @@ use std::fmt;
 
 use crate::blocks::LIST;
 use crate::host::sites::SITES;
+use crate::nat::admission;
 use crate::protection::{HOST, PROTECTED};
 use crate::rule::cidr::{net_text, parse_net};
 use crate::rule::interface;
@@ -16,6 +17,12 @@ use crate::rule::{Action, EntityRule, Icmp, Rule};
 
 /// The text names this many networks of a list, and counts the others.
 const NETS_MAX: usize = 3;
+
+/// The length of the hash at the end of the name of a command's policy.
+const HASH_DIGITS: usize = 10;
+
+/// All addresses in the released texts.
+pub const ANYWHERE: &str = "anywhere";
 
 /// The parts of a rule as text. A table puts them into columns, and `Display` into one line. `None` stands for no condition.
 pub struct RuleText {
@@ -58,7 +65,9 @@ impl RuleText {
             metadata: _,
         } = rule;
         let options = rule.options();
-        let (source, destination) = (EndText::of(source), EndText::of(destination));
+        let source = EndText::of(source, ANYWHERE);
+        let destination = EndText::of(destination, ANYWHERE);
+
         let mut service = service_text(*protocol, *icmp, destination.ports);
         let exceptions = [
             destination.not_ports,
@@ -108,7 +117,7 @@ impl fmt::Display for RuleText {
 }
 
 impl EndText {
-    fn of(end: &EntityRule) -> EndText {
+    fn of(end: &EntityRule, everybody: &str) -> EndText {
         let EntityRule {
             nets,
             selector,
@@ -141,10 +150,29 @@ impl EndText {
         let mut addresses = joined(&parts, " and ");
         if let Some(names) = joined(interfaces, ",") {
             let names = if names == interface::ANY { "any interface" } else { &names };
-            addresses = Some(format!("{} on {names}", addresses.as_deref().unwrap_or("anywhere")));
+            addresses = Some(format!("{} on {names}", addresses.as_deref().unwrap_or(everybody)));
         }
         EndText { addresses, ports: ports_text(ports), not_ports: ports_text(not_ports) }
     }
+}
+
+/// The addresses and interfaces of one end of a rule. `everybody` is the word for all addresses.
+pub fn peers_text(end: &EntityRule, everybody: &str) -> String {
+    EndText::of(end, everybody).addresses.unwrap_or_else(|| everybody.to_owned())
+}
+
+/// The ports without a protocol, as a command has them, if one rule is for TCP and the other for the same ports of UDP.
+pub fn shared_ports_text(tcp: &Rule, udp: &Rule) -> Option<String> {
+    let has_only_ports = |rule: &Rule, protocol| {
+        rule.protocol == Some(protocol)
+            && rule.not_protocol.is_none()
+            && rule.destination.not_ports.is_empty()
+            && rule.http.is_none()
+    };
+    let is_pair = has_only_ports(tcp, Protocol::TCP) && has_only_ports(udp, Protocol::UDP);
+
+    let ports = &tcp.destination.ports;
+    (is_pair && *ports == udp.destination.ports).then(|| service_text(None, None, ports_text(ports)))
 }
 
 /// A selector of `allow` as it was typed. Others stay as they are.
@@ -204,6 +232,16 @@ fn ports_text(ports: &[Port]) -> Option<String> {
 
 fn joined(parts: &[String], separator: &str) -> Option<String> {
     if parts.is_empty() { None } else { Some(parts.join(separator)) }
+}
+
+/// The words that are left of a command in the name of its policy: `allow 80 tcp to web1`.
+pub fn command_in_name(name: &str) -> Option<String> {
+    let (slug, hash) = admission::nat_name(name).unwrap_or(name).rsplit_once('-')?;
+    let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let has_verb =
+        ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));
+
+    (is_hash && has_verb).then(|| slug.replace('-', " "))
 }
 
 #[cfg(test)]

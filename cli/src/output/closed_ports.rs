@@ -1,17 +1,19 @@
 //! The warning about the services of a host that its join has closed.
 
 use appliance_analysis::exposure::{Audience, HostExposure, Service};
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
+use appliance_resources::Message;
 use appliance_resources::host::state::GapKind;
 
-use super::{first_names, service_lines};
+use super::first_names;
+use crate::facts::service_lines;
 use crate::services::nfs;
 
 /// Services that the text describes. Its command has all of them.
 const SERVICES_MAX: usize = 12;
 
 /// `None` if the join has closed nothing. Without `before`, each service counts as open before the join.
-pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Option<String> {
+pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Option<Message> {
     if after.exposure.endpoints.is_empty() || after.state().has_gap(GapKind::Disabled) {
         return None;
     }
@@ -29,18 +31,19 @@ pub(crate) fn warning(before: Option<&HostExposure>, after: &HostExposure) -> Op
 
     let host = &after.name;
     let described = first_names(closed.iter().copied().map(describe), SERVICES_MAX);
-    let mut text = format!("the join closes these listening ports of {host}: {described}");
+    let mut text = Message::from(format!("the join closes these listening ports of {host}: {described}"));
 
     let (random, fixed): (Vec<&Service>, Vec<&Service>) =
         closed.into_iter().partition(|service| nfs::has_random_port(service));
     if !random.is_empty() {
-        text += &format!(". {}", nfs::FIXED_PORTS);
+        text += format!(". {}", nfs::FIXED_PORTS);
     }
     if !fixed.is_empty() {
         let ports = Vec::from_iter(fixed.into_iter().map(service_lines::name)).join(",");
         let which = if random.is_empty() { "them" } else { "the other ports" };
-        let command = command_line(["allow", &ports, "--to", host]);
-        text += &format!(". To open {which} for everybody, or with --from for some clients: {command}");
+        let command = quoted_words(["allow", &ports, "--to", host]);
+        text += format!(". To open {which} for everybody, or with --from for some clients: ");
+        text = text.ctl(command);
     }
     Some(text)
 }
@@ -90,7 +93,7 @@ mod tests {
             {"protocol": 6, "port": 6443},
         ]));
 
-        let text = warning(Some(&before), &after).unwrap();
+        let text = warning(Some(&before), &after).unwrap().to_string();
         assert!(text.contains("of db1: 53/udp, 5432/tcp (postgres). "), "{text}");
         assert!(text.ends_with("appliance ctl allow 53/udp,5432/tcp --to db1"), "{text}");
         assert_eq!(warning(Some(&after), &after), None);
@@ -104,7 +107,7 @@ mod tests {
             {"protocol": 6, "port": 43211, "process": "rpc.mountd"},
         ]));
 
-        let text = warning(None, &after).unwrap();
+        let text = warning(None, &after).unwrap().to_string();
         assert!(text.contains("needs a fixed port for mountd"), "{text}");
         assert!(text.ends_with("allow 2049/tcp,32765/tcp --to db1"), "{text}");
     }

@@ -1,24 +1,24 @@
 //! The text of `status` in a pipe: the state and the ports of one host or of all hosts, followed by the blocks and the trial.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
-use appliance_analysis::exposure::{Block, Exemption, ExposureStatus, Forwarding, HostExposure, ListedNat};
+use appliance_analysis::exposure::{Block, Exemption, HostExposure};
+use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_resources::Message;
 use appliance_resources::expiry::Time;
-use appliance_resources::host::state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::network::IPV6_FORWARDING;
-use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED, observes_outgoing};
+use appliance_resources::host::state::Protection;
+use appliance_resources::protection::{PROTECTED, observes_outgoing};
+use appliance_resources::services::port_text;
 
-use super::fact::Fact;
-use super::service_lines::{INTERFACES_MAX, ServiceLines};
+use super::fact_line::fact_line;
 use super::table::Table;
 use super::{first_names, list_ages, printable, rule_table};
 use crate::duration::humanize;
+use crate::facts::fact::{Fact, FactKind};
+use crate::facts::host::{all_problems, hosts_without_trial, labels, network_facts, summary};
+use crate::facts::service_lines::ServiceLines;
 
-/// What fits on one screen: rules, services and hosts in one line, and blocks.
+/// What fits on one screen: rules, services in one line, and blocks.
 const RULES_MAX: usize = 15;
 const SERVICES_MAX: usize = 12;
-const HOSTS_MAX: usize = 5;
 const BLOCKS_MAX: usize = 5;
 
 /// The details of one host. `limit` turns the length of a list on one screen into the length to print.
@@ -40,7 +40,7 @@ pub(crate) fn of_all_hosts(status: &ExposureStatus, now: Time, limit: impl Fn(us
 fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     let (name, exposure) = (&host.name, &host.exposure);
     let protection = host.state().protection;
-    let mut head = vec![match labels(host).join(",") {
+    let mut head = vec![match labels(host, &[]).join(",") {
         _ if protection == Protection::Open => {
             format!(
                 "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
@@ -66,140 +66,53 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
             } else {
                 format!(", interface {}", endpoint.interface)
             };
-            tables += &text(&[format!("HostEndpoint {}{interface}:", endpoint.name)]);
+            tables += &text([format!("HostEndpoint {}{interface}:", endpoint.name)]);
         }
         tables += &rule_table::render(exposure, endpoint, limit(RULES_MAX));
     }
     let mut tail = Vec::new();
     if host.answered {
         let services = ServiceLines { exposure, limit: limit(SERVICES_MAX) };
-        tail.push(services.always("Listening, open", |service| service.port != 0 && service.is_open));
-        tail.push(services.always("Listening, closed", |service| service.port != 0 && !service.is_open));
-        tail.extend(services.if_any("Protocols, open", |service| service.port == 0 && service.is_open));
-        tail.extend(services.if_any("Protocols, closed", |service| service.port == 0 && !service.is_open));
+        tail.push(services.always(FactKind::ListeningOpen, |service| service.port != 0 && service.is_open));
+        tail.push(
+            services.always(FactKind::ListeningClosed, |service| service.port != 0 && !service.is_open),
+        );
+        tail.extend(services.if_any(FactKind::ProtocolsOpen, |service| service.port == 0 && service.is_open));
+        tail.extend(
+            services.if_any(FactKind::ProtocolsClosed, |service| service.port == 0 && !service.is_open),
+        );
         tail.extend(services.restrictions());
     }
-    tail.extend(network_facts(host, limit));
-    format!("{}\n{tables}{}", text(&head), text(&tail))
-}
-
-/// What the host forwards, and what else in its network decides whether a rule works.
-pub(crate) fn network_facts(host: &HostExposure, limit: impl Fn(usize) -> usize) -> Vec<Fact> {
-    let (name, exposure) = (&host.name, &host.exposure);
-
-    let mut facts = Vec::new();
-    if let Some(forwarding) = &exposure.forwarding {
-        facts.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
-    }
-    facts.extend(nat_lines(&exposure.nat, limit(RULES_MAX)));
-    if !host.followed_names.is_empty() {
-        let describe = |(name, addresses): (&String, &BTreeSet<IpAddr>)| match addresses.len() {
-            0 => format!("{name} (no address)"),
-            _ => {
-                format!("{name} ({})", first_names(addresses.iter().map(IpAddr::to_string), limit(HOSTS_MAX)))
-            }
-        };
-        facts.push(Fact::new(
-            "Clients by name",
-            &first_names(host.followed_names.iter().map(describe), limit(HOSTS_MAX)),
-        ));
-    }
-    if !exposure.other_firewalls.is_empty() {
-        let names = first_names(&exposure.other_firewalls, usize::MAX);
-        facts.push(Fact::new(
-            "Other firewall",
-            &format!("{names} can drop what is open here; see `appliance ctl import --help`"),
-        ));
-    }
-    if !host.nat_addresses.is_empty() {
-        let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
-        let text = format!(
-            "other hosts see it as {addresses}; rules for its connections need that address, or site-of:{name}"
-        );
-        facts.push(Fact::new("Behind NAT", &text));
-    }
-    if let Some(relay) = host.relay {
-        let text = format!(
-            "it connects through {relay}, which can be a proxy or a load balancer; the address of its site is unknown"
-        );
-        facts.push(Fact::new("Behind a relay", &text));
-    }
-    if !exposure.named_behind_nat.is_empty() {
-        let hosts = first_names(&exposure.named_behind_nat, limit(HOSTS_MAX));
-        let text = format!(
-            "rules name {hosts}, but match at most their private addresses, which strangers can have too; use site-of:, and behind a relay the address of the site"
-        );
-        facts.push(Fact::new("Peers behind NAT", &text));
-    }
-    facts
+    tail.extend(network_facts(host, &exposure.nat, limit));
+    format!("{}\n{tables}{}", text(head), text(tail.into_iter().map(fact_line)))
 }
 
 /// What passes without a rule, and is not in the table. These lines are the last, because scripts know the places of the others.
 fn without_rule(host: &HostExposure) -> String {
     let Some(exemptions) = &host.exposure.without_rule else { return String::new() };
-    let describe = |title: &str, listed: &[Exemption]| {
+    let describe = |kind, listed: &[Exemption]| {
         let texts: Vec<&str> = listed.iter().map(|exemption| exemption.text.as_str()).collect();
-        (!texts.is_empty()).then(|| Fact::new(title, &texts.join("; ")))
+        (!texts.is_empty()).then(|| fact_line(Fact::new(kind, texts.join("; "))))
     };
 
     let mut lines = Vec::new();
-    lines.extend(describe("Also allowed in", &exemptions.incoming));
-    lines.extend(describe("Also allowed out", &exemptions.outgoing));
-    text(&lines)
-}
-
-/// The setting for connections without a rule for their port, and the paths that differ from it.
-fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
-    let mut lines = Vec::new();
-    if forwarding.is_closed || !forwarding.paths.is_empty() {
-        let mut exceptions = BTreeSet::new();
-        for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
-        {
-            exceptions.insert(path.to_string());
-        }
-        let mut state = if forwarding.is_closed { "closed" } else { "open" }.to_owned();
-        if !exceptions.is_empty() {
-            state += &format!(", except {}", first_names(exceptions, limit));
-        }
-        lines.push(Fact::new("Forwarding", &state));
-    }
-    if !forwarding.guest_bridges.is_empty() {
-        lines.push(Fact::new("Guest bridges", &first_names(&forwarding.guest_bridges, limit)));
-    }
-    lines
-}
-
-/// One line for each rule, and one for the settings that IPv6 lacks.
-fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
-    let describe = |nat: &ListedNat| match &nat.expires {
-        Some(end) => Fact::new("NAT", &format!("{} (until {end})", nat.rule)),
-        None => Fact::new("NAT", &nat.rule),
-    };
-
-    let mut lines = Vec::from_iter(rules.iter().take(limit).map(describe));
-    if rules.len() > limit {
-        lines.push(Fact::new("NAT", &format!("and {} more; -o wide lists all", rules.len() - limit)));
-    }
-    if rules.iter().any(|nat| nat.lacks_ipv6_forwarding) {
-        lines.push(Fact::new(
-            "Not forwarded",
-            &format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}"),
-        ));
-    }
-    lines
+    lines.extend(describe(FactKind::AlsoAllowedIn, &exemptions.incoming));
+    lines.extend(describe(FactKind::AlsoAllowedOut, &exemptions.outgoing));
+    text(lines)
 }
 
 fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
     let (mut troubled, mut others) = (Vec::new(), Vec::new());
     for host in hosts {
-        let (problems, labels) = (all_problems(host).join("; "), labels(host).join(","));
+        let problems = Message::join(all_problems(host), "; ").to_string();
+        let labels = labels(host, &[]).join(",");
+
         let open = host
             .exposure
             .services
             .iter()
             .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
-        let mut open: Vec<String> =
-            open.map(|service| rule_table::port(service.protocol, service.port)).collect();
+        let mut open: Vec<String> = open.map(|service| port_text(service.protocol, service.port)).collect();
         // A port can be published at several addresses.
         open.dedup();
         let open = first_names(open, services_max);
@@ -240,7 +153,8 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     let mut lines: Vec<String> =
         titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
     if !status.never_blocked.is_empty() {
-        lines.push(Fact::new("Never blocked", &first_names(&status.never_blocked, blocks_max)).to_string());
+        let networks = first_names(&status.never_blocked, blocks_max);
+        lines.push(fact_line(Fact::new(FactKind::NeverBlocked, networks)).to_string());
     }
     lines.extend(list_ages::lines(&status.lists, now));
     let without_trial = hosts_without_trial(status);
@@ -255,75 +169,10 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
         ),
         None => "Trial:             none".to_owned(),
     });
-    text(&lines)
-}
-
-/// The names of the hosts that do not enforce a trial.
-pub(crate) fn hosts_without_trial(status: &ExposureStatus) -> String {
-    let hosts = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
-    first_names(hosts.map(|host| host.name.as_str()), HOSTS_MAX)
-}
-
-pub(crate) fn summary(host: &HostExposure) -> &'static str {
-    match host.state().protection {
-        Protection::Protected => "protected",
-        Protection::Partial => "NOT fully protected",
-        Protection::OnTrial => "protected only on trial",
-        Protection::Observed => "NOT protected, only observed",
-        Protection::Disarmed => "NOT protected, disarmed",
-        Protection::Open => "NOT protected",
-        Protection::Unknown if host.answered => "in an unknown state",
-        Protection::Unknown => "not answering",
-    }
-}
-
-/// The problems, and the expired trial, which does not belong in the preview of the next `protect`.
-pub(crate) fn all_problems(host: &HostExposure) -> Vec<String> {
-    let mut problems = problems(host);
-    if let Some(trial) = &host.expired_trial {
-        problems.push(expired_trial_message(&host.name, trial));
-    }
-    problems
-}
-
-pub(crate) fn problems(host: &HostExposure) -> Vec<String> {
-    let state = host.state();
-    let mut problems = host.problems.clone();
-    for gap in &state.gaps {
-        if !problems.contains(&gap.message) {
-            problems.push(gap.message.clone());
-        }
-    }
-    if state.has_gap(GapKind::LostChanges) {
-        let outdated = state.gaps.iter().find(|gap| gap.kind == GapKind::Outdated);
-        problems.retain(|problem| outdated.is_none_or(|gap| gap.message != *problem));
-        problems.push(
-            "it still enforces its last rules and blocks, which cannot be shown, so all ports count as open here. The rules and \
-             blocks shown are those that it gets with `cluster resume`"
-                .to_owned(),
-        );
-    }
-    if !host.answered {
-        problems.push("it does not answer, so it may have an older policy".to_owned());
-    } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
-        problems.push("it has no quorum or lags behind the leader, so its policy may be old".to_owned());
-    }
-    problems
-}
-
-/// The labels that users have chosen.
-pub(crate) fn labels(host: &HostExposure) -> Vec<String> {
-    let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
-    let mut labels: Vec<String> = labels
-        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS, FORWARD].contains(&key.as_str()))
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    labels.sort_unstable();
-    labels.dedup();
-    labels
+    text(lines)
 }
 
 /// Hosts choose the names of their processes.
-fn text(lines: &[impl ToString]) -> String {
-    lines.iter().map(|line| printable(&line.to_string()) + "\n").collect()
+fn text(lines: impl IntoIterator<Item = impl ToString>) -> String {
+    lines.into_iter().map(|line| printable(&line.to_string()) + "\n").collect()
 }

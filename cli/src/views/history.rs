@@ -1,7 +1,8 @@
 //! `history`: what people have done, as the commands that do it.
 
+use appliance_planner::{as_command, rollback};
 use appliance_resources::expiry::Time;
-use appliance_resources::{Revision, RevisionSpec};
+use appliance_resources::{ChangeOperation, Kind, ObjectChange, ResourceKey, Revision, RevisionSpec};
 
 use super::page::{Page, Span};
 use super::screen::{Screen, Tone};
@@ -11,15 +12,12 @@ use super::words::since;
 /// How the name of a node begins as an author.
 const NODE: &str = "system:node:";
 
-/// How the action of a host that joins begins.
-const JOINED: &str = "joined as member";
-
 /// The commands of one change, unless the view is wide.
 const COMMANDS_MAX: usize = 5;
 
 /// Whether a node has made this revision by itself, for example to delete a rule that has ended. A join is what a person has done.
 pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
-    spec.author.starts_with("system:") && !spec.action.starts_with(JOINED)
+    spec.author.starts_with("system:") && !spec.is_join
 }
 
 pub(crate) fn render(screen: Screen, revisions: &[Revision], now: Time, is_wide: bool) -> Page {
@@ -32,8 +30,9 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], now: Time, is_wide:
     let mut rows = Vec::new();
     for Revision { metadata, spec } in revisions {
         let mut actions = actions(spec, if is_wide { usize::MAX } else { COMMANDS_MAX });
-        if let Some(last) =
-            actions.last_mut().filter(|_| !spec.reason.is_empty() && !spec.action.starts_with(JOINED))
+        if !spec.reason.is_empty()
+            && !spec.is_join
+            && let Some(last) = actions.last_mut()
         {
             last.push(Span::new(format!("  \"{}\"", reason(&spec.reason)), Tone::Faint));
         }
@@ -54,14 +53,20 @@ pub(crate) fn who(spec: &RevisionSpec) -> &str {
 }
 
 fn actions(spec: &RevisionSpec, limit: usize) -> Vec<Cell> {
-    if spec.action.starts_with(JOINED) {
+    if spec.is_join {
         return vec![plain("joined the cluster")];
     }
     if spec.commands.is_empty() {
         return vec![plain(spec.summary())];
     }
 
-    let mut actions: Vec<Cell> = spec.commands.iter().take(limit).map(|command| action(command)).collect();
+    let phrases = Vec::from_iter(spec.changes.iter().filter_map(phrase));
+    let action = |command: &String| match phrases.iter().find(|(replaced, _)| replaced == command) {
+        Some((_, phrase)) => plain(phrase),
+        None => cell(command, Tone::Command),
+    };
+
+    let mut actions = Vec::from_iter(spec.commands.iter().take(limit).map(action));
     if spec.commands.len() > limit {
         actions
             .push(cell(format!("and {} more; -o wide lists all", spec.commands.len() - limit), Tone::Faint));
@@ -69,22 +74,64 @@ fn actions(spec: &RevisionSpec, limit: usize) -> Vec<Cell> {
     actions
 }
 
-/// `label`, `leave` and `never-block` change objects that have no command of their own.
-fn action(command: &str) -> Cell {
-    match Vec::from_iter(command.split(' '))[..] {
-        ["apply", "node", host] => plain(format!("changed the labels of {host}")),
-        ["delete", "node", host] => plain(format!("deleted the host {host}")),
-        ["apply", "safetysettings", _] => {
-            plain("changed the never-blocked networks or other safety settings")
+/// `label`, `leave` and `never-block` change objects that have no command of their own. This returns the `apply` or `delete` that the
+/// history lists for such a change, and the phrase that replaces it.
+fn phrase(change: &ObjectChange) -> Option<(String, String)> {
+    let key = ResourceKey::global(Kind::from_name(&change.kind)?, &change.name);
+    let exists = change.operation != ChangeOperation::Deleted;
+    let phrase = match key.kind {
+        Kind::Node if exists => format!("changed the labels of {}", key.name),
+        Kind::Node => format!("deleted the host {}", key.name),
+        Kind::SafetySettings if exists => {
+            "changed the never-blocked networks or other safety settings".to_owned()
         }
-        _ => cell(command, Tone::Command),
+        _ => return None,
+    };
+
+    let change = as_command::Change { key, existed: true, exists, before: None, after: None };
+    Some((as_command::commands(vec![change], Time(0)).pop()?, phrase))
+}
+
+/// The default reason of `undo` and `rollback` has the API's word for a change. The history stores only the text of a reason, so this
+/// compares all of it, and any other reason stays as its author wrote it.
+fn reason(stored: &str) -> String {
+    match stored.split(' ').find_map(|word| word.parse().ok()) {
+        Some(change) if stored == rollback::reason(change, true) => format!("undo change {change}"),
+        Some(change) if stored == rollback::reason(change, false) => format!("rollback to change {change}"),
+        _ => stored.to_owned(),
     }
 }
 
-/// `undo` and `rollback` store a reason of their own, which has the API's word for a change.
-fn reason(reason: &str) -> String {
-    match reason.rsplit_once("revision ") {
-        Some((verb, number)) if number.parse::<u64>().is_ok() => format!("{verb}change {number}"),
-        _ => reason.to_owned(),
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn reason_of_a_user_stays_unchanged() {
+        assert_eq!(reason(&rollback::reason(7, true)), "undo change 7");
+        assert_eq!(reason("deploy the shop at revision 7"), "deploy the shop at revision 7");
+    }
+
+    #[test]
+    fn change_of_a_node_gets_a_phrase() {
+        let spec = json!({
+            "commands": ["unprotect db1", "apply node web1", "delete node web2"],
+            "changes": [
+                {"operation": "Deleted", "kind": "Node", "name": "db1"},
+                {"operation": "Updated", "kind": "Node", "name": "web1"},
+                {"operation": "Deleted", "kind": "Node", "name": "web2"},
+            ],
+        });
+
+        assert_eq!(
+            actions(&serde_json::from_value(spec).unwrap(), COMMANDS_MAX),
+            [
+                cell("unprotect db1", Tone::Command),
+                plain("changed the labels of web1"),
+                plain("deleted the host web2")
+            ]
+        );
     }
 }

@@ -1,18 +1,21 @@
 //! `status --all`: one row for each host, those with problems first.
 
-use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
+use appliance_analysis::exposure::{HostExposure, Service};
+use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::status::MemberStatus;
+use appliance_resources::Message;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::Protection;
+use appliance_resources::name_list::first_names;
 use appliance_resources::packet::TCP;
 
 use super::page::{INDENT, Page, Span};
 use super::port_rows::{admits_anyone, place};
 use super::screen::{Screen, Tone};
-use super::status::{cluster_facts, labels, state, tone_of};
+use super::status::{cluster_facts, labels, state};
 use super::table::{Cell, cell, plain};
 use super::words::duration;
-use crate::output::{first_names, service_lines, status};
+use crate::facts::{host, service_lines};
 
 /// The ports in one cell and the blocks, unless the view is wide.
 const PORTS_MAX: usize = 6;
@@ -35,7 +38,7 @@ pub(crate) fn render(
     let mut page = Page::new(screen);
     let mut hosts: Vec<&HostExposure> = status.hosts.iter().collect();
     hosts.sort_by_key(|host| {
-        host.state().protection == Protection::Protected && status::all_problems(host).is_empty()
+        host.state().protection == Protection::Protected && host::all_problems(host).is_empty()
     });
 
     let member = |host: &HostExposure| members.iter().find(|member| member.name == host.name);
@@ -52,16 +55,20 @@ pub(crate) fn render(
 
     page.separate();
     for host in hosts {
-        for problem in status::all_problems(host) {
-            page.message(INDENT, &format!("Problem on {}: {problem}", host.name), Tone::Bad);
+        for problem in host::all_problems(host) {
+            page.message(
+                INDENT,
+                Message::from(format!("Problem on {}: ", host.name)).then(problem),
+                Tone::Bad,
+            );
         }
     }
 
     let facts = cluster_facts(status, now, limit(BLOCKS_MAX));
-    page.facts(&Vec::from_iter(facts.iter().map(|fact| (fact, tone_of(fact)))));
+    page.facts(&facts);
     page.message(
         INDENT,
-        "These are the ports on which programs listen. For the rules: appliance status HOST",
+        Message::from("These are the ports on which programs listen. For the rules: ").ctl("status HOST"),
         Tone::Faint,
     );
     page
@@ -98,9 +105,9 @@ fn ports(host: &HostExposure, is_for_anyone: bool, limit: usize) -> String {
         service.is_open && !is_of_cluster && admits_anyone(service) == is_for_anyone
     };
     let name = |service: &Service| {
-        service_lines::name(service).replace("/tcp", "")
-            + &place(service)
-            + if service.open_on.is_empty() { " (clients not known)" } else { "" }
+        let is_tcp_port = service.protocol == TCP && service.port != 0;
+        let port = if is_tcp_port { service.port.to_string() } else { service_lines::name(service) };
+        port + &place(service) + if service.open_on.is_empty() { " (clients not known)" } else { "" }
     };
 
     let mut names: Vec<String> =

@@ -7,20 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_analysis::exposure::{
     Audience, EndpointExposure, Exposure, FailsafePort, HostExposure, RuleExposure, Service,
 };
-use appliance_analysis::words::{self, Author};
+use appliance_analysis::words::{self, ANYONE, Author};
+use appliance_resources::blocks::LIST;
 use appliance_resources::expiry::Time;
+use appliance_resources::host::sites::SITES;
 use appliance_resources::host::state::HostState;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::name_list::first_names;
 use appliance_resources::packet::TCP;
-use appliance_resources::rule_text::RuleText;
+use appliance_resources::protection::HOST;
+use appliance_resources::rule_text::{RuleText, peers_text, shared_ports_text};
+use appliance_resources::selector::{Condition, Expr};
 use appliance_resources::services::port_text;
 use appliance_resources::{Action, EntityRule, Labels, Port, Rule, Selector};
 
 use super::page::Span;
 use super::screen::Tone;
 use super::table::{Cell, cell, plain};
-use super::words::{clients, ending, many};
-use crate::output::{first_names, service_lines};
+use super::words::{ending, many};
+use crate::facts::service_lines;
 
 /// Programs or interfaces that one cell names.
 const NAMED_MAX: usize = 3;
@@ -126,7 +131,7 @@ pub(super) fn groups<'a>(rules: impl Iterator<Item = &'a RuleExposure>) -> Vec<V
 
 /// A rule as its command, followed by its comment, its end, and the reason why it has no effect.
 pub(super) fn rule_cell(listed: &RuleExposure, now: Time) -> Cell {
-    let name = words::rule(&listed.policy, listed.command.as_deref());
+    let name = listed.name();
     let mut cell = match listed.command {
         Some(_) => vec![Span::new(name, Tone::Command)],
         None => vec![Span::plain(format!("{name}: {}", RuleText::of(&listed.rule)))],
@@ -300,12 +305,12 @@ impl<'a> Rows<'a> {
 
     /// The clients of a rule, with the number of hosts if it names labels.
     fn source(&self, rule: &Rule) -> String {
-        let text = clients(RuleText::of(rule).source.as_deref().unwrap_or("anywhere"));
+        let text = peers_text(&rule.source, ANYONE);
         let only_selector = EntityRule { selector: rule.source.selector.clone(), ..EntityRule::default() };
-        let names_labels = rule.source == only_selector && text.contains('=') && !text.contains("list ");
+        let can_count = rule.source == only_selector && !self.context.protected.is_empty();
 
         match rule.source.selector.parse::<Selector>() {
-            Ok(selector) if names_labels && !self.context.protected.is_empty() => {
+            Ok(selector) if can_count && names_labels(&selector) => {
                 let hosts = self.context.protected.iter().filter(|labels| selector.matches(labels)).count();
                 format!("{text} ({})", many(hosts, "host", "hosts"))
             }
@@ -344,20 +349,32 @@ impl<'a> Rows<'a> {
 
 /// The ports of some rules. The same number for TCP and UDP has no protocol, as in a command.
 fn ports_text(group: &[&RuleExposure]) -> String {
-    let mut texts: Vec<String> = Vec::new();
-    for text in group.iter().map(|listed| RuleText::of(&listed.rule).service) {
+    let mut texts = Vec::new();
+    let mut rules = Vec::new();
+    for listed in group {
+        let text = RuleText::of(&listed.rule).service;
         if !texts.contains(&text) {
             texts.push(text);
+            rules.push(&listed.rule);
         }
     }
 
-    match &texts[..] {
-        [tcp, udp]
-            if tcp.strip_suffix("/tcp").is_some_and(|ports| udp.strip_suffix("/udp") == Some(ports)) =>
-        {
-            tcp.replace("/tcp", "")
-        }
-        _ => texts.join(", "),
+    let shared = if let [tcp, udp] = rules[..] { shared_ports_text(tcp, udp) } else { None };
+    shared.unwrap_or_else(|| texts.join(", "))
+}
+
+/// Whether a selector chooses hosts by labels, and not only by their names or sites. The entries of a list cannot be counted as hosts.
+fn names_labels(selector: &Selector) -> bool {
+    let keys = compared_keys(selector.expr());
+    !keys.contains(&LIST) && keys.iter().any(|key| ![HOST, SITES].contains(key))
+}
+
+fn compared_keys(expr: &Expr) -> Vec<&str> {
+    match expr {
+        Expr::Label(key, Condition::Equal(_) | Condition::NotEqual(_)) => vec![key],
+        Expr::Not(operand) => compared_keys(operand),
+        Expr::And(operands) | Expr::Or(operands) => operands.iter().flat_map(compared_keys).collect(),
+        Expr::All | Expr::Global | Expr::Label(..) => Vec::new(),
     }
 }
 
@@ -373,7 +390,7 @@ fn names_no_client(rule: &Rule) -> bool {
 }
 
 fn failsafe_clients(open: &FailsafePort) -> String {
-    let clients = open.net.as_deref().unwrap_or("anyone");
+    let clients = open.net.as_deref().unwrap_or(ANYONE);
     match &open.interface {
         Some(interface) => format!("{clients} on {interface}"),
         None => clients.to_owned(),
@@ -409,7 +426,7 @@ pub(super) fn place(service: &Service) -> String {
 fn audience(service: &Service) -> String {
     match service.audience {
         Some(Audience::Guests) => "guests".to_owned(),
-        _ if admits_anyone(service) => format!("anyone{}", place(service)),
+        _ if admits_anyone(service) => format!("{ANYONE}{}", place(service)),
         _ => format!("some clients{}", place(service)),
     }
 }

@@ -1,11 +1,11 @@
 //! The preview of `protect`: what closes on a host, what stays open, and the commands that change that.
 
 use appliance_analysis::exposure::HostExposure;
+use appliance_resources::Message;
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
-use super::status::tone_of;
-use crate::output::preview::{Keep, Preview};
+use crate::facts::preview::{Keep, Preview};
 
 pub(crate) fn render(screen: Screen, hosts: &[HostExposure], keep: Keep) -> Page {
     let mut page = Page::new(screen);
@@ -13,12 +13,12 @@ pub(crate) fn render(screen: Screen, hosts: &[HostExposure], keep: Keep) -> Page
         let Preview { facts, advice, problems } = Preview::of(host, keep);
 
         page.paragraph(0, &[Span::new(format!("{} after this change:", host.name), Tone::Strong)]);
-        page.facts(&Vec::from_iter(facts.iter().map(|fact| (fact, tone_of(fact)))));
+        page.facts(&facts);
         for line in advice {
-            page.message(INDENT, &line, Tone::Plain);
+            page.message(INDENT, line, Tone::Plain);
         }
         for problem in problems {
-            page.message(INDENT, &format!("Problem: {problem}"), Tone::Bad);
+            page.message(INDENT, Message::from("Problem: ").then(problem), Tone::Bad);
         }
         page.separate();
     }

@@ -6,8 +6,8 @@ use appliance_resources::expiry::Time;
 use super::page::{Page, Span};
 use super::screen::{Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{ago, clients, duration, ending, since};
-use crate::output::report::Row;
+use super::words::{ago, duration, ending, since};
+use crate::facts::report::Row;
 
 pub(crate) fn render(screen: Screen, rows: &[Row], now: Time) -> Page {
     let mut page = Page::new(screen);
@@ -28,8 +28,7 @@ fn cells(row: &Row, now: Time) -> Vec<Cell> {
         None => String::new(),
     };
 
-    let mut rule =
-        cell(&row.title, if row.title.starts_with("allow ") { Tone::Command } else { Tone::Plain });
+    let mut rule = cell(&row.title, if row.is_from_allow { Tone::Command } else { Tone::Plain });
     if !row.comment.is_empty() {
         rule.push(Span::new(format!("  # {}", row.comment), Tone::Faint));
     }
@@ -45,5 +44,5 @@ fn cells(row: &Row, now: Time) -> Vec<Cell> {
         rule.push(Span::new(format!("  ({})", remarks.join(", ")), Tone::Faint));
     }
 
-    vec![plain(&row.port), plain(clients(&row.clients)), plain(last_use), rule]
+    vec![plain(&row.port), plain(&row.clients), plain(last_use), rule]
 }

@@ -1,9 +1,12 @@
 //! `status` of one host: its state and its defaults, what is open to whom, and what is blocked.
 
-use appliance_analysis::exposure::{Block, Exemption, Exposure, ExposureStatus, HostExposure, RuleExposure};
+use appliance_analysis::exposure::{Block, Exemption, Exposure, HostExposure, ListedNat, RuleExposure};
+use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_resources::Message;
 use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::Protection;
+use appliance_resources::name_list::first_names;
 use appliance_resources::protection::{self, Outgoing, PROTECTED};
 
 use super::page::{INDENT, Page, Span};
@@ -11,9 +14,9 @@ pub(crate) use super::port_rows::Context;
 use super::port_rows::{self, groups, is_default, is_forwarded, rule_cell};
 use super::screen::{Mark, Screen, Tone};
 use super::words::{countdown, left, many, since};
-use crate::output::fact::Fact;
-use crate::output::service_lines::ServiceLines;
-use crate::output::{first_names, status};
+use crate::facts::fact::{Fact, FactKind};
+use crate::facts::host;
+use crate::facts::service_lines::ServiceLines;
 
 /// The rows of a table and the blocks, unless the view is wide.
 const ROWS_MAX: usize = 30;
@@ -47,25 +50,21 @@ pub(crate) fn of_one_host(
     if host.answered {
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
-    facts.extend(status::network_facts(host, limit).into_iter().filter(|fact| !is_listed_nat(host, fact)));
+    facts.extend(host::network_facts(host, &nat_without_row(&host.exposure), limit));
     facts.extend(cluster_facts(status, now, limit(BLOCKS_MAX)));
     page.separate();
-    page.facts(&Vec::from_iter(facts.iter().map(|fact| (fact, tone_of(fact)))));
+    page.facts(&facts);
 
     advice(&mut page, host);
     page
 }
 
 /// On a protected host, the tables already have the commands for NAT.
-fn is_listed_nat(host: &HostExposure, fact: &Fact) -> bool {
-    let mut commands = host
-        .exposure
-        .endpoints
-        .iter()
-        .flat_map(|endpoint| &endpoint.rules)
-        .filter_map(|listed| listed.command.as_ref());
+fn nat_without_row(exposure: &Exposure) -> Vec<ListedNat> {
+    let rules = || exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules);
+    let lacks_row = |nat: &&ListedNat| rules().all(|listed| listed.command.as_ref() != Some(&nat.rule));
 
-    fact.title == "NAT" && commands.any(|command| fact.text.starts_with(command))
+    exposure.nat.iter().filter(lacks_row).cloned().collect()
 }
 
 /// The state of a host in one or two words, with its mark.
@@ -83,8 +82,7 @@ pub(super) fn state(host: &HostExposure) -> (Mark, &'static str) {
 
 /// The labels of a host, without those that stand for its defaults.
 pub(super) fn labels(host: &HostExposure) -> String {
-    let labels = status::labels(host).into_iter().filter(|label| !label.starts_with(protection::OUTGOING));
-    Vec::from_iter(labels).join(" ")
+    host::labels(host, &[protection::OUTGOING]).join(" ")
 }
 
 /// The blocks, the lists and the open trial.
@@ -100,61 +98,53 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
         blocks.push(format!("and {}", many(more, "more", "more")));
     }
 
-    let mut facts =
-        vec![Fact::new("Blocked", &if blocks.is_empty() { "nothing".to_owned() } else { blocks.join(", ") })];
+    let mut facts = vec![Fact::new(
+        FactKind::Blocked,
+        if blocks.is_empty() { "nothing".to_owned() } else { blocks.join(", ") },
+    )];
     if !status.never_blocked.is_empty() {
-        facts.push(Fact::new("Never blocked", &first_names(&status.never_blocked, blocks_max)));
+        facts.push(Fact::new(FactKind::NeverBlocked, first_names(&status.never_blocked, blocks_max)));
     }
     for list in &status.lists {
         if !shown.iter().any(|block| block.list && block.name == list.name) {
             let age = list_age(list, now).map(|age| format!(" ({age})")).unwrap_or_default();
-            facts.push(Fact::new("List", &format!("{}{age}", list.name)));
+            facts.push(Fact::new(FactKind::List, format!("{}{age}", list.name)));
         }
         facts.extend(
-            list.left_out.iter().map(|note| Fact::new("Note", &format!("list {}: {note}", list.name))),
+            list.left_out.iter().map(|note| Fact::new(FactKind::Note, format!("list {}: {note}", list.name))),
         );
         facts.extend(
             list.problem
                 .iter()
-                .map(|problem| Fact::new("Problem", &format!("list {}: {problem}", list.name))),
+                .map(|problem| Fact::new(FactKind::Problem, format!("list {}: {problem}", list.name))),
         );
     }
 
     if let Some(trial) = &status.trial {
-        let state = match status::hosts_without_trial(status) {
+        let state = match host::hosts_without_trial(status) {
             hosts if hosts.is_empty() => "is included above".to_owned(),
             hosts => format!("is not active on {hosts}"),
         };
-        let (name, time) = (&trial.name, countdown(trial.seconds_left));
-        let text = format!(
-            "{name} {state}. It reverts within {time} unless you confirm it: appliance trial confirm {name}"
-        );
-        facts.push(Fact::new("Trial", &text));
+        let time = countdown(trial.seconds_left);
+        let text = format!("{} {state}. It reverts within {time} unless you confirm it: ", trial.name);
+        facts.push(Fact::new(
+            FactKind::Trial,
+            Message::from(text).ctl(format!("trial confirm {}", trial.name)),
+        ));
     }
     facts
 }
 
-pub(super) fn tone_of(fact: &Fact) -> Tone {
-    match fact.title.as_str() {
-        "Problem" => Tone::Bad,
-        "Trial" | "Other firewall" | "Will be closed" | "Closes for guests" | "Not forwarded" => {
-            Tone::Warning
-        }
-        _ => Tone::Plain,
-    }
-}
-
 fn head(page: &mut Page, host: &HostExposure) {
     let (mark, _) = state(host);
-    let sentence = format!("{} is {}", host.name, status::summary(host));
+    let sentence = format!("{} is {}", host.name, host::summary(host));
     page.paragraph(
         0,
         &[page.mark(mark), Span::new(sentence, Tone::Strong), Span::plain(format!("    {}", labels(host)))],
     );
 
     let mut spans = Vec::new();
-    for (direction, default) in defaults(host) {
-        let tone = if direction == "Incoming" && default == "open" { Tone::Bad } else { Tone::Plain };
+    for (direction, default, tone) in defaults(host) {
         spans.push(Span::new(format!("{direction}: "), Tone::Faint));
         spans.push(Span::new(format!("{default}   "), tone));
     }
@@ -164,13 +154,13 @@ fn head(page: &mut Page, host: &HostExposure) {
         page.paragraph(INDENT, line);
     }
 
-    for problem in status::all_problems(host) {
-        page.message(INDENT, &format!("Problem: {problem}"), Tone::Bad);
+    for problem in host::all_problems(host) {
+        page.message(INDENT, Message::from("Problem: ").then(problem), Tone::Bad);
     }
 }
 
 /// What happens to a connection that no rule names, in each direction.
-fn defaults(host: &HostExposure) -> [(&'static str, &'static str); 3] {
+fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
     let Exposure { endpoints, forwarding, nat, .. } = &host.exposure;
     let state = host.state();
     let is_forwarding_closed = forwarding.as_ref().map(|forwarding| forwarding.is_closed);
@@ -194,7 +184,8 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str); 3] {
         forwarding.as_ref().is_some_and(|forwarding| forwarding.ip_versions.is_empty()) && !nat.is_empty();
 
     let forwarded = if forwards_only_for_nat { "only for NAT" } else { forwarded };
-    [("Incoming", incoming), ("Outgoing", outgoing), ("Forwarded", forwarded)]
+    let tone = if state.is_unprotected() { Tone::Bad } else { Tone::Plain };
+    [("Incoming", incoming, tone), ("Outgoing", outgoing, Tone::Plain), ("Forwarded", forwarded, Tone::Plain)]
 }
 
 /// The rules that have no row in the table.
@@ -224,11 +215,7 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
 
 fn say_more(page: &mut Page, more: usize) {
     if more > 0 {
-        page.message(
-            INDENT,
-            &format!("and {}; -o wide lists all", many(more, "more", "more")),
-            Tone::Warning,
-        );
+        page.message(INDENT, format!("and {}; -o wide lists all", many(more, "more", "more")), Tone::Warning);
     }
 }
 
@@ -238,7 +225,9 @@ fn open_without_row(host: &HostExposure, is_wide: bool) -> Vec<Fact> {
     if host.state().is_unprotected() {
         return Vec::new();
     }
-    let texts = |listed: &[Exemption]| Vec::from_iter(listed.iter().map(|exemption| exemption.text.clone()));
+    let texts = |listed: &[Exemption]| {
+        Vec::from_iter(listed.iter().map(|exemption| exemption.describe().for_people()))
+    };
 
     let mut incoming = Vec::new();
     if port_rows::incoming_rules(exposure).any(|listed| is_default(listed) && !listed.is_hidden) {
@@ -251,7 +240,7 @@ fn open_without_row(host: &HostExposure, is_wide: bool) -> Vec<Fact> {
     }
     incoming.extend(exposure.without_rule.iter().flat_map(|exemptions| texts(&exemptions.incoming)));
 
-    let mut facts = vec![Fact::new("Also open", &incoming.join(", "))];
+    let mut facts = vec![Fact::new(FactKind::AlsoOpen, incoming.join(", "))];
     let outgoing_rules = || exposure.endpoints.iter().flat_map(|endpoint| &endpoint.outgoing);
     let lacks_default = !outgoing_rules().any(is_default);
     let has_own_rules = !outgoing_rules().all(is_default);
@@ -259,7 +248,7 @@ fn open_without_row(host: &HostExposure, is_wide: bool) -> Vec<Fact> {
     if let Some(exemptions) =
         exposure.without_rule.as_ref().filter(|_| lacks_default || has_own_rules || is_wide)
     {
-        facts.push(Fact::new("Always out", &texts(&exemptions.outgoing).join("; ")));
+        facts.push(Fact::new(FactKind::AlwaysOut, texts(&exemptions.outgoing).join("; ")));
     }
 
     facts.retain(|fact| !fact.text.is_empty());
@@ -290,19 +279,58 @@ fn advice(page: &mut Page, host: &HostExposure) {
     let endpoints = &host.exposure.endpoints;
     let mut rules = endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
 
-    let advice = match host.state().protection {
-        Protection::Open => format!("All ports are open. To protect it: appliance protect {name}"),
-        Protection::Observed => format!("All ports are open. To enforce its rules: appliance protect {name}"),
-        _ if endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) => {
-            format!(
-                "To close the outgoing connections that it has not seen: appliance suggest --to {name} --enforce"
-            )
-        }
+    let (goal, command) = match host.state().protection {
+        Protection::Open => ("All ports are open. To protect it: ", format!("protect {name}")),
+        Protection::Observed => ("All ports are open. To enforce its rules: ", format!("protect {name}")),
+        _ if endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) => (
+            "To close the outgoing connections that it has not seen: ",
+            format!("suggest --to {name} --enforce"),
+        ),
         _ if rules.any(|listed| listed.command.is_some()) => {
-            "To remove a rule, repeat it with --remove: appliance allow --remove PORT ...".to_owned()
+            ("To remove a rule, repeat it with --remove: ", "allow --remove PORT ...".to_owned())
         }
-        _ => format!("To open a port: appliance allow 443/tcp --to {name}"),
+        _ => ("To open a port: ", format!("allow 443/tcp --to {name}")),
     };
     page.separate();
-    page.message(INDENT, &advice, Tone::Faint);
+    page.message(INDENT, Message::from(goal).ctl(command), Tone::Faint);
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::host::state::{Gap, GapKind};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn view(host: &Value) -> String {
+        let status = json!({"revision": 1, "hosts": [host], "blocks": [], "moreBlocks": 0});
+        let status: ExposureStatus = serde_json::from_value(status).unwrap();
+
+        of_one_host(Screen::PLAIN, &status, &status.hosts[0], &Context::default(), Time(0), false).finish()
+    }
+
+    #[test]
+    fn comment_of_a_user_stays_unchanged() {
+        let comment = "an older policy until 5. # see: appliance ctl allow --comment x";
+        let nat = format!("masquerade --out-on eth0 --comment '{comment}'");
+        let rule = json!({"command": format!("allow any --comment '{comment}'"), "title": "allow any", "comment": comment});
+
+        let text = view(&json!({"endpoints": [{"interface": "*", "rules": [rule]}], "nat": [{"rule": nat}]}));
+        assert!(text.contains(&format!("allow any  # {comment}\n")) && text.contains(&nat), "{text}");
+    }
+
+    #[test]
+    fn problem_appears_once_and_only_its_parts_change_its_words() {
+        let gap = Gap::new(GapKind::Guests, "", Message::from("run: ").ctl("protect"));
+        let alarm = Message::from("see ").mention("recover");
+        let problems = [&gap.message, &alarm.to_string(), "try appliance ctl status"];
+
+        let text = view(
+            &json!({"answered": true, "hostState": {"gaps": [gap]}, "alarms": [alarm], "problems": problems}),
+        );
+        assert_eq!(
+            Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("  Problem: "))),
+            ["run: appliance protect", "see `appliance recover`", "try appliance ctl status"]
+        );
+    }
 }

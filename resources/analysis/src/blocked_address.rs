@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::tracer::Tracer;
 
-/// The answer of `status ADDRESS`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+/// The blocks of one address.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct BlockedAddress {
     /// The address.
     pub address: String,
@@ -25,14 +25,11 @@ pub struct BlockedAddress {
     pub expires: Option<String>,
     /// The blocks that have it.
     pub blocks: Vec<Cause>,
-    /// What else decides.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<String>,
 }
 
 /// A block that has the address.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Cause {
     /// The name of its GlobalNetworkSet.
     pub name: String,
@@ -86,7 +83,6 @@ impl BlockedAddress {
             blocked: !blocks.is_empty(),
             expires: last_end.map(|end| end.to_string()),
             blocks,
-            notes: Vec::new(),
         }
     }
 }

@@ -12,7 +12,7 @@ use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{Bridge, Scope};
 use appliance_resources::{
-    AnyResource, EndpointState, EnforcementState, HostEndpoint, Kind, NodeReportStatus,
+    AnyResource, EndpointState, EnforcementState, HostEndpoint, Kind, Message, NodeReportStatus,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,7 @@ impl Coverage {
                     report
                         .lost_changes
                         .iter()
-                        .map(|lost| gap(GapKind::LostChanges, &kept_rules_message(&lost.opens))),
+                        .map(|lost| gap(GapKind::LostChanges, kept_rules_message(&lost.opens))),
                 )
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .chain(report.dns_problems.iter().cloned())
@@ -114,11 +114,11 @@ impl Coverage {
         } else {
             return;
         };
-        let message = format!(
-            "an older version has protected it, so {bypass} without a rule; to close that: appliance ctl protect {}",
-            endpoint.spec.node
-        );
-        self.other_gaps.push(Gap { kind: GapKind::Guests, name: endpoint.metadata.name.clone(), message });
+
+        let problem =
+            format!("an older version has protected it, so {bypass} without a rule; to close that: ");
+        let message = Message::from(problem).ctl(format!("protect {}", endpoint.spec.node));
+        self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
     }
 
     /// Applies the HostEndpoints among changes that are not stored.
@@ -196,7 +196,7 @@ impl Coverage {
         }
         for name in self.open_interfaces.iter().take(GAPS_MAX) {
             let message = format!("{name} has no endpoint, so all its ports are open");
-            gaps.push(Gap { kind: GapKind::Interface, name: name.clone(), message });
+            gaps.push(Gap::new(GapKind::Interface, name, message));
         }
         if self.ignores_ipv6 {
             gaps.push(gap(GapKind::Ipv6, "ipv6Support is false, so all ports are open for IPv6"));
@@ -286,19 +286,19 @@ fn enforcement_gap(report: &NodeReportStatus) -> Option<Gap> {
         }
         EnforcementState::Disarmed => Some(gap(GapKind::Disarmed, "it is disarmed, so all ports are open")),
         EnforcementState::WaitingForSync | EnforcementState::Failed => {
-            let state = report.state.as_str();
-            let message = format!("its kernel does not have the current policy ({state}) {}", report.message);
-            Some(gap(GapKind::Outdated, message.trim_end()))
+            let cause = format!(" ({}) {}", report.state.as_str(), report.message);
+            let problem = Message::from("its kernel does not have the current ").either("policy", "rules");
+            Some(gap(GapKind::Outdated, problem.then(cause.trim_end())))
         }
     }
 }
 
 fn endpoint_gap(kind: &str, name: &str, error: &str) -> Gap {
-    Gap { kind: GapKind::Endpoint, name: name.to_owned(), message: format!("{kind} {name}: {error}") }
+    Gap::new(GapKind::Endpoint, name, format!("{kind} {name}: {error}"))
 }
 
-pub(crate) fn gap(kind: GapKind, message: &str) -> Gap {
-    Gap { kind, name: String::new(), message: message.to_owned() }
+pub(crate) fn gap(kind: GapKind, message: impl Into<Message>) -> Gap {
+    Gap::new(kind, "", message)
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 //!
 //! A rule is called by the command that has written it. Calico's terms appear only for objects that somebody has written in YAML.
 
-use appliance_resources::Kind;
-use appliance_resources::nat::admission;
+use appliance_planner::as_command;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::protection::LOCAL_TIER;
+use appliance_resources::protection::{COMMENT, LOCAL_TIER};
+pub use appliance_resources::rule_text::command_in_name;
+use appliance_resources::{AnyResource, Kind};
 
 /// The cause of most denials.
 pub const NO_RULE: &str = "no rule allows it";
@@ -20,8 +21,8 @@ pub const ALWAYS_OPEN: &str = "this port always stays open";
 /// The cause for what each protected host allows, such as ping.
 pub const DEFAULT: &str = "default";
 
-/// The length of the hash at the end of the name of a command's policy.
-const HASH_DIGITS: usize = 10;
+/// All clients.
+pub const ANYONE: &str = "anyone";
 
 /// Who has written a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub struct Cause<'a> {
     pub policy: Option<&'a Reference>,
     /// The number of the rule in its policy.
     pub rule: Option<usize>,
-    /// The command that has written the policy, if the policy is stored.
+    /// The [`title`] of the policy, if the policy is stored.
     pub command: Option<&'a str>,
     /// What has decided instead of a rule.
     pub check: Option<&'a Check>,
@@ -68,32 +69,31 @@ impl Author {
     }
 }
 
-/// A policy for a person: its command without the comment, or else a short description.
-pub fn rule(policy: &Reference, command: Option<&str>) -> String {
-    if let Some(command) = command {
-        return command.split(" --comment ").next().unwrap_or(command).to_owned();
+/// The command that has written a policy, without its comment.
+pub fn title(policy: &AnyResource) -> Option<String> {
+    // A policy from YAML can be too large to copy for each of its rules.
+    as_command::of_policy(policy)?;
+
+    let mut bare = policy.clone();
+    bare.meta_mut().annotations.remove(COMMENT);
+    as_command::of_policy(&bare)
+}
+
+/// A policy for a person: its [`title`], or else a short description.
+pub fn rule(policy: &Reference, title: Option<&str>) -> String {
+    if let Some(title) = title {
+        return title.to_owned();
     }
 
     match Author::of(policy) {
-        Author::Command => command_in_name(&policy.name).unwrap_or_default(),
         Author::Protect => DEFAULT.to_owned(),
         Author::Import => "an imported rule".to_owned(),
-        Author::Yaml => {
+        Author::Command | Author::Yaml => {
             let namespace = policy.namespace.as_ref().map(|name| format!("{name}/")).unwrap_or_default();
             let kind = if policy.kind.ends_with("NetworkPolicy") { "policy" } else { &policy.kind };
             format!("{kind} {namespace}{}", policy.name)
         }
     }
-}
-
-/// The words that are left of a command in the name of its policy: `allow 80 tcp to web1`.
-pub fn command_in_name(name: &str) -> Option<String> {
-    let (slug, hash) = admission::nat_name(name).unwrap_or(name).rsplit_once('-')?;
-    let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let has_verb =
-        ["allow-", "deny-", "port-forward-", "masquerade-"].iter().any(|verb| slug.starts_with(verb));
-
-    (is_hash && has_verb).then(|| slug.replace('-', " "))
 }
 
 impl Cause<'_> {
@@ -163,8 +163,8 @@ mod tests {
     fn rule_is_called_by_its_command() {
         let allow = policy("allow-80-tcp-to-n1-2785371649");
 
-        assert_eq!(rule(&allow, Some("allow 80/tcp --to n1 --comment 'the shop'")), "allow 80/tcp --to n1");
-        assert_eq!(rule(&allow, None), "allow 80 tcp to n1");
+        assert_eq!(rule(&allow, Some("allow 80/tcp --to n1")), "allow 80/tcp --to n1");
+        assert_eq!(rule(&allow, None), "policy allow-80-tcp-to-n1-2785371649");
         assert_eq!(rule(&policy("protected-ping"), None), "default");
         assert_eq!(rule(&policy("imported-forward-0a1b2c3d4e-1"), None), "an imported rule");
         assert_eq!(rule(&policy("allow-http"), None), "policy allow-http");

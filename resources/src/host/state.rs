@@ -1,5 +1,6 @@
 //! How well a host is protected. Its node calculates this, and all clients only show it.
 
+use crate::message::Message;
 use crate::schema::{object, string_enum};
 
 object! {
@@ -30,6 +31,8 @@ object! {
         "name" => name: String,
         /// A description for the operator.
         "message" => message: String,
+        /// The parts of the description, unless it is plain text.
+        "parts" => parts: Message,
     }
 }
 
@@ -115,6 +118,22 @@ impl HostState {
     }
 }
 
+impl Gap {
+    /// `name` is that of the interface or of the object, and can be empty.
+    pub fn new(kind: GapKind, name: &str, text: impl Into<Message>) -> Gap {
+        let text = text.into();
+        let message = text.to_string();
+        let parts = if text == Message::from(&message) { Message::default() } else { text };
+
+        Gap { kind, name: name.to_owned(), message, parts }
+    }
+
+    /// The description for a printer.
+    pub fn text(&self) -> Message {
+        if self.parts.is_empty() { Message::from(&self.message) } else { self.parts.clone() }
+    }
+}
+
 impl Protection {
     /// All variants.
     pub const ALL: [Protection; 7] = [
@@ -166,28 +185,34 @@ impl GapKind {
 }
 
 /// The message about the hosts that keep their last rules. `hosts` has their names.
-pub fn lost_changes_message(hosts: &str) -> String {
-    format!(
+pub fn lost_changes_message(hosts: &str) -> Message {
+    with_advice_to_resume(&format!(
         "the cluster has lost changes or has never had them, for example after a restore or a join, so no new change is enforced on \
-         {hosts}. Repeat the changes that you need (allow rules first), and then run: appliance ctl cluster resume"
-    )
+         {hosts}"
+    ))
 }
 
 /// The same on such a host. `opens` is empty in the report of 0.5.0.
-pub fn kept_rules_message(opens: &str) -> String {
+pub fn kept_rules_message(opens: &str) -> Message {
     let opens = if opens.is_empty() { "unknown ports" } else { opens };
-    format!(
+    with_advice_to_resume(&format!(
         "this host keeps its last rules and ignores changes, because the rules of the cluster would open: {opens}. The cluster has \
-         lost changes or has never had them. Repeat the changes that you need (allow rules first), and then run: appliance ctl cluster resume"
-    )
+         lost changes or has never had them"
+    ))
+}
+
+fn with_advice_to_resume(problem: &str) -> Message {
+    let text = format!("{problem}. Repeat the changes that you need (allow rules first), and then run: ");
+    Message::from(text).ctl("cluster resume")
 }
 
 /// The message about a trial of `protect` that has ended without a decision.
-pub fn expired_trial_message(host: &str, trial: &str) -> String {
-    format!(
-        "trial {trial} has expired without a confirmation, so its protection of {host} was reverted; run `appliance ctl protect \
-         {host}` again with the same options, or `appliance ctl unprotect {host}`"
-    )
+pub fn expired_trial_message(host: &str, trial: &str) -> Message {
+    Message::from(format!("trial {trial} has expired without a confirmation, "))
+        .then(format!("so its protection of {host} was reverted; run "))
+        .mention(format!("protect {host}"))
+        .then(" again with the same options, or ")
+        .mention(format!("unprotect {host}"))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use appliance_analysis::blocked_address::BlockedAddress;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{self, Block};
 use appliance_analysis::tracer::Tracer;
+use appliance_protocol::queries::exposure::AddressStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::now;
 use appliance_registry::registry::Registry;
@@ -50,27 +51,27 @@ pub(super) async fn of_address(
     address: IpAddr,
     tried: Changes,
     is_current: bool,
-) -> Result<BlockedAddress, ApiError> {
+) -> Result<AddressStatus, ApiError> {
     let (stored, history, now) =
         (with_bans(registry, vec![address]).await?, registry.history().clone(), now(registry.reader()));
     let is_exempt = spared::never_blocked(registry.reader())?.overlaps(&address.into());
     queries::calculate(move |may_continue| {
         let policy = stored.with_changes(tried);
-        let mut answer = BlockedAddress::new(&policy.tracer, address, now);
+        let mut verdict = BlockedAddress::new(&policy.tracer, address, now);
         let mut authors = Authors::new(&history, &policy, may_continue);
-        for block in &mut answer.blocks {
+        for block in &mut verdict.blocks {
             let key = ResourceKey::global(Kind::GlobalNetworkSet, &block.name);
             block.change = authors.of(&Origin { key, rule: None })?;
         }
+
+        let mut notes = Vec::new();
         if is_exempt {
-            answer
-                .notes
-                .push("It is in a network of never-block, so no ban and no list blocks it.".to_owned());
+            notes.push("It is in a network of never-block, so no ban and no list blocks it.".to_owned());
         }
         if !is_current {
-            answer.notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
+            notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
         }
-        Ok(answer)
+        Ok(AddressStatus { verdict, notes })
     })
     .await?
 }

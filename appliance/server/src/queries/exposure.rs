@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use appliance_agent::services::{self, Reply, Request};
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::exposure::{Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial};
+use appliance_analysis::exposure::{Detail, Exposure, HostExposure, Inventory};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::peers::entry::Entry;
@@ -15,6 +15,7 @@ use appliance_cluster::records::MemberRecord;
 use appliance_cluster::recovery::{lost_data, periodic_snapshots, replaced_host};
 use appliance_cluster::status::node_reports::lost_changes_alarm;
 use appliance_lists::ages;
+use appliance_protocol::queries::exposure::{ExposureStatus, OpenTrial};
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
@@ -22,7 +23,7 @@ use appliance_resources::host::sites::Visibility;
 use appliance_resources::host::state::{HostState, Protection};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{Kind, Status};
+use appliance_resources::{Kind, Message, Status};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -141,11 +142,12 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if let [host] = &mut status.hosts[..]
         && host.name == api.cluster().node_name
     {
-        host.problems.extend(others_with_lost_changes(api)?);
-        host.problems.extend(api.cluster().entry.as_ref().and_then(Entry::refusal));
+        host.alarms.extend(others_with_lost_changes(api)?);
+        host.alarms.extend(api.cluster().entry.as_ref().and_then(Entry::refusal).map(Message::from));
         for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, replaced_host::ALARM] {
-            host.problems.extend(api.cluster().alarms.texts_of(alarm));
+            host.alarms.extend(api.cluster().alarms.messages_of(alarm));
         }
+        host.problems.extend(host.alarms.iter().map(Message::to_string));
     }
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
@@ -154,7 +156,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
 }
 
 /// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.
-fn others_with_lost_changes(api: &Api) -> Result<Option<String>, ApiError> {
+fn others_with_lost_changes(api: &Api) -> Result<Option<Message>, ApiError> {
     let cluster = api.cluster();
     if !cluster.records.raft().status().is_leader() {
         return Ok(None);
@@ -162,7 +164,7 @@ fn others_with_lost_changes(api: &Api) -> Result<Option<String>, ApiError> {
 
     let mut others = cluster.records.members_local()?;
     others.retain(|member| member.id != cluster.member);
-    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()))
+    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()).map(Message::from))
 }
 
 /// The named members, or all. Without either, this one.
@@ -174,7 +176,7 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
         members.push(MemberRecord::new(cluster.member, &cluster.node_name, OffsetDateTime::UNIX_EPOCH));
     }
     if let Some(unknown) = hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
-        let message = format!("no member has the name {unknown}; `appliance ctl status --all` lists them");
+        let message = format!("no member has the name {unknown}; `appliance status --all` lists them");
         return Err(Status::bad_request(message).into());
     }
     let is_own = |name: &String| hosts.is_empty() && *name == cluster.node_name;

@@ -6,6 +6,7 @@ use appliance_agent::traffic::{Reply, RuleUse, Subject};
 use appliance_dataplane::policy::endpoint_selector;
 use appliance_dataplane::traffic::rule_id;
 use appliance_planner::as_command;
+use appliance_protocol::queries::rule_usage::{PolicyUsage, RuleMatches, RuleUsageStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
@@ -18,7 +19,7 @@ use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey
 use appliance_storage::{Key, Reader};
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -58,6 +59,16 @@ struct Answers {
     unknown: BTreeMap<String, String>,
 }
 
+/// What the description of each policy needs.
+struct Context<'a> {
+    stored: &'a Prepared,
+    /// The node and the labels of each endpoint.
+    endpoints: Vec<(&'a str, BTreeMap<&'a str, &'a str>)>,
+    reader: &'a Reader,
+    answers: &'a Answers,
+    unused_seconds: u32,
+}
+
 pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: Spec = queries::read_spec(call, "RuleUsage", body)?;
     let (stored, reader) = (api.registry.policy().await?, api.registry.reader().clone());
@@ -77,15 +88,22 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
                     && rules(policy).any(|(id, ..)| answers.is_unused(id, seconds))
             });
         }
-        let (endpoints, page) =
-            (stored.tracer.endpoint_labels(), policies.iter().skip(spec.offset).take(limit));
-        let page: Vec<Value> = page
-            .map(|policy| {
-                describe(policy, &endpoints, &reader, &answers, spec.unused_seconds.unwrap_or(UNUSED_SECONDS))
-            })
-            .collect();
-        let tiers: Vec<Value> = stored.tracer.of_kind(Kind::Tier).map(AnyResource::to_value).collect();
-        json!({"policies": page, "total": policies.len(), "staged": staged.len(), "tiers": tiers, "unknown": answers.unknown})
+
+        let context = Context {
+            stored: &stored,
+            endpoints: stored.tracer.endpoint_labels(),
+            reader: &reader,
+            answers: &answers,
+            unused_seconds: spec.unused_seconds.unwrap_or(UNUSED_SECONDS),
+        };
+        let page = policies.iter().skip(spec.offset).take(limit);
+        RuleUsageStatus {
+            policies: page.filter_map(|policy| describe(policy, &context)).collect(),
+            total: policies.len(),
+            staged: staged.len(),
+            tiers: stored.tracer.of_kind(Kind::Tier).map(AnyResource::to_value).collect(),
+            unknown: answers.unknown,
+        }
     });
     queries::created("RuleUsage", &json!({}), &status.await?)
 }
@@ -171,44 +189,63 @@ fn rules(policy: &AnyResource) -> impl Iterator<Item = (u32, PolicyType, usize, 
     })
 }
 
-fn describe(
-    policy: &AnyResource,
-    all: &[(&str, BTreeMap<&str, &str>)],
-    reader: &Reader,
-    answers: &Answers,
-    unused_seconds: u32,
-) -> Value {
-    let (key, mut endpoints, mut hosts, mut silent) = (policy.key(), 0, BTreeSet::new(), BTreeSet::new());
-    let selector = policy.policy().and_then(|spec| endpoint_selector(spec, key.namespace.as_deref()));
-    for (node, labels) in all {
-        if selector
-            .as_ref()
-            .is_some_and(|selector| selector.matches_with(&|label| labels.get(label).copied()))
-        {
-            endpoints += 1;
-            hosts.insert(*node);
-            // An observed endpoint has no rules that could count.
-            silent.extend(
-                (answers.unknown.contains_key(*node) || labels.get(OBSERVE) == Some(&"true"))
-                    .then_some(*node),
-            );
-        }
-    }
-    let rule = |(id, direction, index, rule): (u32, PolicyType, usize, &Rule)| {
-        let usage = answers.rules.get(&id);
-        json!({"direction": direction, "number": index + 1, "rule": rule, "unused": answers.is_unused(id, unused_seconds),
-            "text": RuleText::of(rule).to_string(), "packets": usage.map(|usage| usage.packets),
-            "lastSecondsAgo": usage.and_then(|usage| usage.last), "watchedSeconds": usage.map(|usage| usage.watched)})
-    };
-    let path = admission::source(policy).as_ref().unwrap_or(&key).path();
-    let revision = reader.get(&Key::from(path)).ok().flatten().map(|record| record.mod_revision);
-    let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
+/// `None` if the object is no policy.
+fn describe(policy: &AnyResource, context: &Context<'_>) -> Option<PolicyUsage> {
+    let Context { stored, endpoints, reader, answers, .. } = context;
+    let key = policy.key();
+    let spec = policy.policy()?;
 
-    let spec = policy.policy();
+    let selector = endpoint_selector(spec, key.namespace.as_deref());
+    let selected = Vec::from_iter(endpoints.iter().filter(|(_, labels)| {
+        selector.as_ref().is_some_and(|selector| selector.matches_with(&|label| labels.get(label).copied()))
+    }));
+    // An observed endpoint has no rules that could count.
+    let silent = selected
+        .iter()
+        .filter(|(node, labels)| answers.unknown.contains_key(*node) || labels.get(OBSERVE) == Some(&"true"));
+
+    // A derived policy has the command and the author of its NatPolicy.
+    let nat = admission::source(policy);
+    let written = nat
+        .and_then(|key| stored.tracer.of_kind(key.kind).find(|nat| nat.meta().name == key.name))
+        .unwrap_or(policy);
+    let revision =
+        reader.get(&Key::from(written.key().path())).ok().flatten().map(|record| record.mod_revision);
     let ends: Option<Vec<_>> = policy.rules().map(|rule| rule.options().expires).collect();
-    let end = ends.into_iter().flatten().max().map(|end| end.to_string());
-    json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
-        "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),
-        "selectorText": spec.map(|spec| selector_text(&spec.selector)), "command": as_command::of_policy(policy), "expires": end,
-        "author": author, "endpoints": endpoints, "hosts": hosts.len(), "silentHosts": silent, "rules": rules(policy).map(rule).collect::<Vec<_>>()})
+
+    Some(PolicyUsage {
+        kind: key.kind.name().to_owned(),
+        namespace: key.namespace,
+        name: key.name,
+        tier: spec.tier.clone(),
+        order: spec.order,
+        selector: spec.selector.clone(),
+        revision: revision.map(|revision| revision.0),
+        selector_text: selector_text(&spec.selector),
+        command: as_command::of_policy(policy),
+        expires: ends.into_iter().flatten().max().map(|end| end.to_string()),
+        author: revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name),
+        endpoints: selected.len(),
+        hosts: BTreeSet::from_iter(selected.iter().map(|(node, _)| *node)).len(),
+        silent_hosts: silent.map(|(node, _)| (*node).to_owned()).collect(),
+        rules: matches(policy, context),
+        command_spec: as_command::rule_of(written),
+    })
+}
+
+fn matches(policy: &AnyResource, context: &Context<'_>) -> Vec<RuleMatches> {
+    let described = rules(policy).map(|(id, direction, index, rule)| {
+        let usage = context.answers.rules.get(&id);
+        RuleMatches {
+            direction,
+            number: index + 1,
+            rule: rule.clone(),
+            unused: context.answers.is_unused(id, context.unused_seconds),
+            text: RuleText::of(rule).to_string(),
+            packets: usage.map(|usage| usage.packets),
+            last_seconds_ago: usage.and_then(|usage| usage.last),
+            watched_seconds: usage.map(|usage| usage.watched),
+        }
+    });
+    described.collect()
 }

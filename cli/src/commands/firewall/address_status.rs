@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use appliance_analysis::blocked_address::{BlockedAddress, Cause};
+use appliance_analysis::blocked_address::Cause;
+use appliance_protocol::queries::exposure::AddressStatus;
 use appliance_resources::expiry::Time;
 use appliance_resources::yaml;
 use serde_json::json;
@@ -35,14 +36,14 @@ pub(super) async fn print(
     Ok(())
 }
 
-fn view(screen: Screen, status: &BlockedAddress, now: Time) -> Page {
+fn view(screen: Screen, AddressStatus { verdict, notes }: &AddressStatus, now: Time) -> Page {
     let mut page = Page::new(screen);
     let end = |end: &Option<String>| Some(ending(end.as_ref()?.parse().ok()?, now));
 
-    let (mark, state) = if status.blocked { (Mark::Bad, "blocked") } else { (Mark::Done, "not blocked") };
-    page.paragraph(0, &[page.mark(mark), Span::new(format!("{} is {state}", status.address), Tone::Strong)]);
+    let (mark, state) = if verdict.blocked { (Mark::Bad, "blocked") } else { (Mark::Done, "not blocked") };
+    page.paragraph(0, &[page.mark(mark), Span::new(format!("{} is {state}", verdict.address), Tone::Strong)]);
 
-    for block in &status.blocks {
+    for block in &verdict.blocks {
         let mut details = Vec::from_iter(end(&block.expires));
         match &block.change {
             Some(change) => {
@@ -61,21 +62,21 @@ fn view(screen: Screen, status: &BlockedAddress, now: Time) -> Page {
             &[Span::plain(what(block)), Span::new(format!(" ({})", details.join(", ")), Tone::Faint)],
         );
     }
-    for note in &status.notes {
+    for note in notes {
         page.message(INDENT, note, Tone::Plain);
     }
     page
 }
 
-fn describe(status: &BlockedAddress) -> String {
-    let address = &status.address;
-    let mut lines = vec![if status.blocked {
-        format!("{address} is blocked {}.", until(status.expires.as_deref()))
+fn describe(AddressStatus { verdict, notes }: &AddressStatus) -> String {
+    let address = &verdict.address;
+    let mut lines = vec![if verdict.blocked {
+        format!("{address} is blocked {}.", until(verdict.expires.as_deref()))
     } else {
         format!("{address} is not blocked.")
     }];
-    lines.extend(status.blocks.iter().map(cause));
-    lines.extend(status.notes.iter().cloned());
+    lines.extend(verdict.blocks.iter().map(cause));
+    lines.extend(notes.iter().cloned());
     lines.iter().map(|line| format!("{}\n", printable(line))).collect()
 }
 

@@ -1,8 +1,7 @@
 //! `protect` and `unprotect`.
 
-use appliance_planner::text::command_line;
-use appliance_resources::Kind;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
+use appliance_resources::{Kind, Message};
 use serde_json::json;
 
 use super::send::{self, Command, if_given};
@@ -11,10 +10,10 @@ use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::commands::trial::automatic::DURATION;
-use crate::console::Console;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::preview::{self, Keep};
+use crate::facts::preview::Keep;
+use crate::output::preview;
 use crate::services::{Resolved, Services, nfs};
 use crate::{fleet, object, views};
 
@@ -75,11 +74,12 @@ pub(super) async fn run(
         if trial.detach
             && let Some(name) = &status.trial
         {
-            let (seconds, confirm) = (DURATION.as_secs(), command_line(["trial", "confirm", name]));
-            env.console.warn(format!(
-                "this is only a trial, which ends in {seconds}s. To keep the protection, log in again and run `{confirm}`. With --now, \
-                 protect needs no confirmation"
-            ));
+            let warning =
+                Message::from(format!("this is only a trial, which ends in {}s. ", DURATION.as_secs()))
+                    .then("To keep the protection, log in again and run ")
+                    .mention(format!("trial confirm {name}"))
+                    .then(". With --now, protect needs no confirmation");
+            env.console.warn(warning);
         }
     };
     command.try_out(env, &trial, report).await
@@ -126,18 +126,15 @@ pub(super) async fn show_preview(
     }
 
     let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
-    let print = if change.output.is_some() {
-        |console: &mut Console, text: &str| console.err(text)
-    } else {
-        Console::out
-    };
-    match env.console.screen().filter(|_| change.output.is_none()) {
+    let text =
+        |words| String::from_iter(exposure.hosts.iter().map(|host| preview::render(host, keep, words)));
+    env.console.outcome().note_preview(&text(Message::for_people));
+    match env.console.screen() {
+        _ if change.output.is_some() => env.console.err(text(Message::for_people)),
         Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts, keep)),
-        None => print(
-            &mut env.console,
-            &exposure.hosts.iter().map(|host| preview::render(host, keep)).collect::<String>(),
-        ),
+        None => env.console.out(&text(Message::to_string)),
     }
+
     for warning in
         exposure.hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
     {
@@ -146,7 +143,8 @@ pub(super) async fn show_preview(
 
     if asks && env.interactive {
         (env.discard_typed)();
-        print(&mut env.console, "Continue? [y/N] ");
+        let question = "Continue? [y/N] ";
+        if change.output.is_some() { env.console.err(question) } else { env.console.out(question) }
     }
     if asks { read_consent(env) } else { Ok(()) }
 }

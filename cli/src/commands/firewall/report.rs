@@ -1,5 +1,6 @@
-//! `report`: asks each host for its open ports. `output::report` has the rows.
+//! `report`: asks each host for its open ports. `facts::report` has the rows.
 
+use appliance_resources::Message;
 use serde_json::json;
 
 use super::status;
@@ -7,7 +8,7 @@ use crate::args::rules_file::{Report, ReportFormat};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{self, report};
-use crate::{fleet, views};
+use crate::{facts, fleet, views};
 
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
@@ -23,10 +24,10 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
         activity.update(format_args!("asking {}, host {} of {}", summary.name, done + 1, all.hosts.len()));
 
         for host in status::ask(&client, json!({"hosts": [summary.name], "audit": true})).await?.hosts {
-            for problem in output::status::problems(&host) {
-                env.console.warn(format!("{}: {problem}", host.name));
+            for problem in facts::host::problems(&host) {
+                env.console.warn(Message::from(format!("{}: ", host.name)).then(problem));
             }
-            rows.extend(report::of_host(&host, env.now));
+            rows.extend(facts::report::of_host(&host, env.now));
         }
     }
     drop(activity);

@@ -1,7 +1,7 @@
 //! `services`: the names that `allow` and `deny` take on this machine. It needs no node.
 
 use appliance_planner::ports::Ports;
-use appliance_resources::yaml;
+use appliance_resources::{Message, yaml};
 use serde_json::json;
 
 use crate::args::cluster::OutputFormat;
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &ListServices, env: &mut Environment) -> Result<ExitStat
         let source = services.source(name).unwrap_or_default();
         rows.push(match services.resolve(&[name.to_owned()]) {
             Ok(resolved) => Row { name, ports: resolved.ports, source, notes: resolved.notes },
-            Err(why) if is_list => Row { name, ports: Vec::new(), source, notes: vec![why] },
+            Err(why) if is_list => Row { name, ports: Vec::new(), source, notes: vec![why.to_string()] },
             Err(why) => return Err(why.into()),
         });
     }
@@ -97,7 +97,8 @@ fn view(screen: Screen, rows: &[Row<'_>], has_details: bool) -> Page {
         }
     } else {
         page.message(INDENT, "The names in /etc/services work too.", Tone::Faint);
-        page.message(INDENT, "For the source and the notes of a name: appliance services NAME", Tone::Faint);
+        let advice = Message::from("For the source and the notes of a name: ").ctl("services NAME");
+        page.message(INDENT, advice, Tone::Faint);
     }
     page
 }

@@ -1,8 +1,10 @@
 //! `status`: asks a node what the hosts expose. `views` has the text for people, and `output::status` that for a pipe.
 
-use appliance_analysis::exposure::{ExposureStatus, HostExposure, Service};
-use appliance_analysis::traffic::{Direction, Filter, Outcome, TrafficStatus};
+use appliance_analysis::exposure::{HostExposure, Service};
+use appliance_analysis::traffic::{Direction, Filter, Outcome};
 use appliance_host::sockets::listeners;
+use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
@@ -31,8 +33,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
             return Ok(ExitStatus::Success);
         }
         if ["verbose", "numbered"].contains(&word.as_str()) {
-            env.console
-                .err("This is the form of ufw. Here the command is:\n\tappliance ctl status -o wide\n");
+            env.console.err("This is the form of ufw. Here the command is:\n\tappliance status -o wide\n");
             let wide =
                 Status { hosts: Vec::new(), all: false, format: OutputFlag { output: OutputFormat::Wide } };
             return Box::pin(run(&wide, env)).await;

@@ -129,7 +129,8 @@ impl Exemptions {
 }
 
 impl Exemption {
-    fn describe(&self) -> String {
+    /// The connections in a few words. `text` has the released form of this.
+    pub fn describe(&self) -> appliance_resources::Message {
         let ports = self.ports.join(",");
         let peers =
             if self.peers.is_empty() { "anywhere".to_owned() } else { first_names(&self.peers, NAMED_MAX) };
@@ -139,17 +140,21 @@ impl Exemption {
             format!(" on {}", first_names(&self.interfaces, NAMED_MAX))
         };
 
-        match self.purpose {
-            Purpose::Failsafe => format!("{ports} to {peers}{place} (failsafe port)"),
+        let text = match self.purpose {
+            Purpose::Failsafe => format!("{ports} to {peers}{place}"),
             Purpose::Resolvers => format!("{ports} to {peers}{place} (resolvers)"),
-            Purpose::Cluster | Purpose::Other => format!("{ports} to {peers}"),
+            Purpose::Cluster => format!("{ports} to {peers}"),
             Purpose::DhcpClient => "DHCP client".to_owned(),
             Purpose::NeighbourDiscovery => "neighbour discovery".to_owned(),
             Purpose::Igmp => "IGMP".to_owned(),
             Purpose::GuestServices => format!("DNS and DHCP for guests{place}"),
             Purpose::GuestDhcp => format!("DHCP for guests{place}"),
             Purpose::Containers => format!("containers{place}"),
-        }
+            Purpose::Other => self.text.clone(),
+        };
+
+        let text = appliance_resources::Message::from(text);
+        if self.purpose == Purpose::Failsafe { text.either(" (failsafe port)", "") } else { text }
     }
 }
 
@@ -296,7 +301,7 @@ impl<'a> Collector<'a> {
 
     fn finish(mut self) -> Vec<Exemption> {
         for exemption in &mut self.found {
-            exemption.text = exemption.describe();
+            exemption.text = exemption.describe().to_string();
         }
         self.found
     }

@@ -1,18 +1,17 @@
-//! The response to a query: the rules and services of each host, and the blocks.
+//! The rules and services of each host, and the blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_planner::as_command;
 use appliance_resources::blocks;
-use appliance_resources::blocks::list_age::ListAge;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::nat::Nat;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{PROTECTED, SSH_PORT};
-use appliance_resources::{EnforcementState, Kind, ResourceKey};
+use appliance_resources::{EnforcementState, Kind, Message, ResourceKey};
 use serde::{Deserialize, Serialize};
 
 use super::exemptions::Exemptions;
@@ -94,39 +93,6 @@ pub enum Detail {
     WithTiers,
 }
 
-/// The status of an Exposure in the API.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ExposureStatus {
-    /// The revision of the policy.
-    pub revision: u64,
-    /// The hosts, by name.
-    pub hosts: Vec<HostExposure>,
-    /// The first blocks.
-    pub blocks: Vec<Block>,
-    /// The number of the other blocks.
-    pub more_blocks: usize,
-    /// The networks that are never blocked.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub never_blocked: Vec<String>,
-    /// The age of each list.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lists: Vec<ListAge>,
-    /// The open trial, whose objects count as stored.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trial: Option<OpenTrial>,
-}
-
-/// The open trial.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct OpenTrial {
-    /// Its name.
-    pub name: String,
-    /// The time until it ends.
-    pub seconds_left: u64,
-}
-
 /// One host.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -146,6 +112,9 @@ pub struct HostExposure {
     pub answered: bool,
     /// Why the kernel may not do what the policy says.
     pub problems: Vec<String>,
+    /// The parts of those problems that are no gaps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<Message>,
     /// The interfaces without an endpoint, if others have one.
     pub open_interfaces: Vec<String>,
     /// The ports of its SSH server, if the request asks for them.

@@ -19,7 +19,7 @@ mod tests;
 
 pub use self::exemptions::{Exemption, Exemptions, Purpose};
 pub use self::forwarding::{ForwardedPath, Forwarding};
-pub use self::host::{Block, Detail, Exposure, ExposureStatus, HostExposure, ListedNat, OpenTrial, blocks};
+pub use self::host::{Block, Detail, Exposure, HostExposure, ListedNat, blocks};
 pub use self::inventory::Inventory;
 pub use self::rules::{EndpointExposure, FailsafePort, LastChange, RuleExposure, RuleUsage};
 pub use self::service::{Audience, Opening, Service};

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::ineffective::{Cause, IneffectiveRules};
 use crate::evaluator::OpenPorts;
 use crate::tracer::Tracer;
+use crate::words;
 
 /// Each rule has a copy of its command, which can name 10,000 clients. After so many bytes, further policies have only their names.
 const COMMANDS_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -63,6 +64,9 @@ pub struct RuleExposure {
     /// The command that has written its policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The same without its comment, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     /// The last change of its policy, if the request asks for it and the policy is stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<LastChange>,
@@ -117,6 +121,9 @@ pub struct FailsafePort {
     /// The policy that opens it for all clients in spite of `net` and `interface`.
     #[serde(rename = "openedBy", skip_serializing_if = "Option::is_none")]
     pub opened_by: Option<String>,
+    /// The command that has written this policy, without its comment.
+    #[serde(rename = "openedByTitle", skip_serializing_if = "Option::is_none")]
+    pub opened_by_title: Option<String>,
 }
 
 /// Describes the endpoints and the failsafe ports of one host.
@@ -133,6 +140,13 @@ impl EndpointExposure {
         let mut stored = HostEndpoint::default();
         stored.metadata.labels.clone_from(&self.labels);
         stored.is_observed()
+    }
+}
+
+impl RuleExposure {
+    /// What a view calls the rule.
+    pub fn name(&self) -> String {
+        words::rule(&self.policy, self.title.as_deref().or(self.command.as_deref()))
     }
 }
 
@@ -159,10 +173,18 @@ impl<'a> Listing<'a> {
         (protocol, port, net, interface): (u8, u16, Option<IpNet>, Option<String>),
     ) -> FailsafePort {
         let is_restricted = net.is_some() || interface.is_some();
-        let opened_by = if is_restricted { self.opening_for_all(protocol, port) } else { None };
+        let opening = if is_restricted { self.opening_for_all(protocol, port) } else { None };
         let is_absent = interface.as_ref().is_some_and(|pattern| self.is_absent(pattern));
 
-        FailsafePort { protocol, port, net: net.map(|net| net.to_string()), interface, is_absent, opened_by }
+        FailsafePort {
+            protocol,
+            port,
+            net: net.map(|net| net.to_string()),
+            interface,
+            is_absent,
+            opened_by: opening.map(|policy| policy.name.clone()),
+            opened_by_title: opening.and_then(|policy| words::title(self.tracer.objects().get(policy)?)),
+        }
     }
 
     fn endpoint(&self, open: &OpenPorts<'_>) -> Option<EndpointExposure> {
@@ -189,17 +211,19 @@ impl<'a> Listing<'a> {
         let mut rules = Vec::new();
         for (policy, index) in open.rules(direction) {
             let cause = ineffective.cause(open.key(), (policy, direction, index));
-            let command = commands.entry(policy).or_insert_with(|| {
-                if bytes > COMMANDS_BYTES_MAX {
-                    None
-                } else {
-                    as_command::of_policy(self.tracer.objects().get(policy)?)
-                }
-            });
+            let (command, title) =
+                commands.entry(policy).or_insert_with(|| match self.tracer.objects().get(policy) {
+                    Some(object) if bytes <= COMMANDS_BYTES_MAX => {
+                        let has_comment = object.meta().annotations.contains_key(COMMENT);
+                        (as_command::of_policy(object), if has_comment { words::title(object) } else { None })
+                    }
+                    _ => (None, None),
+                });
             bytes += command.as_ref().map_or(0, String::len);
 
             rules.push(RuleExposure {
                 command: command.clone(),
+                title: title.clone(),
                 ..self.rule(policy, direction, index, cause)
             });
         }
@@ -235,14 +259,12 @@ impl<'a> Listing<'a> {
             is_bypassed: cause == Some(Cause::Bypassed),
             absent_interfaces,
             comment,
-            command: None,
-            change: None,
-            usage: None,
+            ..RuleExposure::default()
         }
     }
 
-    /// The name of a policy that admits clients to a port, and names none of them.
-    fn opening_for_all(&self, protocol: u8, port: u16) -> Option<String> {
+    /// A policy that admits clients to a port, and names none of them.
+    fn opening_for_all(&self, protocol: u8, port: u16) -> Option<&ResourceKey> {
         let admits_all = |(policy, index): (&ResourceKey, usize)| {
             let object = self.tracer.objects().get(policy);
             let rule = object.and_then(|object| object.rules_for(PolicyType::Ingress).get(index));
@@ -253,7 +275,7 @@ impl<'a> Listing<'a> {
 
         let (policy, _) =
             self.endpoints.iter().find_map(|open| open.admitting(protocol, port, admits_all))?;
-        Some(policy.name.clone())
+        Some(policy)
     }
 
     fn is_absent(&self, pattern: &str) -> bool {

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::exposure::{Audience, Exposure, Service};
-use appliance_resources::services::protocol_text;
+use appliance_resources::name_list::first_names;
+use appliance_resources::services::{port_text, protocol_text};
 
-use super::fact::Fact;
-use super::rule_table;
-use crate::output::first_names;
+use super::fact::{Fact, FactKind};
 
 /// Interfaces in one title or list.
 pub(crate) const INTERFACES_MAX: usize = 8;
@@ -26,14 +25,14 @@ impl ServiceLines<'_> {
     }
 
     /// A line that says `nothing` if no service is listed.
-    pub(crate) fn always(&self, title: &str, is_listed: impl Fn(&Service) -> bool) -> Fact {
-        self.if_any(title, is_listed).unwrap_or_else(|| Fact::new(title, "nothing"))
+    pub(crate) fn always(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Fact {
+        let names = self.names(is_listed);
+        Fact::new(kind, if names.is_empty() { "nothing" } else { &names })
     }
 
-    pub(crate) fn if_any(&self, title: &str, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
-        let listed = self.all().filter(|service| is_listed(service));
-        let names = first_names(listed.map(|service| self.describe(service)), self.limit);
-        if names.is_empty() { None } else { Some(Fact::new(title, &names)) }
+    pub(crate) fn if_any(&self, kind: FactKind, is_listed: impl Fn(&Service) -> bool) -> Option<Fact> {
+        let names = self.names(is_listed);
+        (!names.is_empty()).then(|| Fact::new(kind, names))
     }
 
     /// The lines about the open services that are not simply open, and about those that cannot send.
@@ -45,21 +44,28 @@ impl ServiceLines<'_> {
         }
         let mut lines = Vec::new();
         for (interfaces, services) in by_interfaces {
-            let title = format!("Only on {}", first_names(interfaces, INTERFACES_MAX));
-            lines.push(Fact::new(&title, &first_names(services, self.limit)));
+            let kind = FactKind::OnlyOn { interfaces: first_names(interfaces, INTERFACES_MAX) };
+            lines.push(Fact::new(kind, first_names(services, self.limit)));
         }
-        lines.extend(self.if_any("Only for guests", |service| service.audience == Some(Audience::Guests)));
-        lines.extend(self.if_any("Open until the problems are solved", |service| service.is_open_by_gap));
+        lines.extend(
+            self.if_any(FactKind::OnlyForGuests, |service| service.audience == Some(Audience::Guests)),
+        );
+        lines.extend(self.if_any(FactKind::OpenByGap, |service| service.is_open_by_gap));
         lines.extend(self.faults());
         lines
     }
 
     /// The lines about the services that cannot work, although their port is open.
     pub(crate) fn faults(&self) -> Vec<Fact> {
-        let mut lines = Vec::from_iter(self.if_any("Cannot send", |service| service.cannot_send));
-        lines.extend(self.if_any("Only broadcasts", gets_only_broadcasts));
+        let mut lines = Vec::from_iter(self.if_any(FactKind::CannotSend, |service| service.cannot_send));
+        lines.extend(self.if_any(FactKind::OnlyBroadcasts, gets_only_broadcasts));
         lines.extend(self.all().filter_map(closed_for_new_clients));
         lines
+    }
+
+    fn names(&self, is_listed: impl Fn(&Service) -> bool) -> String {
+        let listed = self.all().filter(|service| is_listed(service));
+        first_names(listed.map(|service| self.describe(service)), self.limit)
     }
 
     fn describe(&self, service: &Service) -> String {
@@ -95,7 +101,7 @@ fn closed_for_new_clients(service: &Service) -> Option<Fact> {
         "{} is closed on {interfaces} for clients that have no address yet; use --on instead of addresses",
         name(service)
     );
-    Some(Fact::new("New DHCP clients", &text))
+    Some(Fact::new(FactKind::NewDhcpClients, text))
 }
 
 /// The port or protocol as `allow` takes it.
@@ -103,6 +109,6 @@ pub(crate) fn name(service: &Service) -> String {
     if service.port == 0 {
         protocol_text(service.protocol)
     } else {
-        rule_table::port(service.protocol, service.port)
+        port_text(service.protocol, service.port)
     }
 }

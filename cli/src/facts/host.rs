@@ -1,0 +1,187 @@
+//! The state, the problems and the network of one host, as `status` and the preview of `protect` show them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_analysis::exposure::{Forwarding, HostExposure, ListedNat};
+use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_resources::Message;
+use appliance_resources::host::state::{Gap, GapKind, Protection, expired_trial_message};
+use appliance_resources::name_list::first_names;
+use appliance_resources::network::IPV6_FORWARDING;
+use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
+
+use super::fact::{Fact, FactKind};
+use super::service_lines::INTERFACES_MAX;
+
+/// What fits on one screen: rules for NAT, and hosts in one line.
+const NAT_RULES_MAX: usize = 15;
+const HOSTS_MAX: usize = 5;
+
+/// The names of the hosts that do not enforce a trial.
+pub(crate) fn hosts_without_trial(status: &ExposureStatus) -> String {
+    let hosts = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
+    first_names(hosts.map(|host| host.name.as_str()), HOSTS_MAX)
+}
+
+pub(crate) fn summary(host: &HostExposure) -> &'static str {
+    match host.state().protection {
+        Protection::Protected => "protected",
+        Protection::Partial => "NOT fully protected",
+        Protection::OnTrial => "protected only on trial",
+        Protection::Observed => "NOT protected, only observed",
+        Protection::Disarmed => "NOT protected, disarmed",
+        Protection::Open => "NOT protected",
+        Protection::Unknown if host.answered => "in an unknown state",
+        Protection::Unknown => "not answering",
+    }
+}
+
+/// The problems, and the expired trial, which does not belong in the preview of the next `protect`.
+pub(crate) fn all_problems(host: &HostExposure) -> Vec<Message> {
+    let mut problems = problems(host);
+    if let Some(trial) = &host.expired_trial {
+        problems.push(expired_trial_message(&host.name, trial));
+    }
+    problems
+}
+
+pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
+    let state = host.state();
+
+    // For older clients, `host.problems` repeats the alarms and most gaps without their parts.
+    let with_parts = |text: &String| {
+        let mut known = state.gaps.iter().map(Gap::text).chain(host.alarms.iter().cloned());
+        known.find(|known| known.to_string() == *text).unwrap_or_else(|| text.into())
+    };
+    let mut problems = Vec::from_iter(host.problems.iter().map(with_parts));
+    for gap in state.gaps.iter().map(Gap::text) {
+        if !problems.contains(&gap) {
+            problems.push(gap);
+        }
+    }
+
+    if state.has_gap(GapKind::LostChanges) {
+        let outdated = state.gaps.iter().find(|gap| gap.kind == GapKind::Outdated);
+        problems.retain(|problem| outdated.is_none_or(|gap| gap.text() != *problem));
+        problems.push(Message::from(
+            "it still enforces its last rules and blocks, which cannot be shown, so all ports count as open here. The rules and \
+             blocks shown are those that it gets with `cluster resume`",
+        ));
+    }
+
+    if !host.answered {
+        let cause = Message::from("it does not answer, so it may have ");
+        problems.push(cause.either("an older policy", "older rules; `appliance cluster status` shows why"));
+    } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
+        let cause = Message::from("it has no quorum or lags behind the leader, so ");
+        problems.push(cause.either("its policy may be old", "its rules may be old"));
+    }
+    problems
+}
+
+/// The labels that users have chosen, without the `omitted` keys.
+pub(crate) fn labels(host: &HostExposure, omitted: &[&str]) -> Vec<String> {
+    let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
+    let mut labels: Vec<String> = labels
+        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS, FORWARD].contains(&key.as_str()))
+        .filter(|(key, _)| !omitted.contains(&key.as_str()))
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    labels.sort_unstable();
+    labels.dedup();
+    labels
+}
+
+/// What the host forwards, and what else in its network decides whether a rule works. `nat` has the rules to list.
+pub(crate) fn network_facts(
+    host: &HostExposure,
+    nat: &[ListedNat],
+    limit: impl Fn(usize) -> usize,
+) -> Vec<Fact> {
+    let HostExposure { name, exposure, .. } = host;
+
+    let mut facts = Vec::new();
+    if let Some(forwarding) = &exposure.forwarding {
+        facts.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
+    }
+    facts.extend(nat_lines(nat, limit(NAT_RULES_MAX)));
+    if exposure.nat.iter().any(|nat| nat.lacks_ipv6_forwarding) {
+        let text = format!("IPv6, so NAT has no effect for it until you set {IPV6_FORWARDING}");
+        facts.push(Fact::new(FactKind::NotForwarded, text));
+    }
+
+    if !host.followed_names.is_empty() {
+        let describe = |(name, addresses): (&String, &BTreeSet<IpAddr>)| match addresses.len() {
+            0 => format!("{name} (no address)"),
+            _ => {
+                format!("{name} ({})", first_names(addresses.iter().map(IpAddr::to_string), limit(HOSTS_MAX)))
+            }
+        };
+        facts.push(Fact::new(
+            FactKind::ClientsByName,
+            first_names(host.followed_names.iter().map(describe), limit(HOSTS_MAX)),
+        ));
+    }
+    if !exposure.other_firewalls.is_empty() {
+        let names = first_names(&exposure.other_firewalls, usize::MAX);
+        let text = Message::from(format!("{names} can drop what is open here; see "));
+        facts.push(Fact::new(FactKind::OtherFirewall, text.mention("import --help")));
+    }
+
+    if !host.nat_addresses.is_empty() {
+        let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
+        let text = format!(
+            "other hosts see it as {addresses}; rules for its connections need that address, or site-of:{name}"
+        );
+        facts.push(Fact::new(FactKind::BehindNat, text));
+    }
+    if let Some(relay) = host.relay {
+        let text = format!(
+            "it connects through {relay}, which can be a proxy or a load balancer; the address of its site is unknown"
+        );
+        facts.push(Fact::new(FactKind::BehindRelay, text));
+    }
+    if !exposure.named_behind_nat.is_empty() {
+        let hosts = first_names(&exposure.named_behind_nat, limit(HOSTS_MAX));
+        let text = format!(
+            "rules name {hosts}, but match at most their private addresses, which strangers can have too; use site-of:, and behind a relay the address of the site"
+        );
+        facts.push(Fact::new(FactKind::PeersBehindNat, text));
+    }
+    facts
+}
+
+/// The setting for connections without a rule for their port, and the paths that differ from it.
+fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
+    let mut lines = Vec::new();
+    if forwarding.is_closed || !forwarding.paths.is_empty() {
+        let mut exceptions = BTreeSet::new();
+        for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
+        {
+            exceptions.insert(path.to_string());
+        }
+        let mut state = if forwarding.is_closed { "closed" } else { "open" }.to_owned();
+        if !exceptions.is_empty() {
+            state += &format!(", except {}", first_names(exceptions, limit));
+        }
+        lines.push(Fact::new(FactKind::Forwarding, state));
+    }
+    if !forwarding.guest_bridges.is_empty() {
+        lines.push(Fact::new(FactKind::GuestBridges, first_names(&forwarding.guest_bridges, limit)));
+    }
+    lines
+}
+
+fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
+    let describe = |nat: &ListedNat| match &nat.expires {
+        Some(end) => Fact::new(FactKind::Nat, format!("{} (until {end})", nat.rule)),
+        None => Fact::new(FactKind::Nat, &nat.rule),
+    };
+
+    let mut lines = Vec::from_iter(rules.iter().take(limit).map(describe));
+    if rules.len() > limit {
+        lines.push(Fact::new(FactKind::Nat, format!("and {} more; -o wide lists all", rules.len() - limit)));
+    }
+    lines
+}

@@ -1,0 +1,253 @@
+//! What `protect` will close on a host and what it leaves open, with the commands that change that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::exposure::{
+    Audience, EndpointExposure, Exemptions, Exposure, FailsafePort, ForwardedPath, Forwarding, HostExposure,
+    Service,
+};
+use appliance_planner::text::quoted_words;
+use appliance_resources::name_list::first_names;
+use appliance_resources::packet::UDP;
+use appliance_resources::rule::interface::PATTERNS_MAX;
+use appliance_resources::services::port_text;
+use appliance_resources::{Message, protection};
+
+use super::fact::{Fact, FactKind};
+use super::host;
+use super::service_lines::{self, INTERFACES_MAX, ServiceLines};
+
+/// Open paths in one line, and lines of advice about published ports.
+const PATHS_MAX: usize = 12;
+const ADVICE_MAX: usize = 5;
+
+/// An established tunnel outlasts a trial, so its closed port would be noticed too late.
+const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
+
+/// The preview of one host.
+pub(crate) struct Preview {
+    pub(crate) facts: Vec<Fact>,
+    /// Sentences that end with a command or a flag.
+    pub(crate) advice: Vec<Message>,
+    pub(crate) problems: Vec<Message>,
+}
+
+/// How the advice keeps a port open.
+#[derive(Clone, Copy)]
+pub(crate) enum Keep {
+    /// With `--allow`, which only `protect` has.
+    ByFlag,
+    /// With the command `allow`.
+    ByRule,
+}
+
+impl Preview {
+    pub(crate) fn of(host: &HostExposure, keep: Keep) -> Preview {
+        let exposure = &host.exposure;
+        // The limits of an observed host are stored, but they are not enforced.
+        let is_observed = exposure.endpoints.iter().any(EndpointExposure::is_observed);
+
+        let mut lines = vec![Fact::new(FactKind::SshStaysOpen, ssh_ports(exposure, is_observed))];
+        let services = ServiceLines { exposure, limit: usize::MAX };
+        if host.answered {
+            lines.push(services.always(FactKind::StaysOpen, |service| service.is_open));
+            lines.push(services.always(FactKind::WillBeClosed, |service| !service.is_open));
+            lines.extend(services.restrictions());
+        }
+
+        let mut advice = advice_for_services(&host.name, &services, keep);
+        if let Some(forwarding) = &exposure.forwarding {
+            let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
+            // For another audience, a further line names the interfaces that stay open.
+            let closes_for_guests = |service: &Service| {
+                let bridges = service.closes_on.iter().filter(is_bridge).count();
+                bridges > 0
+                    && (bridges == service.closes_on.len() || service.audience == Some(Audience::Outside))
+            };
+            lines.extend(services.if_any(FactKind::ClosesForGuests, closes_for_guests));
+            for service in services
+                .all()
+                .filter(|service| closes_for_guests(service) && service.forwarded_at.is_none())
+                .take(ADVICE_MAX)
+            {
+                let (port, on) =
+                    (service_lines::name(service), joined(service.closes_on.iter().filter(is_bridge)));
+                let command = quoted_words(["allow", &port, "--on", &on, "--to", &host.name]);
+                advice.push(Message::from(format!("To keep {port} for guests: ")).ctl(command));
+            }
+            lines.extend(paths(forwarding));
+            advice.extend(advice_for_paths(&host.name, forwarding));
+        }
+
+        if is_observed {
+            let command = quoted_words(["protect", &host.name]);
+            let text = Message::from("nothing is closed yet, not even by --ssh-from or --outgoing, until: ")
+                .ctl(command);
+            lines.push(Fact::new(FactKind::OnlyObserved, text));
+            advice.clear();
+        } else if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {
+            let is_closed = exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
+            let containers =
+                if is_closed { "containers need `allow --forward`" } else { "open for containers" };
+            // An older node does not tell, and keeps DNS open.
+            let dns = if exposure.without_rule.as_ref().is_none_or(Exemptions::has_outgoing_dns) {
+                "DNS and "
+            } else {
+                ""
+            };
+            lines.push(Fact::new(
+                FactKind::Outgoing,
+                format!("closed, except {dns}`allow --out`; {containers}"),
+            ));
+            lines.push(Fact::new(
+                FactKind::AlsoClosedFor,
+                "rootless containers and those in the host's network, which connect as the host",
+            ));
+        }
+        if exposure.endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) {
+            lines.push(Fact::new(FactKind::Outgoing, "open, and recorded for `drops` and `suggest`"));
+        }
+        Preview { facts: lines, advice, problems: host::problems(host) }
+    }
+}
+
+fn ssh_ports(exposure: &Exposure, is_observed: bool) -> Message {
+    let mut texts = Vec::new();
+    for open in &exposure.failsafes {
+        let text = if is_observed { port_text(open.protocol, open.port).into() } else { failsafe(open) };
+        // A port that is open to everybody has the same text for each of its networks.
+        if !texts.contains(&text) {
+            texts.push(text);
+        }
+    }
+    Message::join(texts, ", ")
+}
+
+fn failsafe(open: &FailsafePort) -> Message {
+    let mut text = port_text(open.protocol, open.port);
+    if let Some(policy) = &open.opened_by {
+        let rule = open.opened_by_title.as_ref().map_or_else(|| policy.clone(), |title| format!("`{title}`"));
+        return Message::from(format!("{text} from anywhere, because of the rule ")).either(policy, rule);
+    }
+
+    if let Some(net) = &open.net {
+        text += &format!(" from {net}");
+    }
+    if let Some(interface) = &open.interface {
+        text += &format!(" on {interface}");
+    }
+    text.into()
+}
+
+fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> Vec<Message> {
+    let mut advice = Vec::new();
+    for service in services.all() {
+        let name = service_lines::name(service);
+        let remedy = match keep {
+            Keep::ByFlag => Message::from(format!("add --allow {name}")),
+            Keep::ByRule => Message::default().ctl(quoted_words(["allow", &name, "--to", host])),
+        };
+
+        if service.port == 0 && !service.is_open {
+            advice.push(Message::from(format!("To keep {name}: ")).then(remedy));
+        } else if !service.is_open && VPN_SERVERS.contains(&service.process.as_str()) {
+            advice
+                .push(Message::from(format!("To keep the VPN at {name}, and SSH through it: ")).then(remedy));
+        } else if service.port == 0 && !service.closes_on.is_empty() {
+            let interfaces = first_names(&service.closes_on, INTERFACES_MAX);
+            advice
+                .push(Message::from(format!("To keep {name} for all peers on {interfaces}: ")).then(remedy));
+        }
+
+        if let Some(port) = service.dhcp_client_port()
+            && service.cannot_send
+        {
+            let command = quoted_words(["allow", &port_text(UDP, port), "--out", "--from", host]);
+            advice
+                .push(Message::from(format!("To keep answering the DHCP clients of {name}: ")).ctl(command));
+        } else if service.cannot_send {
+            let condition = if service.port == 0 { "" } else { " to peers with the same port" };
+            let command = quoted_words(["allow", &name, "--out", "--from", host]);
+            advice.push(Message::from(format!("To keep sending {name}{condition}: ")).ctl(command));
+        }
+    }
+    advice.extend(
+        services.all().filter_map(|service| advice_for_load_balancer(host, service)).take(ADVICE_MAX),
+    );
+    advice
+}
+
+fn advice_for_load_balancer(host: &str, service: &Service) -> Option<Message> {
+    let at = service.forwarded_at.as_ref()?;
+    let (goal, verb) = if !service.closes_on.is_empty() {
+        ("keep", "allow")
+    } else if service.open_on.iter().any(|open| !open.guests) {
+        ("close", "deny")
+    } else {
+        return None;
+    };
+    let port = port_text(service.protocol, service.published_as?);
+    let targets = joined(service.targets.iter().map(|target| target.ip()));
+    let command = quoted_words([verb, &port, "--forward", "--to", &targets, "--at", host]);
+    Some(
+        Message::from(format!("To {goal} {} at {at}, which is forwarded: ", service_lines::name(service)))
+            .ctl(command),
+    )
+}
+
+fn paths(forwarding: &Forwarding) -> Vec<Fact> {
+    let list = |is_listed: &dyn Fn(&ForwardedPath) -> bool, limit| {
+        let listed = forwarding.paths.iter().filter(|path| is_listed(path));
+        first_names(listed.map(ForwardedPath::to_string).collect::<BTreeSet<_>>(), limit)
+    };
+    // The guests of one bridge reach each other anyway, but the peers of a tunnel need the host for that.
+    let is_within_bridge =
+        |path: &ForwardedPath| path.from == path.to && forwarding.guest_bridges.contains(&path.from);
+    let open = list(&|path: &ForwardedPath| path.is_open && !is_within_bridge(path), PATHS_MAX);
+    let closing = list(&|path: &ForwardedPath| path.closes, usize::MAX);
+
+    let mut lines = Vec::new();
+    if !open.is_empty() {
+        lines.push(Fact::new(FactKind::StillForwarded, open));
+    }
+    if !closing.is_empty() {
+        lines.push(Fact::new(FactKind::NotForwarded, closing));
+    }
+    lines
+}
+
+/// One command for each arriving interface.
+fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<Message> {
+    let mut closing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for path in forwarding.paths.iter().filter(|path| path.closes) {
+        closing.entry(&path.from).or_default().insert(&path.to);
+    }
+    let mut advice = Vec::new();
+    for (from, leaving) in closing {
+        let is_direct = !forwarding.is_closed
+            && leaving.iter().all(|to| forwarding.guest_bridges.iter().any(|name| name == to));
+        let what = if is_direct { "direct access to containers" } else { "forwarding" };
+        // A command that is copied without thought must not open everything to the internet.
+        let is_uplink = forwarding.paths.iter().any(|path| path.from == from && path.from_uplink);
+        for to in Vec::from_iter(leaving).chunks(PATTERNS_MAX) {
+            let command = quoted_words([
+                "allow",
+                if is_uplink { "PORT" } else { "any" },
+                "--forward",
+                "--on",
+                from,
+                "--out-on",
+                &joined(to),
+                "--at",
+                host,
+            ]);
+            advice.push(Message::from(format!("To keep {what} from {from}: ")).ctl(command));
+        }
+    }
+    advice
+}
+
+/// The value of a flag.
+fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
