@@ -9,7 +9,8 @@ use appliance_host::interfaces::{Interface, Interfaces};
 use appliance_resources::host::state::{Gap, GapKind};
 use appliance_resources::protection::configuration_key;
 use appliance_resources::rule::interface::{ANY, admits, matches};
-use appliance_resources::{Action, is_visible_to_others};
+use appliance_resources::rule_text::command_in_name;
+use appliance_resources::{Action, Message, is_visible_to_others};
 
 use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Structure;
@@ -113,17 +114,19 @@ fn has_address(interface: &Interface) -> bool {
 impl User<'_> {
     fn gap(&self, node: &str, change: &str) -> Gap {
         let (name, consequence) = match self {
-            User::Deny(policy) => (
-                (*policy).to_owned(),
-                format!("the rule {policy} denies nothing there; remove it, and add it again with that name"),
-            ),
+            User::Deny(policy) => {
+                let name = (*policy).to_owned();
+                let title = command_in_name(policy).map_or(name.clone(), |command| format!("\"{command}\""));
+                let rule = Message::from("the rule ").either(&name, title);
+                (name, rule.then(" denies nothing there; remove it, and add it again with that name"))
+            }
             User::Failsafe => (
                 configuration_key(node).name,
-                "SSH is no failsafe port there; give that name to `appliance ctl protect --ssh-on`"
-                    .to_owned(),
+                Message::from("SSH is no failsafe port there; give that name to ")
+                    .mention("protect --ssh-on"),
             ),
         };
-        Gap { kind: GapKind::RenamedInterface, name, message: format!("{change}, so {consequence}") }
+        Gap::new(GapKind::RenamedInterface, &name, Message::from(format!("{change}, so ")).then(consequence))
     }
 }
 
