@@ -244,7 +244,7 @@ pub(crate) enum Member {
     #[command(after_help = "Examples:\n  \
         # A host that is retired or lost\n  appliance member remove node2 --yes\n  \
         # A host whose disk may be in the wrong hands, also after its removal\n  appliance member remove shop-17 --stolen\n\n\
-        The host keeps enforcing its last policy. It can join again with `appliance join`.\n\
+        The host keeps enforcing its last rules. It can join again with `appliance join`.\n\
         The removal fails if the remaining reachable voters are no quorum. If the other members are lost permanently, use\n\
         `appliance recover`.")]
     Remove {

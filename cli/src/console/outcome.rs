@@ -5,10 +5,10 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::output::summary::Effect;
 
@@ -29,7 +29,10 @@ pub(crate) struct Record {
     pub(crate) trial: Option<String>,
     /// With `--impact`: the status of the Impact.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) impact: Option<Value>,
+    pub(crate) impact: Option<ImpactStatus>,
+    /// With `--impact`: what the command would do, for people.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    preview: Vec<String>,
     /// What the command prints without the flag.
     pub(crate) output: String,
     pub(crate) error: Option<String>,
@@ -45,6 +48,19 @@ impl Outcome {
         record.changed |= status.changed == Some(true);
         record.difference.extend(status.difference.iter().cloned());
         record.note_revision(status.revision);
+    }
+
+    pub(crate) fn note_preview(&self, text: &str) {
+        self.record().preview.extend(text.lines().map(str::to_owned));
+    }
+
+    /// Ends the record, for printing.
+    pub(crate) fn take(&self) -> Record {
+        let mut record = std::mem::take(&mut *self.record());
+        if record.impact.is_none() {
+            record.preview.clear();
+        }
+        record
     }
 
     /// For a change that was noted by its dry run, and is refused after all.

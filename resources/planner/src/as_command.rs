@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::blocks::ban;
 use appliance_resources::blocks::{LIST, only_host};
-use appliance_resources::command::RuleSpec;
+use appliance_resources::command::{NatSpec, RuleSpec};
+use appliance_resources::command_result::{DifferenceLine, Sign};
 use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
@@ -25,6 +26,7 @@ use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::rule::periods::{Periods, RuleOption};
+use crate::rule_command::RuleCommand;
 use crate::text::{duration, quoted_words};
 
 /// Options, and the arguments that take them back.
@@ -120,11 +122,10 @@ impl Line {
                 None => line(Subject::Block(block_arguments(object)?), Vec::new()),
             },
             AnyResource::NatPolicy(_) => {
-                let rule = NatRule::of(object)?;
-                line(
-                    Subject::Rule(rule.arguments()),
-                    [rule.options(), rule_flags(object, RuleOption::Plain)].concat(),
-                )
+                let rule = rule_of(object)?;
+                let subject = rule.without_options().to_words();
+                let options = rule.to_words().split_off(subject.len());
+                line(Subject::Rule(subject), options)
             }
             _ if is_shared(object) => line(Subject::Shared, Vec::new()),
             _ => {
@@ -201,13 +202,30 @@ impl Change {
         if is_invisible { None } else { Some(subject) }
     }
 
-    fn sign(&self) -> char {
+    fn sign(&self) -> Sign {
         match (self.existed, self.exists) {
-            (false, _) => '+',
-            (true, true) => '~',
-            (true, false) => '-',
+            (false, _) => Sign::Added,
+            (true, true) => Sign::Changed,
+            (true, false) => Sign::Removed,
         }
     }
+}
+
+/// The command that has written a policy or a NatPolicy, without its end. `None` for a local rule, and for any other object.
+pub fn rule_of(object: &AnyResource) -> Option<RuleCommand> {
+    let comment = object.meta().annotations.get(COMMENT).map(|comment| comment_text(comment));
+    if let Some(rule) = NatRule::of(object) {
+        return Some(rule.to_command().map(|rule| rule, |nat| NatSpec { comment, ..nat }));
+    }
+
+    let id = RuleId::of_unedited(object).filter(|id| !id.is_local)?;
+    let (option, _) = Periods::of(object).first()?;
+    let with_options = |rule| match option {
+        RuleOption::Plain => RuleSpec { comment, ..rule },
+        RuleOption::Limit(limit) => RuleSpec { comment, limit: Some(limit.to_string()), ..rule },
+        RuleOption::Reject => RuleSpec { comment, reject: Some(true), ..rule },
+    };
+    Some(id.to_command().map(with_options, |nat| nat))
 }
 
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
@@ -235,7 +253,7 @@ pub(crate) fn name(object: &AnyResource) -> String {
 }
 
 /// The commands that end (`-`) and begin (`+`), and the lists and other objects that get another content (`~`).
-pub(crate) fn difference(plan: &Plan, now: Time) -> Vec<String> {
+pub(crate) fn difference(plan: &Plan, now: Time) -> Vec<DifferenceLine> {
     let changes = plan.changes().map(|step| Change {
         key: step.key.clone(),
         existed: step.version != 0,
@@ -252,18 +270,37 @@ pub(crate) fn difference(plan: &Plan, now: Time) -> Vec<String> {
         let before = before.map(|line| line.text(now));
         let after = if is_unprotected { None } else { after.map(|line| line.text(now)) };
         if before == after {
-            lines.extend(after.map(|text| format!("~ {text}")));
+            lines.extend(after.map(|text| Sign::Changed.line(text)));
         } else {
-            lines.extend(before.map(|text| format!("- {text}")));
-            lines.extend(after.map(|text| format!("+ {text}")));
+            lines.extend(before.map(|text| Sign::Removed.line(text)));
+            lines.extend(after.map(|text| Sign::Added.line(text)));
         }
     }
-    lines.extend(others.iter().map(|change| format!("{} {}", change.sign(), change.key)));
+    lines.extend(others.iter().map(|change| change.sign().line(change.key.to_string())));
     lines
 }
 
 /// The commands that make a change at the time `now`. An object from YAML has only its kind and its name.
 pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
+    let (mut lines, others) = explained(changes, now);
+    for Change { key, exists, .. } in others {
+        let mut command = words([if exists { "apply" } else { "delete" }, &key.kind.singular(), &key.name]);
+        if let Some(namespace) = &key.namespace {
+            command.extend(words(["-n", namespace]));
+        }
+        lines.push(quoted_words(command));
+    }
+    lines
+}
+
+/// Whether a change has an object that only `apply` or `delete` can write.
+pub fn needs_manifest(changes: Vec<Change>) -> bool {
+    let (_, others) = explained(changes, Time(0));
+    !others.is_empty()
+}
+
+/// The commands without a manifest, and the objects that they do not explain.
+fn explained(changes: Vec<Change>, now: Time) -> (Vec<String>, Vec<Change>) {
     let (groups, mut others) = grouped(changes);
     let mut lines = Vec::new();
     for (subject, Group { before, after, is_unprotected, changes }) in groups {
@@ -277,14 +314,7 @@ pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
             _ => others.extend(changes),
         }
     }
-    for Change { key, exists, .. } in others {
-        let mut command = words([if exists { "apply" } else { "delete" }, &key.kind.singular(), &key.name]);
-        if let Some(namespace) = &key.namespace {
-            command.extend(words(["-n", namespace]));
-        }
-        lines.push(quoted_words(command));
-    }
-    lines
+    (lines, others)
 }
 
 /// The arguments of `allow` for a rule of these hosts that names only a protocol, ports and the other end, as a suggested rule does.

@@ -1,7 +1,6 @@
 //! Parts of names and messages.
 
-use appliance_resources::command::{NatSpec, RuleSpec};
-use appliance_resources::expiry::Time;
+use appliance_resources::Message;
 pub(crate) use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 /// A command that a user can paste into a shell. Each argument stays one word, whatever it contains.
@@ -15,61 +14,15 @@ pub fn quoted_words(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Str
     words.join(" ")
 }
 
+/// A command for pasting, as a part of a message.
+pub fn command(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Message {
+    Message::default().ctl(quoted_words(arguments))
+}
+
 /// A text as one word for a shell.
 pub fn quoted(text: &str) -> String {
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.,:/=".contains(letter));
     if is_plain && !text.is_empty() { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
-/// The arguments of `allow` or `deny` for a rule without a list and an end.
-pub fn rule_arguments(verb: &str, rule: &RuleSpec) -> Vec<String> {
-    let mut words = vec![verb.to_owned(), rule.ports.join(",")];
-    let switches = |flags: &[(&str, bool)]| {
-        Vec::from_iter(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()))
-    };
-    words.extend(switches(&[("--out", rule.out), ("--forward", rule.forward)]));
-    for (flag, values) in [
-        ("--on", &rule.on),
-        ("--out-on", &rule.out_on),
-        ("--from", &rule.from),
-        ("--to", &rule.to),
-        ("--at", &rule.at),
-    ] {
-        // Labels in one value must all match, so each label gets a flag of its own.
-        let (labels, plain): (Vec<String>, Vec<String>) =
-            values.iter().flatten().cloned().partition(|value| value.contains('='));
-        if !plain.is_empty() {
-            words.extend([flag.to_owned(), plain.join(",")]);
-        }
-        for labels in labels {
-            words.extend([flag.to_owned(), labels]);
-        }
-    }
-    for (flag, value) in [("--limit", &rule.limit), ("--comment", &rule.comment)] {
-        words.extend(value.iter().flat_map(|value| [flag.to_owned(), value.clone()]));
-    }
-    words.extend(switches(&[("--reject", rule.reject == Some(true)), ("--remove", rule.remove)]));
-    words
-}
-
-/// The arguments of `port-forward` or `masquerade` for a rule without an end.
-pub fn nat_arguments(verb: &str, rule: &NatSpec) -> Vec<String> {
-    let mut words = vec![verb.to_owned()];
-    words.extend((!rule.ports.is_empty()).then(|| rule.ports.join(",")));
-
-    for (flag, values) in [
-        ("--to", &rule.to),
-        ("--on", &rule.on),
-        ("--out-on", &rule.out_on),
-        ("--from", &rule.from),
-        ("--at", &rule.at),
-    ] {
-        words.extend(values.iter().flat_map(|values| [flag.to_owned(), values.join(",")]));
-    }
-    words.extend(rule.masquerade.then(|| "--masquerade".to_owned()));
-    words.extend(rule.comment.iter().flat_map(|comment| ["--comment".to_owned(), comment.clone()]));
-    words.extend(rule.remove.then(|| "--remove".to_owned()));
-    words
 }
 
 /// A duration in the largest unit that divides it, as `--for` and `--every` take it.
@@ -80,11 +33,6 @@ pub fn duration(seconds: u64) -> String {
         }
     }
     format!("{seconds}s")
-}
-
-/// ` until TIME`, or nothing.
-pub(crate) fn until(end: Option<Time>) -> String {
-    end.map(|end| format!(" until {end}")).unwrap_or_default()
 }
 
 /// A text as a part of a name. If that loses something, the name needs a hash too.

@@ -1,40 +1,44 @@
 //! Reads the value of `--instead-of`, which is the command of another rule.
 
+use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::command::ReplacedSpec;
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use super::{nat, rule};
 use crate::args::firewall::RuleFlags;
 use crate::args::rules_file::FileCommand;
-use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::services::Services;
 
 const FORM: &str = "--instead-of takes one rule as `export` prints it, such as 'allow 80/tcp --to web1', without -f and --url";
 
-pub(crate) fn replaced(
-    text: Option<&str>,
-    env: &mut Environment,
-) -> Result<Option<ReplacedSpec>, CommandError> {
+pub(crate) fn replaced(text: Option<&str>) -> Result<Option<ReplacedSpec>, CommandError> {
     let Some(text) = text else { return Ok(None) };
-    let command = shlex::split(text).and_then(|words| FileCommand::try_parse_from(words).ok()).ok_or(FORM)?;
 
-    let services = Services::of_this_machine();
+    Ok(Some(parse(text, &mut FileCommand::command(), &Services::of_this_machine())?.into()))
+}
+
+/// Reads one rule without a file or a URL. `parser` is that of [`FileCommand`], which takes long to build.
+pub(crate) fn parse(
+    text: &str,
+    parser: &mut clap::Command,
+    services: &Services,
+) -> Result<RuleCommand, CommandError> {
+    let matches =
+        shlex::split(text).and_then(|words| parser.try_get_matches_from_mut(words).ok()).ok_or(FORM)?;
     let has_no_content = |rule: &RuleFlags| rule.list.filename.is_none() && rule.list.url.is_empty();
 
-    let mut replaced = ReplacedSpec::default();
-    match command {
-        FileCommand::Allow(args) if has_no_content(&args.rule) => {
-            replaced.allow = Some(rule::allow_spec(&args, services.resolve(&args.rule.ports)?, env)?);
+    Ok(match FileCommand::from_arg_matches(&matches) {
+        Ok(FileCommand::Allow(args)) if has_no_content(&args.rule) => {
+            RuleCommand::Allow(rule::allow_without_file(&args, services.resolve(&args.rule.ports)?))
         }
-        FileCommand::Deny(args) if has_no_content(&args.rule) => {
-            replaced.deny = Some(rule::deny_spec(&args, services.resolve(&args.rule.ports)?, env)?);
+        Ok(FileCommand::Deny(args)) if has_no_content(&args.rule) => {
+            RuleCommand::Deny(rule::deny_without_file(&args, services.resolve(&args.rule.ports)?))
         }
-        FileCommand::PortForward(args) => {
-            replaced.port_forward = Some(nat::port_forward_spec(&args, &services.resolve(&args.ports)?));
+        Ok(FileCommand::PortForward(args)) => {
+            RuleCommand::PortForward(nat::port_forward_spec(&args, &services.resolve(&args.ports)?))
         }
-        FileCommand::Masquerade(args) => replaced.masquerade = Some(nat::masquerade_spec(&args)),
+        Ok(FileCommand::Masquerade(args)) => RuleCommand::Masquerade(nat::masquerade_spec(&args)),
         _ => return Err(FORM.into()),
-    }
-    Ok(Some(replaced))
+    })
 }

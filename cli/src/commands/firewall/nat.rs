@@ -38,26 +38,30 @@ pub(crate) async fn masquerade(
 }
 
 pub(super) fn port_forward_spec(args: &PortForward, resolved: &Resolved) -> NatSpec {
+    let PortForward { ports, to, masquerade, rule, change: _ } = args;
     NatSpec {
-        ports: port_texts(&args.ports, &resolved.ports),
-        to: if_given(&args.to),
-        masquerade: args.masquerade,
-        ..spec(&args.rule)
+        ports: port_texts(ports, &resolved.ports),
+        to: if_given(to),
+        masquerade: *masquerade,
+        ..spec(rule)
     }
 }
 
 pub(super) fn masquerade_spec(args: &Masquerade) -> NatSpec {
-    NatSpec { out_on: if_given(&args.out_on), ..spec(&args.rule) }
+    let Masquerade { out_on, rule, change: _ } = args;
+    NatSpec { out_on: if_given(out_on), ..spec(rule) }
 }
 
 fn spec(args: &NatFlags) -> NatSpec {
+    let NatFlags { on, from, at, comment, lifetime, remove, instead_of: _ } = args;
+
     NatSpec {
-        from: if_given(&args.from),
-        on: if_given(&args.on),
-        at: if_given(&args.at),
-        comment: args.comment.clone(),
-        for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
-        remove: args.remove,
+        from: if_given(from),
+        on: if_given(on),
+        at: if_given(at),
+        comment: comment.clone(),
+        for_seconds: lifetime.map(|lifetime| lifetime.as_secs()),
+        remove: *remove,
         ..NatSpec::default()
     }
 }

@@ -1,13 +1,13 @@
 //! `allow` and `deny`.
 
 use appliance_planner::ports::Ports;
-use appliance_planner::request::NO_LIMIT;
+use appliance_planner::rule_command::NO_LIMIT;
 use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, ReplacedSpec, RuleSpec};
 
 use super::send::{Command, if_given};
 use super::{list, name_check, profile_rules, stray_ports};
-use crate::args::firewall::{Allow, Deny, RuleFlags};
+use crate::args::firewall::{Allow, Deny, ListFlags, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::services::{self, Resolved, Services};
@@ -47,15 +47,7 @@ pub(super) fn allow_spec(
     resolved: Resolved,
     env: &mut Environment,
 ) -> Result<RuleSpec, CommandError> {
-    let limit = match args.limit {
-        Some(mut limit) => {
-            limit.per_64 |= args.per_64;
-            Some(limit.to_string())
-        }
-        None if args.no_limit => Some(NO_LIMIT.to_owned()),
-        None => None,
-    };
-    Ok(RuleSpec { limit, ..rule(&args.rule, resolved, env)? })
+    Ok(RuleSpec { addresses: read_file(&args.rule.list, env)?, ..allow_without_file(args, resolved) })
 }
 
 pub(super) fn deny_spec(
@@ -63,29 +55,68 @@ pub(super) fn deny_spec(
     resolved: Resolved,
     env: &mut Environment,
 ) -> Result<RuleSpec, CommandError> {
-    let reject = (args.reject || args.no_reject).then_some(args.reject);
-    Ok(RuleSpec { reject, ..rule(&args.rule, resolved, env)? })
+    Ok(RuleSpec { addresses: read_file(&args.rule.list, env)?, ..deny_without_file(args, resolved) })
 }
 
-fn rule(args: &RuleFlags, resolved: Resolved, env: &mut Environment) -> Result<RuleSpec, CommandError> {
-    Ok(RuleSpec {
-        ports: port_texts(&args.ports, &resolved.ports),
+pub(super) fn allow_without_file(args: &Allow, resolved: Resolved) -> RuleSpec {
+    let Allow { rule: flags, limit, per_64, no_limit, no_lookup: _, change: _ } = args;
+    let limit = match *limit {
+        Some(mut limit) => {
+            limit.per_64 |= per_64;
+            Some(limit.to_string())
+        }
+        None => no_limit.then(|| NO_LIMIT.to_owned()),
+    };
+    RuleSpec { limit, ..rule(flags, resolved) }
+}
+
+pub(super) fn deny_without_file(args: &Deny, resolved: Resolved) -> RuleSpec {
+    let Deny { rule: flags, reject, no_reject, sever: _, change: _ } = args;
+    RuleSpec { reject: (*reject || *no_reject).then_some(*reject), ..rule(flags, resolved) }
+}
+
+/// Both sides name all their fields, so that the compiler finds a flag without a field, and a field without a flag.
+fn rule(args: &RuleFlags, resolved: Resolved) -> RuleSpec {
+    let RuleFlags {
+        ports,
+        from,
+        to,
+        out,
+        on,
+        forward,
+        out_on,
+        at,
+        comment,
+        lifetime,
+        remove,
+        list,
+        local: _,
+        instead_of: _,
+    } = args;
+
+    RuleSpec {
+        ports: port_texts(ports, &resolved.ports),
         port_comments: resolved.comments,
-        from: if_given(&args.from),
-        to: if_given(&args.to),
-        out: args.out,
-        forward: args.forward,
-        at: if_given(&args.at),
-        on: if_given(&args.on),
-        out_on: if_given(&args.out_on),
-        for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
-        remove: args.remove,
-        comment: args.comment.clone(),
-        list: args.list.list.clone(),
-        download: list::download(&args.list),
-        addresses: args.list.filename.as_deref().map(|path| list::read(env, path, &args.list)).transpose()?,
-        ..RuleSpec::default()
-    })
+        from: if_given(from),
+        to: if_given(to),
+        out: *out,
+        forward: *forward,
+        at: if_given(at),
+        on: if_given(on),
+        out_on: if_given(out_on),
+        for_seconds: lifetime.map(|lifetime| lifetime.as_secs()),
+        remove: *remove,
+        comment: comment.clone(),
+        list: list.list.clone(),
+        download: list::download(list),
+        addresses: None,
+        limit: None,
+        reject: None,
+    }
+}
+
+fn read_file(flags: &ListFlags, env: &mut Environment) -> Result<Option<Vec<String>>, CommandError> {
+    flags.filename.as_deref().map(|path| list::read(env, path, flags)).transpose()
 }
 
 /// The ports of a command on the command line. Warns where they differ from what a name may promise.
@@ -101,7 +132,7 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
     let names = services.other_names(&args.ports);
     let mut stored = Vec::new();
     if !names.is_empty() && !args.local {
-        let common = rule(args, Resolved::default(), env)?;
+        let common = rule(args, Resolved::default());
         let removal = |ports| {
             let rule = Some(RuleSpec { ports, ..common });
             match action {

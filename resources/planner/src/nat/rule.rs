@@ -5,6 +5,8 @@
 
 use std::net::IpAddr;
 
+use appliance_resources::command::NatSpec;
+use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::EXPIRES;
 use appliance_resources::kinds::nat_policy::{MasqueradeSpec, NatPolicy, NatPolicySpec, PortForwardSpec};
 use appliance_resources::nat::{Nat, NatAction, PortForward};
@@ -17,8 +19,9 @@ use appliance_resources::{AnyResource, Kind, ResourceKey};
 use crate::interfaces;
 use crate::peers::Peers;
 use crate::plan::metadata;
+use crate::rule_command::{RuleCommand, joined_field, list_field};
 use crate::source::{PlanError, Source};
-use crate::text::{quoted_words, slug};
+use crate::text::slug;
 
 /// A NAT with the hosts that have it.
 #[derive(Clone, Debug, PartialEq)]
@@ -107,7 +110,7 @@ impl NatRule {
     pub(crate) fn object(&self, comment: Option<&str>, stored: Option<&AnyResource>) -> AnyResource {
         let mut metadata = metadata(&self.key().name, stored);
         let annotations = &mut metadata.annotations;
-        annotations.insert(COMMAND.to_owned(), [self.arguments(), self.options()].concat().join(" "));
+        annotations.insert(COMMAND.to_owned(), self.to_command().to_words().join(" "));
         annotations.extend(self.nat.end.map(|end| (EXPIRES.to_owned(), end.to_string())));
 
         if comment == Some("") {
@@ -120,52 +123,58 @@ impl NatRule {
 
     /// The command without its comment and its end, for a shell.
     pub(crate) fn command(&self) -> String {
-        quoted_words([self.arguments(), self.options()].concat())
+        self.to_command().to_string()
     }
 
-    /// The arguments with which `--remove` takes the rule back.
-    pub(crate) fn arguments(&self) -> Vec<String> {
-        let mut arguments = self.identity();
-        if let Some(forward) =
-            self.nat.forward().filter(|forward| forward.address.is_some() || forward.port.is_some())
-        {
-            arguments.splice(2..2, ["--to".to_owned(), forward.target_text()]);
+    /// The same as data.
+    pub(crate) fn to_command(&self) -> RuleCommand {
+        let Nat { name: _, from, on, end: _, action } = &self.nat;
+        let common = NatSpec {
+            on: joined_field(on),
+            from: joined_field(&Vec::from_iter(from.iter().map(net_text))),
+            at: list_field(self.at.values()),
+            ..NatSpec::default()
+        };
+
+        match action {
+            NatAction::Forward(forward) => RuleCommand::PortForward(NatSpec {
+                ports: vec![ports_text(forward)],
+                to: (forward.address.is_some() || forward.port.is_some())
+                    .then(|| vec![forward.target_text()]),
+                masquerade: forward.masquerades,
+                ..common
+            }),
+            NatAction::Masquerade(out_on) => {
+                RuleCommand::Masquerade(NatSpec { out_on: Some(vec![interfaces_text(out_on)]), ..common })
+            }
         }
-        arguments
     }
 
-    pub(crate) fn options(&self) -> Vec<String> {
-        let masquerades = self.nat.forward().is_some_and(|forward| forward.masquerades);
-
-        Vec::from_iter(masquerades.then(|| "--masquerade".to_owned()))
-    }
-
-    /// The message after the command.
-    pub(super) fn result(&self, is_changed: bool) -> String {
+    /// What the command reports.
+    pub(super) fn result(&self, is_changed: bool) -> ResultLine {
         let mut clients = if self.nat.from.is_empty() { "anywhere".to_owned() } else { self.sources() };
         if !self.nat.on.is_empty() {
             clients += &format!(" on {}", self.nat.on.join(","));
         }
         let hosts = if self.at.all { "all hosts".to_owned() } else { self.at.to_string() };
-        let end = self.nat.end.map(|end| format!(", until {end}")).unwrap_or_default();
 
-        match &self.nat.action {
+        let (action, subject) = match &self.nat.action {
             NatAction::Forward(forward) => {
-                let verb = if is_changed { "Forwarded" } else { "Already forwarded" };
                 let target = match forward.address {
                     Some(_) => forward.target_text(),
                     None => format!("its port {}", &forward.target_text()[1..]),
                 };
-                format!("{verb}: {} of {hosts} from {clients} to {target}{end}", ports_text(forward))
-            }
-            NatAction::Masquerade(out_on) => {
-                let verb = if is_changed { "Masqueraded" } else { "Already masqueraded" };
-                format!(
-                    "{verb}: connections from {clients} that leave {hosts} on {}{end}",
-                    interfaces_text(out_on)
+                (
+                    ResultAction::Forward,
+                    format!("{} of {hosts} from {clients} to {target}", ports_text(forward)),
                 )
             }
-        }
+            NatAction::Masquerade(out_on) => (
+                ResultAction::Masquerade,
+                format!("connections from {clients} that leave {hosts} on {}", interfaces_text(out_on)),
+            ),
+        };
+        ResultLine::new(action, subject, is_changed).until(self.nat.end)
     }
 
     /// The selector for its hosts.
@@ -209,23 +218,7 @@ impl NatRule {
 
     /// The command without its target. Stored names contain its hash, so it must never change.
     fn identity(&self) -> Vec<String> {
-        let mut words = match &self.nat.action {
-            NatAction::Forward(forward) => vec!["port-forward".to_owned(), ports_text(forward)],
-            NatAction::Masquerade(_) => vec!["masquerade".to_owned()],
-        };
-        let mut add = |flag: &str, value: String| {
-            if !value.is_empty() {
-                words.extend([flag.to_owned(), value]);
-            }
-        };
-
-        add("--on", self.nat.on.join(","));
-        if let NatAction::Masquerade(out_on) = &self.nat.action {
-            add("--out-on", interfaces_text(out_on));
-        }
-        add("--from", self.sources());
-        self.at.values().into_iter().for_each(|hosts| add("--at", hosts));
-        words
+        self.to_command().without_options().map(|rule| rule, |nat| NatSpec { to: None, ..nat }).to_words()
     }
 
     fn key_for(&self, target: Target, is_timed: bool) -> ResourceKey {

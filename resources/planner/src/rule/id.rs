@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use appliance_resources::address::Family;
+use appliance_resources::command::RuleSpec;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
 use appliance_resources::rule::{domain, interface};
@@ -19,10 +20,11 @@ use super::periods::Periods;
 use crate::interfaces;
 use crate::peers::{Meaning, Meanings, Peers, Resolved, list_name, list_selector, unknown_name};
 use crate::ports::Ports;
+use crate::rule_command::{RuleCommand, joined_field, list_field};
 use crate::source::PlanError;
 use crate::text::{command_line, slug};
 
-/// The flags with values, in the order of the canonical command.
+/// The flags with values in the annotation of a stored rule, in the order of [`RuleCommand::to_words`].
 const FLAGS: [&str; 5] = ["--on", "--out-on", "--from", "--to", "--at"];
 
 /// Local rules share a tier, in which a Deny comes first.
@@ -299,24 +301,33 @@ impl RuleId {
         rules
     }
 
-    pub(crate) fn arguments(&self) -> Vec<String> {
-        let mut arguments = vec![self.action.as_str().to_lowercase(), self.ports.to_string()];
-        if self.direction == PolicyType::Egress {
-            arguments.push("--out".to_owned());
-        }
-        let joined = |names: &[String]| if names.is_empty() { Vec::new() } else { vec![names.join(",")] };
-        let values = if let Some(Forward { to, out_on }) = &self.forward {
-            arguments.push("--forward".to_owned());
-            [joined(&self.on), joined(out_on), self.other.values(), to.values(), self.own.values()]
-        } else {
-            let (from, to) = self.client_and_server(&self.own, &self.other);
-            [joined(&self.on), Vec::new(), from.values(), to.values(), Vec::new()]
+    /// The command without the options. `--local` is no field of a rule, so it is missing too.
+    pub fn to_command(&self) -> RuleCommand {
+        let RuleId { action, direction, ports, own, other, on, forward, is_local: _ } = self;
+        let mut rule = RuleSpec {
+            ports: vec![ports.to_string()],
+            out: *direction == PolicyType::Egress,
+            on: joined_field(on),
+            ..RuleSpec::default()
         };
-        for (flag, values) in FLAGS.into_iter().zip(values) {
-            for value in values {
-                arguments.extend([flag.to_owned(), value]);
-            }
-        }
+
+        let (from, to) = if let Some(Forward { to, out_on }) = forward {
+            rule.forward = true;
+            rule.out_on = joined_field(out_on);
+            rule.at = list_field(own.values());
+            (other, to)
+        } else {
+            self.client_and_server(own, other)
+        };
+        rule.from = list_field(from.values());
+        rule.to = list_field(to.values());
+
+        if *action == Action::Allow { RuleCommand::Allow(rule) } else { RuleCommand::Deny(rule) }
+    }
+
+    /// The words of the canonical command.
+    pub fn arguments(&self) -> Vec<String> {
+        let mut arguments = self.to_command().to_words();
         if self.is_local {
             arguments.push("--local".to_owned());
         }
