@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::{Kind, ResourceKey, yaml};
+use appliance_resources::{FailureCause, Kind, Message, ResourceKey, yaml};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
@@ -17,8 +17,7 @@ use crate::commands::past;
 use crate::commands::prune;
 use crate::commands::writer::check_name;
 use crate::environment::Environment;
-use crate::error::refusal::NOT_FOUND;
-use crate::error::{ClientError, cause, own_cause, refusal};
+use crate::error::{ClientError, cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
@@ -106,7 +105,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             }
             // A viewer may not write, even in a dry run, but may ask for the impact.
             Err(ClientError::Api(error)) if args.impact && error.code == 403 => {
-                env.console.err(format!("Warning: the difference is not shown: {}\n", error.message));
+                env.console.warn(Message::from("the difference is not shown: ").then(error.message));
                 if status == ExitStatus::Success {
                     status = ExitStatus::Differs;
                 }
@@ -114,7 +113,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             Err(error) if error.is_connection() => return Err(error.into()),
             Err(error) => {
                 let refusal = refusal("apply", &manifest.target, &error);
-                env.console.err(format!("{}\n", manifest.origin.lines(&refusal)));
+                env.console.err(manifest.origin.lines(&refusal).then("\n"));
                 status = ExitStatus::Failure;
             }
         }
@@ -138,8 +137,8 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         let delete: Vec<Reference> = surplus.iter().map(|(target, _)| target.into()).collect();
         let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects, "delete": delete}})).await?;
         let impact = decode(&answer["status"])?;
-        env.console.out(&impact::render(&impact, impact::Terms::Calico));
-        if args.strict && !impact::is_complete(&impact) {
+        env.console.out(&impact::render(&impact));
+        if args.strict && !impact.is_complete() {
             return Err("the impact is not completely known".into());
         }
     }
@@ -180,7 +179,7 @@ fn in_new_tier(manifest: &Manifest, all: &[Manifest], error: &ClientError) -> Op
     let mut policy = manifest.resource.clone();
     policy.set_defaults();
     let tier = ResourceKey::global(Kind::Tier, policy.tier()?);
-    let is_missing = own_cause("apply", &manifest.target, error) == format!("{NOT_FOUND}{tier}");
+    let is_missing = error.cause() == FailureCause::MissingTier;
     (is_missing && all.iter().any(|other| other.target == tier)).then(|| policy.to_value())
 }
 

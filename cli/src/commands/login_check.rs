@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::tracer::KINDS;
+use appliance_protocol::queries::impact::{JoinImpact, LoginCheck};
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{TrialSpec, parse_net};
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -26,23 +27,6 @@ const NETS_MAX: usize = 100_000;
 
 /// A check may use only this part of a trial, because the confirmation must still arrive.
 pub(super) const PARTS_OF_TRIAL: u32 = 10;
-
-/// The `status` of an Impact with `sshOnly`. An older node sends only the logins.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Status {
-    closed_logins: Vec<Login>,
-    warnings: Vec<CommandWarning>,
-    checked_addresses: BTreeSet<IpAddr>,
-}
-
-/// A new SSH connection that the change denies.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Login {
-    from: Option<String>,
-    to: String,
-}
 
 /// The addresses that the check evaluates. A long list needs only its entries with these.
 pub(super) struct CheckedAddresses(BTreeSet<IpAddr>);
@@ -71,7 +55,7 @@ pub(super) async fn warn(
     }
 
     let warnings =
-        ask_at(client, &format!("{IMPACTS}?effects=true"), impact_spec(changes)).await.into_warnings();
+        warnings_of(ask_at(client, &format!("{IMPACTS}?effects=true"), impact_spec(changes)).await);
     env.console.warn_of(&warnings);
     warnings.iter().any(is_cut_off)
 }
@@ -103,7 +87,7 @@ pub(super) async fn warn_of_trial(env: &mut Environment, client: &Client, trial:
 
 /// Warns of what the labels of a host that has joined open or close through the existing rules.
 pub(super) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
-    let status = ask_at(client, IMPACTS, json!({"joined": host})).await;
+    let status: JoinImpact = ask_at(client, IMPACTS, json!({"joined": host})).await;
     env.console.warn_of(&status.warnings);
 }
 
@@ -116,18 +100,18 @@ fn has_long_lists(changes: &[Change]) -> bool {
     lists.map(Vec::len).sum::<usize>() > NETS_MAX
 }
 
-async fn ask(client: &Client, spec: Value) -> Status {
+async fn ask(client: &Client, spec: Value) -> LoginCheck {
     ask_at(client, IMPACTS, spec).await
 }
 
-async fn ask_at(client: &Client, path: &str, mut spec: Value) -> Status {
+async fn ask_at<Status: DeserializeOwned + Default>(client: &Client, path: &str, mut spec: Value) -> Status {
     spec["sshOnly"] = true.into();
     let response = client.create(path, &json!({"spec": spec})).await.unwrap_or_default();
     decode(&response["status"]).unwrap_or_default()
 }
 
-fn print_cut_off(env: &mut Environment, status: Status) -> bool {
-    let mut warnings = status.into_warnings();
+fn print_cut_off(env: &mut Environment, check: LoginCheck) -> bool {
+    let mut warnings = warnings_of(check);
     warnings.retain(is_cut_off);
     env.console.warn_of(&warnings);
     !warnings.is_empty()
@@ -137,24 +121,22 @@ fn is_cut_off(warning: &CommandWarning) -> bool {
     warning.reason == WarningReason::CutsOffOperator
 }
 
-impl Status {
-    fn into_warnings(self) -> Vec<CommandWarning> {
-        let Status { closed_logins, warnings, .. } = self;
-        if !warnings.is_empty() {
-            return warnings;
-        }
-        let Some(first) = closed_logins.first() else { return warnings };
-
-        let of_client = closed_logins.iter().filter(|login| login.from == first.from);
-        let servers: Vec<&str> = of_client.map(|login| login.to.as_str()).collect();
-        let client = first.from.as_ref().map(|from| format!(" for your address {from}")).unwrap_or_default();
-        let message = format!(
-            "this change closes SSH at {}{client}, so it can lock you out. Keep SSH open with `protect --ssh-from`, or \
-             with a rule",
-            servers.join(", ")
-        );
-        vec![CommandWarning::new(WarningReason::CutsOffOperator, message)]
+/// The warnings of the node, or one for the logins that an older node has found.
+fn warnings_of(LoginCheck { closed_logins, warnings, .. }: LoginCheck) -> Vec<CommandWarning> {
+    if !warnings.is_empty() {
+        return warnings;
     }
+    let Some(first) = closed_logins.first() else { return warnings };
+
+    let of_client = closed_logins.iter().filter(|login| login.from == first.from);
+    let servers: Vec<String> = of_client.map(|login| login.to.to_string()).collect();
+    let client = first.from.as_ref().map(|from| format!(" for your address {from}")).unwrap_or_default();
+    let message = format!(
+        "this change closes SSH at {}{client}, so it can lock you out. Keep SSH open with `protect --ssh-from`, or \
+         with a rule",
+        servers.join(", ")
+    );
+    vec![CommandWarning::new(WarningReason::CutsOffOperator, message)]
 }
 
 impl CheckedAddresses {

@@ -1,13 +1,14 @@
 //! `sever` and `--sever`: all nodes end the open connections that the stored policy denies.
 
+use appliance_protocol::queries::impact::SeverStatus;
 use serde_json::json;
 
 use crate::args::Sever;
 use crate::client::api_path::with_query;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::impact;
 use crate::response::decode;
+use crate::{facts, output};
 
 const PATH: &str = "/apis/appliance/v1/severs";
 
@@ -15,11 +16,21 @@ pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatu
     let client = env.client()?;
     let answer =
         client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
-    let status = decode(&answer["status"])?;
-    let title = if args.dry_run { "Open connections that the policy denies" } else { "Ended connections" };
-    env.console.say(&impact::connections(title, "YOU, not ended", &status));
-    match impact::is_complete(&status) {
-        true => Ok(ExitStatus::Success),
-        false => Err("some nodes have no complete result".into()),
+    let SeverStatus { connections, .. } = decode(&answer["status"])?;
+
+    let title = match (args.dry_run, env.console.screen()) {
+        (false, _) => "Ended connections",
+        (true, None) => "Open connections that the policy denies",
+        (true, Some(_)) => "Open connections that the rules deny",
+    };
+    env.console.say(output::impact::section(&facts::impact::connections(
+        title,
+        "YOU, not ended",
+        &connections,
+    )));
+
+    if !connections.unknown.is_empty() {
+        return Err("some nodes have no complete result".into());
     }
+    Ok(ExitStatus::Success)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::Tracer;
+use appliance_protocol::queries::test_run::TestRunStatus;
 use appliance_resources::ReportedAddresses;
 use appliance_resources::expiry::Time;
 use serde_json::json;
@@ -28,13 +29,12 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
         (cases, "the input")
     } else {
         let answer = env.client()?.create(PATH, &json!({})).await?;
-        (decode(&answer["status"]["cases"])?, "the cluster")
+        (decode::<TestRunStatus>(&answer["status"])?.cases, "the cluster")
     };
     if cases.is_empty() {
-        return Err(format!(
-            "{place} has no PolicyTest; `appliance ctl explain policytest` describes this kind"
-        )
-        .into());
+        return Err(
+            format!("{place} has no PolicyTest; `appliance explain policytest` describes this kind").into()
+        );
     }
     env.console.out(&match args.output {
         TestFormat::Text => test_report::text(&cases),

@@ -5,9 +5,12 @@ use std::net::IpAddr;
 
 use appliance_analysis::tracer::Question;
 use appliance_planner::ports::Ports;
+use appliance_protocol::OpenEnum;
+use appliance_protocol::queries::trace::received::{LiveTraceStatus, TraceStatus};
 use appliance_resources::packet::live_trace::DURATION_MAX;
+use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::protocol_number;
-use appliance_resources::yaml;
+use appliance_resources::{Message, yaml};
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
@@ -19,6 +22,7 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{json as json_text, live_trace, trace};
+use crate::response::decode;
 use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
 use crate::{fleet, manifest};
@@ -27,8 +31,6 @@ const PATH: &str = "/apis/appliance/v1/traces";
 
 /// Upper limit for the pairs of hosts that labels stand for.
 const PAIRS_MAX: usize = 32;
-
-const EXAMPLE: &str = "as in: appliance ctl trace 10.0.0.9 db1:5432";
 
 pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (from, to) = ends(args)?;
@@ -51,16 +53,21 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
         spec["from"] = from.as_str().into();
         spec["to"] = to.as_str().into();
         let request = json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec});
-        let answer = client.create(PATH, &request).await.map_err(|error| explain(args, &error))?;
+        let answer = client.create(PATH, &request).await.map_err(|error| explain(args, error))?;
 
-        if args.output == TraceFormat::Text {
-            if has_labels && env.console.screen().is_none() {
-                env.console.out(&format!("From {from} to {to}:\n"));
-            }
-            print(args, env, &answer["status"], from, to)?;
+        if has_labels && args.output == TraceFormat::Text && env.console.screen().is_none() {
+            env.console.out(&format!("From {from} to {to}:\n"));
+        }
+        if args.live {
+            let status = decode(&answer["status"])?;
+            print_live(args, env, &status);
+            verdicts.push(status.verdict);
+        } else {
+            let status = decode(&answer["status"])?;
+            print(args, env, &status, from, to);
+            verdicts.push(status.answer.verdict);
         }
         results.push(json!({"from": from, "to": to, "status": answer["status"]}));
-        verdicts.push(answer["status"]["verdict"].clone());
     }
 
     // The form of the result must not depend on how many hosts have a label today.
@@ -73,14 +80,14 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
 
     verdicts.dedup();
     Ok(match &verdicts[..] {
-        [verdict] if verdict == "Allow" => ExitStatus::Success,
-        [verdict] if verdict == "Deny" => ExitStatus::Denied,
+        [Some(OpenEnum::Known(Verdict::Allow))] => ExitStatus::Success,
+        [Some(OpenEnum::Known(Verdict::Deny))] => ExitStatus::Denied,
         _ => ExitStatus::Failure,
     })
 }
 
 /// The client and the server, from the flags or from the words. A last word can be the port.
-fn ends(args: &Trace) -> Result<(String, String), String> {
+fn ends(args: &Trace) -> Result<(String, String), CommandError> {
     let mut words = args.ends.iter().cloned();
     let from = args.from.clone().or_else(|| words.next());
     let to = args.to.clone().or_else(|| words.next());
@@ -91,12 +98,12 @@ fn ends(args: &Trace) -> Result<(String, String), String> {
             Ok(IpAddr::V6(address)) => Ok((from, format!("[{address}]:{port}"))),
             _ => Ok((from, format!("{to}:{port}"))),
         },
-        _ => Err(format!("trace takes one client, and one server with its port, {EXAMPLE}")),
+        _ => Err(with_example("trace takes one client, and one server with its port")),
     }
 }
 
 /// Replaces the name of a service by its port, because the node does not have the names of this machine.
-fn with_port_number(to: &str, services: &Services) -> Result<String, String> {
+fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
     let is_address = to.split('/').next().is_some_and(|server| server.parse::<IpAddr>().is_ok());
     let named = to
         .rsplit_once(':')
@@ -116,8 +123,12 @@ fn with_port_number(to: &str, services: &Services) -> Result<String, String> {
         [port] if port.split('/').next().is_some_and(|number| number.parse::<u16>().is_ok()) => {
             Ok(format!("{server}:{port}"))
         }
-        _ => Err(format!("{service} stands for {}; trace one port, {EXAMPLE}", ports.join(" and "))),
+        _ => Err(with_example(&format!("{service} stands for {}; trace one port", ports.join(" and ")))),
     }
+}
+
+fn with_example(problem: &str) -> CommandError {
+    Message::from(problem).then(", as in: ").ctl("trace 10.0.0.9 db1:5432").into()
 }
 
 /// One pair for each host that a label stands for.
@@ -142,29 +153,26 @@ async fn pairs(client: &Client, from: &str, to: &str) -> Result<Vec<(String, Str
     Ok(ends[0].iter().flat_map(|from| ends[1].iter().map(move |to| (from.clone(), to.clone()))).collect())
 }
 
-fn print(
-    args: &Trace,
-    env: &mut Environment,
-    status: &Value,
-    from: &str,
-    to: &str,
-) -> Result<(), CommandError> {
-    match env.console.screen() {
-        Some(screen) if args.live => env.console.show(view::render_live(screen, status)?),
-        Some(screen) => {
-            let service = Question::new(from, to)
-                .ok()
-                .map(|question| (question.message.protocol, question.message.port));
-            env.console.show(view::render(
-                screen,
-                status,
-                &Asked { from, to, service, each_rule: args.rules },
-            )?);
+/// Prints the text of one answer. JSON and YAML have all answers in one document.
+fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, from: &str, to: &str) {
+    match (args.output, env.console.screen()) {
+        (TraceFormat::Json | TraceFormat::Yaml, _) => {}
+        (TraceFormat::Text, None) => env.console.out(&trace::render(status)),
+        (TraceFormat::Text, Some(screen)) => {
+            let question = Question::new(from, to).ok();
+            let service = question.map(|question| (question.message.protocol, question.message.port));
+            let asked = Asked { from, to, service, each_rule: args.rules };
+            env.console.show(view::render(screen, &status.answer, &asked));
         }
-        None if args.live => env.console.out(&live_trace::render(status)?),
-        None => env.console.out(&trace::render(status)?),
     }
-    Ok(())
+}
+
+fn print_live(args: &Trace, env: &mut Environment, status: &LiveTraceStatus) {
+    match (args.output, env.console.screen()) {
+        (TraceFormat::Json | TraceFormat::Yaml, _) => {}
+        (TraceFormat::Text, None) => env.console.out(&live_trace::render(status)),
+        (TraceFormat::Text, Some(screen)) => env.console.show(view::render_live(screen, status)),
+    }
 }
 
 /// The question without its two ends.
@@ -202,17 +210,17 @@ fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
 }
 
 /// The node names a field of the request. Here, it is an option or an argument.
-fn explain(args: &Trace, error: &ClientError) -> String {
-    let text = error.to_string().replace("outInterface", "out-interface");
-    let Some(field) = text.strip_prefix("spec.") else { return text };
+fn explain(args: &Trace, error: ClientError) -> CommandError {
+    let ClientError::Api(refusal) = &error else { return error.into() };
+    let Some(field) = refusal.field.strip_prefix("spec.") else { return error.into() };
 
-    match field.split_once(": ") {
-        Some(("from", why)) if args.from.is_none() => format!("the client: {why}"),
-        Some(("to", why)) if args.to.is_none() => {
-            format!("the server: {}", why.replace("it has no protocol", "its port is missing"))
-        }
-        _ => format!("--{field}"),
-    }
+    let subject = match field {
+        "from" if args.from.is_none() => "the client".to_owned(),
+        "to" if args.to.is_none() => "the server".to_owned(),
+        "outInterface" => "--out-interface".to_owned(),
+        flag => format!("--{flag}"),
+    };
+    CommandError::from(refusal.why()).context(format!("{subject}: "))
 }
 
 #[test]
@@ -228,7 +236,7 @@ fn server_can_have_the_name_of_a_service() {
         ("fd00::a/vrrp", "fd00::a/vrrp"),
         ("hep/db1-eth0:5432", "hep/db1-eth0:5432"),
     ] {
-        assert_eq!(with_port_number(typed, &Services::of_rules_file()).as_deref(), Ok(meant));
+        assert_eq!(with_port_number(typed, &Services::of_rules_file()).unwrap(), meant);
     }
     assert!(with_port_number("db1:no-such-service", &Services::of_rules_file()).is_err());
 }

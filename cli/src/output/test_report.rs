@@ -13,7 +13,7 @@ pub(crate) fn text(cases: &[CaseReport]) -> String {
 }
 
 /// The lines about one case that fails.
-pub(crate) fn failure(case: &CaseReport) -> String {
+fn failure(case: &CaseReport) -> String {
     format!("{}: {}", case.name(), case.explanation()).lines().map(|line| printable(line) + "\n").collect()
 }
 

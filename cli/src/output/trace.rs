@@ -1,26 +1,15 @@
 //! The answer of `trace` as text: the verdict, and for each endpoint what was considered and what decided.
 
-use appliance_analysis::tracer::{self, TraceStatus};
-use appliance_resources::packet::live_trace;
+use appliance_protocol::queries::trace::received::{Choice, Half, LiveStep, TraceStatus};
 use appliance_resources::packet::origin::{Change, Reference};
-use serde_json::Value;
+use appliance_resources::text::printable;
 
-use super::printable;
-use crate::error::ClientError;
-use crate::response::decode;
+use crate::facts::trace::{as_live, distinct_flags};
 
 /// Blanks between columns.
 const GAP: usize = 2;
 
-// The response can be that of any version, so verdicts, directions and actions are text here.
-type Answer = tracer::Answer<String, String, Step>;
-type Half = tracer::Half<String, String, Step>;
-type Choice = tracer::Choice<String>;
-/// A step of a live trace has all fields of a calculated one.
-pub(crate) type Step = live_trace::Step<String>;
-
-pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
-    let TraceStatus::<Answer> { revision, answer: trace } = decode(status)?;
+pub(crate) fn render(TraceStatus { revision, answer: trace }: &TraceStatus) -> String {
     let mut lines = match &trace.verdict {
         Some(verdict) => vec![format!("{verdict} at revision {revision}")],
         None if trace.choices.is_empty() => {
@@ -28,49 +17,29 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
                 "No answer at revision {revision}: no host of the cluster is known to be on the way"
             )]
         }
-        None => choices(revision, &trace.choices),
+        None => choices(*revision, &trace.choices),
     };
     lines.extend(trace.halves.iter().flat_map(endpoint));
     lines.extend(trace.notes.iter().map(|note| format!("Note: {note}")));
-    Ok(lines.iter().map(|line| printable(line.trim_end()) + "\n").collect())
+    lines.iter().map(|line| printable(line.trim_end()) + "\n").collect()
 }
 
 fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
     let title = format!("No single answer at revision {revision}. Choose one of these:");
-    std::iter::once(title).chain(aligned(&choice_rows(choices))).collect()
-}
-
-/// The flags for each way, without those that are the same for all, and its verdict.
-pub(crate) fn choice_rows(choices: &[Choice]) -> Vec<[String; 2]> {
-    let row = |choice: &Choice| {
-        let differs = |flag: &(&str, Option<&str>)| choices.iter().any(|other| !flags(other).contains(flag));
-        let given = flags(choice).into_iter().filter(differs).filter_map(|(flag, value)| match value? {
-            "*" => Some(format!("{flag} '*'")),
-            value => Some(format!("{flag} {value}")),
-        });
-        [given.collect::<Vec<_>>().join(" "), choice.verdict.clone()]
-    };
-    choices.iter().map(row).collect()
-}
-
-/// The flags that choose one of several ways, with their values.
-fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 5] {
-    [
-        ("--from", Some(&choice.from)),
-        ("--to", Some(&choice.to)),
-        ("--via", choice.via.as_deref()),
-        ("--interface", choice.interface.as_deref()),
-        ("--out-interface", choice.out_interface.as_deref()),
-    ]
+    let rows = choices.iter().map(|choice| [distinct_flags(choice, choices), choice.verdict.to_string()]);
+    std::iter::once(title).chain(aligned(&Vec::from_iter(rows))).collect()
 }
 
 /// An endpoint with one line for each policy.
 fn endpoint(half: &Half) -> Vec<String> {
     let endpoint = half.endpoint.as_ref().map(|found| format!(", {} {}", found.kind, full_name(found)));
     let packet = if half.reply { " of the answer" } else { "" };
-    let (direction, endpoint) = (half.direction.to_lowercase(), endpoint.unwrap_or_default());
-    let title = format!("{} {} {direction}{packet}{endpoint}", half.node, half.interface);
-    let stages = half.steps.chunk_by(|one, next| one.stage == next.stage);
+    let direction = half.direction.to_string().to_lowercase();
+    let title =
+        format!("{} {} {direction}{packet}{}", half.node, half.interface, endpoint.unwrap_or_default());
+
+    let steps = Vec::from_iter(half.steps.iter().map(as_live));
+    let stages = steps.chunk_by(|one, next| one.stage == next.stage);
     let is_long = stages.clone().count() > 1;
     let rows: Vec<_> = stages
         .flat_map(|steps| {
@@ -81,11 +50,11 @@ fn endpoint(half: &Half) -> Vec<String> {
     std::iter::once(title).chain(aligned(&rows)).collect()
 }
 
-pub(super) fn stage(step: &Step) -> String {
+pub(super) fn stage(step: &LiveStep) -> String {
     format!("stage {}", step.stage.as_deref().unwrap_or_default())
 }
 
-pub(super) fn step(step: &Step) -> [String; 3] {
+pub(super) fn step(step: &LiveStep) -> [String; 3] {
     let detail = match (step.rule.and(step.action.as_ref()), &step.change) {
         (Some(_), Some(last)) => change(last),
         (Some(_), None) => "not stored".to_string(),
@@ -94,11 +63,11 @@ pub(super) fn step(step: &Step) -> [String; 3] {
     // The message of a rule that matches has its options.
     let has_options = step.rule.and(step.action.as_ref()).is_some() && !step.message.is_empty();
     let detail = if has_options { format!("{}; {detail}", step.message) } else { detail };
-    [label(step), step.action.as_deref().unwrap_or("no match").to_string(), detail]
+    [label(step), step.action.as_ref().map_or("no match".to_owned(), ToString::to_string), detail]
 }
 
 /// What was considered: `default/web rule 2`, `profile web` or `failsafe`.
-fn label(step: &Step) -> String {
+fn label(step: &LiveStep) -> String {
     let rule = step.rule.map(|rule| format!(" rule {rule}")).unwrap_or_default();
     let check = step.check.as_ref().map(ToString::to_string).unwrap_or_default();
     match (&step.tier, &step.policy) {
@@ -157,7 +126,7 @@ host1 eth0 ingress, HostEndpoint host1-eth0
   default/allow-ssh   no match  differs in protocol
   default/web rule 2  Deny      revision 4702, ana, 2026-12-01: ticket 88
 ";
-        assert_eq!(render(&status).unwrap(), expected);
+        assert_eq!(render(&serde_json::from_value(status).unwrap()), expected);
     }
 
     #[test]
@@ -170,6 +139,6 @@ No single answer at revision 5. Choose one of these:
   --interface '*'   Allow
   --interface eth0  Deny
 ";
-        assert_eq!(render(&status).unwrap(), expected);
+        assert_eq!(render(&serde_json::from_value(status).unwrap()), expected);
     }
 }

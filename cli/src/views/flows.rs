@@ -1,15 +1,16 @@
 //! `drops` and `flows`: the connections that matter in a table, and one line for the noise of the network.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use appliance_analysis::traffic::{Direction, Flow, HostTraffic, Outcome};
+use appliance_analysis::traffic::{Description, Direction, Flow, HostTraffic, Outcome};
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6};
 
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{advice, ago, duration, many, number};
+use super::words::{advice, age, duration, many, number};
 
 /// The commands below the table, unless the view is wide.
 const REMEDIES_MAX: usize = 3;
@@ -42,7 +43,7 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> P
         let what = if wanted.has_allowed { "connection" } else { "denied connection" };
         let other = if noise.is_empty() { "such" } else { "other" };
         let time = duration(traffic.seconds.max(1).into());
-        page.message(0, &format!("No {other} {what} in the last {time}."), Tone::Plain);
+        page.message(0, format!("No {other} {what} in the last {time}."), Tone::Plain);
     } else {
         let rows: Vec<_> = listed.iter().map(|flow| row(&page, flow, wanted)).collect();
         page.table(&["FROM", "TO", "PORT", "COUNT", "LAST", "WHY"], &rows);
@@ -55,16 +56,16 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> P
     let more = beyond_limit + traffic.more_flows.saturating_sub(summarised);
     if more > 0 {
         let rows = many(more, "more row does", "more rows do");
-        page.message(INDENT, &format!("{rows} not fit; use --port, --address or --limit."), Tone::Warning);
+        page.message(INDENT, format!("{rows} not fit; use --port, --address or --limit."), Tone::Warning);
     }
     if !noise.is_empty() {
-        page.message(INDENT, &format!("Not shown: {} (--all shows them)", noise.join(", ")), Tone::Faint);
+        page.message(INDENT, format!("Not shown: {} (--all shows them)", noise.join(", ")), Tone::Faint);
     }
     if traffic.sampled < traffic.denied {
         let (sampled, denied) = (number(traffic.sampled), number(traffic.denied));
         page.message(
             INDENT,
-            &format!("COUNT has a sample of {sampled} from {denied} denied packets."),
+            format!("COUNT has a sample of {sampled} from {denied} denied packets."),
             Tone::Faint,
         );
     }
@@ -72,7 +73,7 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> P
         let missing = many(traffic.omitted, "connection is", "connections are");
         page.message(
             INDENT,
-            &format!("{missing} missing, because there were too many to record."),
+            format!("{missing} missing, because there were too many to record."),
             Tone::Warning,
         );
     }
@@ -93,54 +94,53 @@ pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: Wanted) -> Page {
 }
 
 fn row(page: &Page, flow: &Flow, wanted: Wanted) -> Vec<Cell> {
-    let end = |name: String, address: String| {
-        plain(if wanted.is_wide && !name.starts_with(&address) {
-            format!("{name} ({address})")
-        } else {
-            name
-        })
+    let description = &flow.description;
+
+    // An end that is more than its name has its address already.
+    let end = |text: String, name: &Option<String>, address: IpAddr| {
+        let needs_address = wanted.is_wide && name.as_ref() == Some(&text);
+        plain(if needs_address { format!("{text} ({address})") } else { text })
     };
 
     let mut service = plain(port(flow));
     // The name is that of the port. Whether this service listens there is not known.
-    if wanted.is_wide && !flow.text("service").is_empty() {
-        service.push(Span::new(format!(" {}", flow.text("service")), Tone::Faint));
+    if wanted.is_wide
+        && let Some(name) = &description.service
+    {
+        service.push(Span::new(format!(" {name}"), Tone::Faint));
     }
 
     vec![
-        end(client(flow), flow.key.source.to_string()),
-        end(server(flow), flow.key.destination.to_string()),
+        end(client(flow), &description.source_name, flow.key.source),
+        end(server(flow), &description.destination_name, flow.key.destination),
         service,
         plain(number(flow.count.max(flow.open))),
-        plain(ago(flow.last_seconds_ago.into()).trim_end_matches(" ago")),
+        plain(age(flow.last_seconds_ago.into())),
         why(page, flow, wanted.has_allowed),
     ]
 }
 
 /// An older node sends no words for people, so its flows have only their addresses and the names of their rules.
-fn text_or(flow: &Flow, name: &str, otherwise: String) -> String {
-    flow.texts.get(name).cloned().unwrap_or(otherwise)
-}
-
 fn client(flow: &Flow) -> String {
-    text_or(flow, "client", flow.key.source.to_string())
+    flow.description.client.clone().unwrap_or_else(|| flow.key.source.to_string())
 }
 
 fn server(flow: &Flow) -> String {
-    text_or(flow, "server", flow.key.destination.to_string())
+    flow.description.server.clone().unwrap_or_else(|| flow.key.destination.to_string())
 }
 
 fn port(flow: &Flow) -> String {
     match (flow.key.protocol, u8::try_from(flow.key.port)) {
         (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6)) => "ping".to_owned(),
-        (_, Ok(0)) if !flow.text("service").is_empty() => flow.text("service").to_owned(),
+        (_, Ok(0)) => flow.description.service.clone().unwrap_or_else(|| flow.key.service()),
         _ => flow.key.service(),
     }
 }
 
 fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
-    let cause = text_or(flow, "why", flow.decision.cause().text());
-    let is_command = flow.texts.get("command").is_some_and(|command| command.starts_with(&cause));
+    let Description { why, command, .. } = &flow.description;
+    let is_command = why.is_some() && command.is_some() && flow.decision.check.is_none();
+    let cause = why.clone().unwrap_or_else(|| flow.decision.cause().text());
 
     let mut why = match flow.decision.verdict {
         Outcome::WouldDeny => cell("would be denied: ", Tone::Warning),
@@ -191,11 +191,11 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: Wanted) -> Vec<String>
 
 fn remedies(page: &mut Page, listed: &[&Flow], limit: usize) {
     let mut known = BTreeSet::new();
-    let with_remedy =
-        listed.iter().filter(|flow| !flow.text("remedy").is_empty() && known.insert(flow.text("remedy")));
-
-    for flow in with_remedy.take(limit) {
-        let connection = format!("{} from {}", port(flow), client(flow));
-        page.message(INDENT, &advice(&connection, flow.text("remedy")), Tone::Plain);
+    for flow in listed {
+        let Some(remedy) = &flow.description.remedy else { continue };
+        if known.len() < limit && known.insert(remedy) {
+            let connection = format!("{} from {}", port(flow), client(flow));
+            page.message(INDENT, advice(&connection, remedy, flow.description.advice.as_ref()), Tone::Plain);
+        }
     }
 }

@@ -1,44 +1,26 @@
 //! `trace`: first the answer, then the closest rule and the command that would allow a denied connection.
 
+use appliance_analysis::evaluator::{Condition, EntityCondition};
+use appliance_analysis::tracer::NoteKind;
 use appliance_analysis::words::{self, Author, Cause};
+use appliance_protocol::OpenEnum;
+use appliance_protocol::queries::trace::received::{
+    Answer, Choice, Half, LiveStep, LiveTraceStatus, Packet, Step,
+};
 use appliance_resources::packet::check::Check;
-use appliance_resources::packet::live_trace::Packet;
-use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::{ICMP, ICMP_V6};
-use appliance_resources::{Action, Rule};
-use serde::Deserialize;
-use serde_json::Value;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, PolicyType};
 
 use super::page::{INDENT, Page, Span};
 use super::port_rows::has_port;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
 use super::words::{advice, many};
-use crate::error::ClientError;
-use crate::output::live_trace::{self, LiveTrace};
-use crate::output::trace as plain_trace;
-use crate::response::decode;
+use crate::facts::trace::{ENDED_ELSEWHERE, as_live, distinct_flags, remarks, way, without_verdict};
 
 /// The rules that are named as the closest ones.
 const CLOSEST_MAX: usize = 2;
-
-/// A part of the note of the node about a trial that its answer leaves out.
-const OPEN_TRIAL: &str = "but the hosts enforce trial";
-
-// The response can be that of any version, so verdicts, directions and actions are text here.
-type Answer = appliance_analysis::tracer::Answer<String, String, Step>;
-type Half = appliance_analysis::tracer::Half<String, String, Step>;
-
-/// A step, with the content that the node adds for each rule.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Step {
-    #[serde(flatten)]
-    place: plain_trace::Step,
-    content: Option<Value>,
-    text: Option<String>,
-    command: Option<String>,
-}
 
 /// What was asked.
 pub(crate) struct Asked<'a> {
@@ -50,12 +32,11 @@ pub(crate) struct Asked<'a> {
     pub(crate) each_rule: bool,
 }
 
-pub(crate) fn render(screen: Screen, status: &Value, asked: &Asked<'_>) -> Result<Page, ClientError> {
-    let answer: Answer = decode(status)?;
+pub(crate) fn render(screen: Screen, answer: &Answer, asked: &Asked<'_>) -> Page {
     let mut page = Page::new(screen);
 
     // The hosts can do the opposite of this answer, so it must not be read without this warning.
-    if answer.notes.iter().any(|note| note.contains(OPEN_TRIAL)) {
+    if answer.remarks.iter().any(|remark| remark.kind == NoteKind::TrialLeftOut) {
         page.message(
             0,
             "A trial is open, and this answer leaves it out. Add --trial for what the hosts do now.",
@@ -63,83 +44,88 @@ pub(crate) fn render(screen: Screen, status: &Value, asked: &Asked<'_>) -> Resul
         );
     }
 
-    match (&answer.verdict, answer.halves.iter().find(|half| half.verdict == "Deny").or(answer.halves.last()))
-    {
+    let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
+    match (&answer.verdict, denying.or(answer.halves.last())) {
         (Some(_), Some(half)) => decision(&mut page, half, asked),
         (Some(verdict), None) => headline(&mut page, verdict, Vec::new()),
-        (None, _) => no_verdict(&mut page, &answer),
+        (None, _) => no_verdict(&mut page, &answer.choices),
     }
 
     if asked.each_rule {
         answer.halves.iter().for_each(|half| each_rule(&mut page, half));
     }
-    for note in answer.notes.iter().filter(|note| !note.contains(OPEN_TRIAL)) {
-        page.message(INDENT, &format!("Note: {note}"), Tone::Faint);
+    for note in notes(answer) {
+        page.message(INDENT, format!("Note: {note}"), Tone::Faint);
     }
-    Ok(page)
+    page
 }
 
 /// The answer of `trace --live`.
-pub(crate) fn render_live(screen: Screen, status: &Value) -> Result<Page, ClientError> {
-    let LiveTrace { verdict, hosts } = decode(status)?;
+pub(crate) fn render_live(screen: Screen, LiveTraceStatus { verdict, hosts }: &LiveTraceStatus) -> Page {
     let mut page = Page::new(screen);
 
     match verdict {
-        Some(verdict) => headline(&mut page, &verdict, Vec::new()),
-        None => page.paragraph(
-            0,
-            &[page.mark(Mark::Attention), Span::new(live_trace::without_verdict(&hosts), Tone::Strong)],
-        ),
+        Some(verdict) => headline(&mut page, verdict, Vec::new()),
+        None => {
+            page.paragraph(0, &[page.mark(Mark::Attention), Span::new(without_verdict(hosts), Tone::Strong)])
+        }
     }
-    for host in &hosts {
+    for host in hosts {
         for packet in &host.recording.packets {
             page.paragraph(INDENT, &live_packet(&host.node, packet));
         }
-        for remark in live_trace::remarks(host) {
+        for remark in remarks(host) {
             page.message(INDENT, &remark, Tone::Faint);
         }
     }
-    Ok(page)
+    page
 }
 
-fn headline(page: &mut Page, verdict: &str, rest: Vec<Span>) {
-    let (mark, word) = if verdict == "Allow" { (Mark::Done, "Allowed") } else { (Mark::Bad, "Denied") };
+/// The notes below the answer. An older node has only those for programs.
+fn notes(answer: &Answer) -> Vec<&String> {
+    if answer.remarks.is_empty() {
+        return answer.notes.iter().collect();
+    }
+    let below = answer.remarks.iter().filter(|remark| remark.kind != NoteKind::TrialLeftOut);
+    below.map(|remark| &remark.text).collect()
+}
+
+fn headline(page: &mut Page, verdict: &OpenEnum<Verdict>, rest: Vec<Span>) {
+    let (mark, word) =
+        if *verdict == Verdict::Allow { (Mark::Done, "Allowed") } else { (Mark::Bad, "Denied") };
     page.paragraph(0, &[vec![page.mark(mark), Span::new(word, mark.tone())], rest].concat());
 }
 
 fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
-    let last_with_action = half.steps.iter().rfind(|step| step.place.action.is_some());
+    let last_with_action = half.steps.iter().rfind(|step| step.action.is_some());
     let Some(last) = last_with_action.or(half.steps.last()) else { return };
-    let why = half.why.clone().unwrap_or_else(|| cause(&last.place, last.command.as_deref()).text());
+    let why = half.why.clone().unwrap_or_else(|| cause(&as_live(last), last.command.as_deref()).text());
 
-    let what = match (half.reply, half.direction.as_str()) {
+    let what = match (half.reply, &half.direction) {
         (true, _) => " for its answer",
-        (false, "Egress") => " on the way out",
+        (false, OpenEnum::Known(PolicyType::Egress)) => " on the way out",
         (false, _) => "",
     };
     let why = match &last.command {
-        Some(command) if command.starts_with(&why) => [Span::plain(" by "), Span::new(why, Tone::Command)],
-        _ => [Span::plain(": "), Span::plain(format!("{why}."))],
+        Some(_) => [Span::plain(" by "), Span::new(why, Tone::Command)],
+        None => [Span::plain(": "), Span::plain(format!("{why}."))],
     };
     headline(page, &half.verdict, [&[Span::plain(format!(" at {}{what}", half.node))], &why[..]].concat());
-    page.message(INDENT, &format!("From {} to {}", asked.from, asked.to), Tone::Faint);
+    page.message(INDENT, format!("From {} to {}", asked.from, asked.to), Tone::Faint);
 
     if let Some(change) =
-        last.place.change.as_ref().filter(|change| last.place.policy.is_some() && !change.author.is_empty())
+        last.change.as_ref().filter(|change| last.policy.is_some() && !change.author.is_empty())
     {
         let reason =
             if change.reason.is_empty() { String::new() } else { format!(": \"{}\"", change.reason) };
-        page.message(
-            INDENT,
-            &format!("Added by {} in change {}{reason}", change.author, change.revision),
-            Tone::Faint,
-        );
+        let text = format!("Added by {} in change {}{reason}", change.author, change.revision);
+        page.paragraph(INDENT, &[Span::new(text, Tone::Faint)]);
     }
-    if matches!(last.place.check, Some(Check::End | Check::EndOfTier)) {
+    if matches!(last.check, Some(Check::End | Check::EndOfTier)) {
         closest_rules(page, half, asked);
     }
     if let Some(remedy) = &half.remedy {
-        page.message(INDENT, &advice("it", remedy), Tone::Plain);
+        page.message(INDENT, advice("it", remedy, half.advice.as_ref()), Tone::Plain);
     }
 }
 
@@ -150,61 +136,64 @@ fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>) {
         return;
     };
     let allows_port = |step: &&Step| {
-        let rule = step.content.as_ref().and_then(|content| decode::<Rule>(content).ok());
-        rule.is_some_and(|rule| rule.action == Action::Allow && has_port(&rule, protocol, port))
+        let rule = step.content.as_ref();
+        rule.is_some_and(|rule| rule.action == Action::Allow && has_port(rule, protocol, port))
     };
 
     let mut closest: Vec<&Step> = half.steps.iter().filter(allows_port).collect();
-    closest.dedup_by(|next, one| one.place.policy == next.place.policy);
+    closest.dedup_by(|next, one| one.policy == next.policy);
     for step in closest.into_iter().take(CLOSEST_MAX) {
         page.paragraph(INDENT, &[&[Span::plain("Closest rule: ")], &name(step)[..]].concat());
-        page.message(2 * INDENT, &format!("But {}.", mismatch(&step.place.message, asked.from)), Tone::Plain);
+        page.message(2 * INDENT, format!("But {}.", mismatch(step, asked.from)), Tone::Plain);
     }
 }
 
-/// The condition in which a rule differs, from the name of its field.
-fn mismatch(message: &str, client: &str) -> String {
-    match message.strip_prefix("differs in ").unwrap_or(message) {
-        "source.selector" | "source.nets" | "source.domains" => format!("{client} is not one of its clients"),
-        "source.notSelector" | "source.notNets" => format!("it excludes {client}"),
-        "destination.selector" | "destination.nets" | "destination.domains" => {
-            "it is for other servers".to_owned()
-        }
-        "source.interfaces" | "destination.interfaces" => "it is for other interfaces".to_owned(),
-        "destination.ports" | "protocol" | "icmp" => "it is for another port or protocol".to_owned(),
-        "ipVersion" => "it is for the other IP version".to_owned(),
-        field if field.contains("expires") => "it has ended".to_owned(),
-        _ => format!("it {message}"),
+/// Why a rule does not match.
+fn mismatch(step: &Step, client: &str) -> String {
+    use Condition::{Destination, Expires, Icmp, IpVersion, Protocol, Source};
+    use EntityCondition::{Domains, Interfaces, Nets, NotNets, NotSelector, Ports, Selector};
+
+    match step.mismatch {
+        Some(Source(Selector | Nets | Domains)) => format!("{client} is not one of its clients"),
+        Some(Source(NotSelector | NotNets)) => format!("it excludes {client}"),
+        Some(Destination(Selector | Nets | Domains)) => "it is for other servers".to_owned(),
+        Some(Source(Interfaces) | Destination(Interfaces)) => "it is for other interfaces".to_owned(),
+        Some(Destination(Ports) | Protocol | Icmp) => "it is for another port or protocol".to_owned(),
+        Some(IpVersion) => "it is for the other IP version".to_owned(),
+        Some(Expires) => "it has ended".to_owned(),
+        _ => format!("it {}", step.message),
     }
 }
 
-fn no_verdict(page: &mut Page, answer: &Answer) {
-    let text = if answer.choices.is_empty() {
+fn no_verdict(page: &mut Page, choices: &[Choice]) {
+    let text = if choices.is_empty() {
         "No answer: no host of the cluster is known to be on the way."
     } else {
         "The answer depends on the way. Add one of these to the command:"
     };
     page.paragraph(0, &[page.mark(Mark::Attention), Span::new(text, Tone::Strong)]);
 
-    let row = |[flags, verdict]: [String; 2]| vec![verdict_cell(&verdict), cell(flags, Tone::Command)];
-    page.table(&["", ""], &Vec::from_iter(plain_trace::choice_rows(&answer.choices).into_iter().map(row)));
+    let row = |choice: &Choice| {
+        vec![verdict_cell(&choice.verdict), cell(distinct_flags(choice, choices), Tone::Command)]
+    };
+    page.table(&["", ""], &Vec::from_iter(choices.iter().map(row)));
 }
 
 fn each_rule(page: &mut Page, half: &Half) {
-    let verb = if half.direction == "Egress" { "LEAVES" } else { "ARRIVES AT" };
+    let verb = if half.direction == PolicyType::Egress { "LEAVES" } else { "ARRIVES AT" };
     let interface = if half.interface == "*" { String::new() } else { format!(" ON {}", half.interface) };
 
     let mut rows = Vec::new();
     for step in &half.steps {
-        let mut text = match step.place.policy {
+        let mut text = match step.policy {
             Some(_) => name(step),
-            None if step.place.action.is_some() => plain(cause(&step.place, None).text()),
+            None if step.action.is_some() => plain(cause(&as_live(step), None).text()),
             None => continue,
         };
-        if step.place.action.is_none() && step.place.rule.is_some() {
-            text.push(Span::new(format!("  ({})", mismatch(&step.place.message, "the client")), Tone::Faint));
+        if step.action.is_none() && step.rule.is_some() {
+            text.push(Span::new(format!("  ({})", mismatch(step, "the client")), Tone::Faint));
         }
-        rows.push(vec![verdict_cell(step.place.action.as_deref().unwrap_or("no match")), text]);
+        rows.push(vec![action_cell(step), text]);
     }
     rows.dedup();
 
@@ -215,8 +204,8 @@ fn each_rule(page: &mut Page, half: &Half) {
 
 /// A rule as its command, or else by its policy and its content.
 fn name(step: &Step) -> Cell {
-    let policy = step.place.policy.clone().unwrap_or_default();
-    let name = words::rule(&policy, step.command.as_deref());
+    let policy = step.policy.clone().unwrap_or_default();
+    let name = words::rule(&policy, step.title.as_deref().or(step.command.as_deref()));
 
     match (&step.command, &step.text) {
         (Some(_), _) => cell(name, Tone::Command),
@@ -225,22 +214,28 @@ fn name(step: &Step) -> Cell {
     }
 }
 
-fn verdict_cell(action: &str) -> Cell {
-    match action {
-        "Allow" => cell("allowed", Tone::Good),
-        "Deny" => cell("denied", Tone::Bad),
-        other => cell(other.to_lowercase(), Tone::Faint),
+fn action_cell(step: &Step) -> Cell {
+    match &step.action {
+        Some(OpenEnum::Known(Action::Allow)) => verdict_cell(&OpenEnum::Known(Verdict::Allow)),
+        Some(OpenEnum::Known(Action::Deny)) => verdict_cell(&OpenEnum::Known(Verdict::Deny)),
+        Some(other) => cell(other.to_string().to_lowercase(), Tone::Faint),
+        None => cell("no match", Tone::Faint),
     }
 }
 
-fn cause<'a>(step: &'a plain_trace::Step, command: Option<&'a str>) -> Cause<'a> {
-    let policy: Option<&Reference> = step.policy.as_ref();
-    let is_allowed = step.action.as_deref() == Some("Allow");
+fn verdict_cell(verdict: &OpenEnum<Verdict>) -> Cell {
+    match verdict {
+        OpenEnum::Known(Verdict::Allow) => cell("allowed", Tone::Good),
+        OpenEnum::Known(Verdict::Deny) => cell("denied", Tone::Bad),
+        OpenEnum::Unknown(other) => cell(other.to_lowercase(), Tone::Faint),
+    }
+}
 
+fn cause<'a>(step: &'a LiveStep, command: Option<&'a str>) -> Cause<'a> {
     Cause {
-        is_allowed,
+        is_allowed: step.action == Some(OpenEnum::Known(Action::Allow)),
         tier: step.tier.as_deref(),
-        policy,
+        policy: step.policy.as_ref(),
         rule: step.rule,
         command,
         check: step.check.as_ref(),
@@ -248,19 +243,16 @@ fn cause<'a>(step: &'a plain_trace::Step, command: Option<&'a str>) -> Cause<'a>
     }
 }
 
-fn live_packet(host: &str, packet: &Packet<String, String>) -> Vec<Span> {
-    let mut spans = vec![Span::plain(format!(
-        "{host}: {}{}: ",
-        many(packet.count, "packet", "packets"),
-        live_trace::way(packet)
-    ))];
+fn live_packet(host: &str, packet: &Packet) -> Vec<Span> {
+    let mut spans =
+        vec![Span::plain(format!("{host}: {}{}: ", many(packet.count, "packet", "packets"), way(packet)))];
 
     let Some(verdict) = &packet.verdict else {
-        spans.push(Span::plain(live_trace::ENDED_ELSEWHERE));
+        spans.push(Span::plain(ENDED_ELSEWHERE));
         return spans;
     };
     let why = match packet.steps.last() {
-        Some(plain_trace::Step { table: Some(table), .. }) => {
+        Some(LiveStep { table: Some(table), .. }) => {
             format!("the table {table} of another program decides")
         }
         // A live trace has only the name of the policy.
@@ -276,4 +268,59 @@ fn live_packet(host: &str, packet: &Packet<String, String>) -> Vec<Span> {
     spans.extend(verdict_cell(verdict));
     spans.push(Span::plain(format!(" ({why}{trial})")));
     spans
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The view of a connection that db1 denies.
+    fn denied(mut answer: Value, mut half: Value) -> String {
+        half["node"] = "db1".into();
+        half["verdict"] = "Deny".into();
+        answer["verdict"] = "Deny".into();
+        answer["halves"] = json!([half]);
+
+        let asked = Asked { from: "web1", to: "db1:80", service: Some((6, 80)), each_rule: false };
+        render(Screen { width: 200, ..Screen::PLAIN }, &serde_json::from_value(answer).unwrap(), &asked)
+            .finish()
+    }
+
+    #[test]
+    fn kinds_decide_and_the_text_of_a_user_stays() {
+        let reason = "appliance ctl x --comment y until its last policy. # z --remove";
+        let remarks = json!([{"kind": "TrialLeftOut", "text": "one"}, {"kind": "Later", "text": "two"}]);
+        let step = json!({"policy": {"kind": "GlobalNetworkPolicy", "name": "p"}, "action": "Deny",
+            "command": "deny 80", "revision": 7, "author": "ana", "time": "", "reason": reason});
+        let half = json!({"steps": [step], "why": "three", "remedy": "four",
+            "advice": {"kind": "RemoveDeny", "command": "five"}});
+
+        let expected = format!(
+            "A trial is open, and this answer leaves it out. Add --trial for what the hosts do now.
+x Denied at db1 by three
+  From web1 to db1:80
+  Added by ana in change 7: \"{reason}\"
+  To allow it, it needs an allow rule, and this deny must go: appliance five
+  Note: two
+"
+        );
+        assert_eq!(denied(json!({"remarks": remarks}), half), expected);
+    }
+
+    #[test]
+    fn mismatch_of_another_version_is_printed_as_it_comes() {
+        for (mismatch, expected) in [
+            (json!("Expires"), "But it has ended.\n"),
+            (json!({"Source": "Later"}), "But it differs.\n"),
+            (Value::Null, "But it differs.\n"),
+        ] {
+            let rule = json!({"action": "Allow", "protocol": "TCP", "destination": {"ports": [80]}});
+            let closest = json!({"content": rule, "mismatch": mismatch, "message": "differs"});
+
+            let shown = denied(json!({}), json!({"steps": [closest, {"check": "end", "action": "Deny"}]}));
+            assert!(shown.ends_with(expected), "{shown}");
+        }
+    }
 }

@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 64;
 
 /// The beginnings of the labels of rules that only leave a packet to another stage.
 const OTHER_STAGE: [&str; 4] =
-    [protected_host::OTHER_STAGE, "forwarded packet", "workload interface", "destination changed by NAT"];
+    [protected_host::OTHER_STAGE, purposes::FORWARDED, purposes::WORKLOAD_INTERFACE, purposes::TRANSLATED];
 
 /// What the chains in the kernel stand for.
 #[derive(Default)]

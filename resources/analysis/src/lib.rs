@@ -19,6 +19,7 @@ pub mod exposure;
 pub mod impact;
 pub mod openings;
 pub mod policy_tests;
+pub mod remedy;
 mod stand_ins;
 pub mod tracer;
 pub mod traffic;

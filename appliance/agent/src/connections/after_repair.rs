@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use appliance_cluster::status::alarms::Alarms;
-use appliance_resources::EnforcementState;
+use appliance_resources::{EnforcementState, Message};
 
 use super::local::LocalConnections;
 use super::messages::{Found, Operator, Purpose, Search};
@@ -47,14 +47,16 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
 }
 
 /// Names no client, because viewers see the alarm.
-fn describe(node: &str, found: &Found) -> String {
+fn describe(node: &str, found: &Found) -> Message {
     let mut servers: Vec<&str> = found.examples.iter().map(|example| example.to.as_str()).collect();
     servers.sort_unstable();
     servers.dedup();
-    format!(
-        "the rules of {node} were missing or changed for a time, and now connections are open that the policy denies: {} to {}; to see them: \
-         appliance ctl sever --dry-run; to end them: appliance ctl sever",
-        found.count,
-        servers.join(", ")
-    )
+
+    Message::from(format!("the rules of {node} were missing or changed for a time"))
+        .then(", and now connections are open that ")
+        .either("the policy denies", "the rules deny")
+        .then(format!(": {} to {}; to see them: ", found.count, servers.join(", ")))
+        .ctl("sever --dry-run")
+        .then("; to end them: ")
+        .ctl("sever")
 }

@@ -11,11 +11,12 @@ use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections}
 use appliance_dataplane::dns::Names;
 use appliance_host::network;
 use appliance_host::sockets::connections::established;
+use appliance_protocol::queries::impact::Example;
 use appliance_registry::parallel::MayContinue;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::verdict::Verdict;
 
-use super::messages::{Example, Found, Purpose, Search};
+use super::messages::{Found, Purpose, Search};
 
 /// Maximum number of examples in the answer of a node.
 const EXAMPLES_MAX: usize = 10;

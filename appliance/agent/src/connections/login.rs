@@ -13,29 +13,18 @@ use appliance_dataplane::dns::Names;
 use appliance_host::interfaces::Interfaces;
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_planner::as_command;
+use appliance_protocol::queries::impact::{Login, LoginCheck};
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path, TCP};
+use appliance_resources::packet::{self, CLIENT_PORT, Packet, Path, TCP};
 use appliance_resources::protection::LOCAL_TIER;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{NodeReportStatus, ResourceKey, is_visible_to_others};
-use serde::Serialize;
+use appliance_resources::{Message, NodeReportStatus, ResourceKey, is_visible_to_others};
 
 use super::local::protected_interfaces;
 use super::tunnel::{Opening, any_client};
-
-const UNDO: &str = "To take the change back, run `appliance ctl undo` before you log out, or `appliance ctl trial abort` during its trial";
-const UNDO_LOCAL: &str = "To take the change back, run the opposite command with --local before you log out";
-
-/// A new SSH connection.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Login {
-    /// `None` for a client anywhere.
-    from: Option<IpAddr>,
-    to: SocketAddr,
-}
 
 /// How the operator reaches this host.
 #[derive(Default)]
@@ -46,17 +35,6 @@ pub struct Access {
     pub ssh_ports: Vec<u16>,
     /// The first packets of the tunnels that carry the sessions.
     pub tunnels: Vec<Opening>,
-}
-
-/// The `status` of an Impact with `sshOnly`.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LoginCheck {
-    /// An older `ctl` makes its own warning of these.
-    pub closed_logins: Vec<Login>,
-    pub warnings: Vec<CommandWarning>,
-    /// The addresses in the evaluated packets. The other addresses of a list make no difference to the check.
-    pub checked_addresses: BTreeSet<IpAddr>,
 }
 
 /// This host.
@@ -82,7 +60,7 @@ impl LoginHost {
         let logins = self.logins(access);
         let mut check = LoginCheck::default();
         for login in &logins {
-            check.checked_addresses.extend([login.client(), login.to.ip()]);
+            check.checked_addresses.extend([client_of(login), login.to.ip()]);
         }
         for Opening { packet, .. } in &access.tunnels {
             let ends = [packet.source, packet.destination, packet.final_destination()];
@@ -94,7 +72,7 @@ impl LoginHost {
 
         let mut paths: Vec<Path> = logins.iter().filter_map(|login| self.path(login)).collect();
         paths.extend(access.tunnels.iter().map(|opening| opening.packet.path.clone()));
-        let remedy = if self.is_local(&changes) { UNDO_LOCAL } else { UNDO };
+        let remedy = self.way_back(&changes);
 
         let with_local =
             (!self.local_rules.is_empty()).then(|| stored.with_changes(self.local_rules.clone()));
@@ -111,7 +89,7 @@ impl LoginHost {
         let of_logins = self.describe_logins(&after, &check.closed_logins);
         let of_tunnels = self.describe_tunnels(&before, &after, &access.tunnels);
         for finding in of_logins.into_iter().chain(of_tunnels) {
-            let message = format!("{finding}. {remedy}");
+            let message = finding.then(". ").then(&remedy);
             check.warnings.push(CommandWarning::new(WarningReason::CutsOffOperator, message));
         }
         check
@@ -132,6 +110,18 @@ impl LoginHost {
             logins.extend(access.ssh_ports.iter().map(login));
         }
         logins
+    }
+
+    fn way_back(&self, changes: &Changes) -> Message {
+        let start = Message::from("To take the change back, run ");
+        if self.is_local(changes) {
+            return start.then("the opposite command with --local before you log out");
+        }
+        start
+            .mention("undo")
+            .then(" before you log out, or ")
+            .mention("trial abort")
+            .then(" during its trial")
     }
 
     /// Whether a command with `--local` makes the change, so that the history cannot undo it.
@@ -173,29 +163,36 @@ impl LoginHost {
             return Some(policy.host.verdict(&packet));
         }
 
-        let message = Message { protocol: TCP, source_port: CLIENT_PORT, port: login.to.port(), icmp: None };
+        let message =
+            packet::Message { protocol: TCP, source_port: CLIENT_PORT, port: login.to.port(), icmp: None };
         let question =
-            Question::between(Peer::Address(login.client()), Peer::Address(login.to.ip()), message);
+            Question::between(Peer::Address(client_of(login)), Peer::Address(login.to.ip()), message);
         policy.cluster.verdict(&question).ok()?
     }
 
     /// The finding about the first client with a closed login.
-    fn describe_logins(&self, after: &Policy<'_>, closed: &[Login]) -> Option<String> {
+    fn describe_logins(&self, after: &Policy<'_>, closed: &[Login]) -> Option<Message> {
         let first = closed.first()?;
         let of_client = closed.iter().filter(|login| login.from == first.from);
         let servers = first_names(of_client.map(|login| login.to.to_string()), NAMED_MAX);
         let client = first.from.map(|from| format!(" for your address {from}")).unwrap_or_default();
         let cause = match self.packet(first) {
             Some(packet) => after.cause(&packet),
-            None => "the policy of that host denies it".to_owned(),
+            None => "the policy of that host denies it".into(),
         };
 
-        Some(format!("this change closes SSH at {servers}{client}, so it can lock you out: {cause}"))
+        let finding = format!("this change closes SSH at {servers}{client}, so it can lock you out: ");
+        Some(Message::from(finding).then(cause))
     }
 
     /// One finding for each tunnel that could not connect again.
-    fn describe_tunnels(&self, before: &Policy<'_>, after: &Policy<'_>, openings: &[Opening]) -> Vec<String> {
-        let mut closed: BTreeMap<&str, (String, BTreeSet<String>)> = BTreeMap::new();
+    fn describe_tunnels(
+        &self,
+        before: &Policy<'_>,
+        after: &Policy<'_>,
+        openings: &[Opening],
+    ) -> Vec<Message> {
+        let mut closed: BTreeMap<&str, (Message, BTreeSet<String>)> = BTreeMap::new();
         for opening in openings {
             let mut packet = opening.packet.clone();
             packet.names = self.dns.of(packet.source.ip(), packet.final_destination().ip());
@@ -216,17 +213,16 @@ impl LoginHost {
         let mut findings = Vec::new();
         for (tunnel, (cause, flows)) in closed {
             let flows = first_names(flows, NAMED_MAX);
-            findings.push(format!(
-                "this change closes the tunnel {tunnel} of your SSH session ({flows}), so it can lock you out: {cause}. \
-                 A new login can still work, until the tunnel connects again"
-            ));
+            let closes = format!("this change closes the tunnel {tunnel} of your SSH session ({flows})");
+            let finding = Message::from(closes).then(", so it can lock you out: ").then(cause);
+            findings.push(finding.then(". A new login can still work, until the tunnel connects again"));
         }
         findings
     }
 
     /// The first packet of a login. `None` if the session is on another host.
     fn packet(&self, login: &Login) -> Option<Packet> {
-        let client = SocketAddr::new(login.client(), CLIENT_PORT);
+        let client = SocketAddr::new(client_of(login), CLIENT_PORT);
         let mut packet = Packet::new(self.path(login)?, TCP, client, login.to);
         packet.names = self.dns.of(client.ip(), login.to.ip());
         Some(packet)
@@ -265,12 +261,6 @@ impl LoginHost {
     }
 }
 
-impl Login {
-    fn client(&self) -> IpAddr {
-        self.from.unwrap_or(any_client(self.to.ip()))
-    }
-}
-
 impl Policy<'_> {
     /// Whether a rule or a failsafe port admits the packet, and not merely the lack of policy.
     fn has_rule_for(&self, packet: &Packet) -> bool {
@@ -280,16 +270,19 @@ impl Policy<'_> {
     }
 
     /// Why the packet is denied.
-    fn cause(&self, packet: &Packet) -> String {
+    fn cause(&self, packet: &Packet) -> Message {
         let connection = self.host.evaluate_connection(packet);
         let stage = connection.reply.as_ref().unwrap_or(&connection.request).decided_by();
 
-        match stage.map(|stage| (stage.reason, stage.steps.last())) {
-            Some((Reason::Rule, Some(step))) => format!("{} denies it", self.name_of(step.policy)),
-            Some((Reason::Blocked(block), _)) => format!("{block} blocks the address"),
-            Some((Reason::Unusable(object), _)) => format!("{object} cannot be enforced"),
-            _ => "no rule allows it".to_owned(),
-        }
+        let (object, text) = match stage.map(|stage| (stage.reason, stage.steps.last())) {
+            Some((Reason::Rule, Some(step))) => {
+                (step.policy, format!("{} denies it", self.name_of(step.policy)))
+            }
+            Some((Reason::Blocked(block), _)) => (block, format!("{block} blocks the address")),
+            Some((Reason::Unusable(object), _)) => (object, format!("{object} cannot be enforced")),
+            _ => return "no rule allows it".into(),
+        };
+        Message::from(text).about(object, "")
     }
 
     /// The command that has written a policy, or else its kind and name.
@@ -302,6 +295,10 @@ impl Policy<'_> {
     }
 }
 
+fn client_of(login: &Login) -> IpAddr {
+    login.from.unwrap_or(any_client(login.to.ip()))
+}
+
 #[cfg(test)]
 mod tests {
     use appliance_host::interfaces::Interface;
@@ -310,6 +307,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    const UNDO: &str = "To take the change back, run `appliance ctl undo` before you log out, or `appliance ctl trial abort` during its trial";
 
     fn host() -> LoginHost {
         let addresses = ["10.0.0.1".parse().unwrap()].into();

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use appliance_protocol::queries::impact::Example;
 use appliance_resources::TrialDeletion;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -50,18 +51,6 @@ pub struct Found {
     /// Why there can be more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-}
-
-/// The connections of one client to one port.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Example {
-    /// The client, as `from` of a trace.
-    pub(crate) from: IpAddr,
-    /// The server, as `to` of a trace.
-    pub(crate) to: String,
-    pub(crate) count: usize,
-    /// They can be SSH sessions of the operator, so they are never ended.
-    pub yours: bool,
 }
 
 impl Purpose {

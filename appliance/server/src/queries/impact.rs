@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_agent::connections::login::{Access, LoginCheck, LoginHost};
+use appliance_agent::connections::login::{Access, LoginHost};
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
 use appliance_agent::connections::tunnel;
 use appliance_agent::own_network;
@@ -16,10 +16,12 @@ use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::Check;
-use appliance_analysis::traffic::TrafficStatus;
 use appliance_cluster::host;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
-use appliance_protocol::queries::{Connections, UnknownNode};
+use appliance_protocol::queries::impact::{
+    Connections, ImpactStatus, JoinImpact, LoginCheck, NodeConnections, SeverStatus, TrialImpact, UnknownNode,
+};
+use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::{changes, prepared};
@@ -27,13 +29,13 @@ use appliance_registry::write::guard;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{Status, TrialDeletion};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::effects::{self, Baseline};
-use crate::queries::{self, ssh_access, traffic};
+use crate::queries::{self, EmptySpec, ssh_access, traffic};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -50,23 +52,16 @@ struct ImpactSpec {
     joined: Option<String>,
 }
 
-#[derive(Default, Serialize)]
-struct NodeConnections {
-    node: String,
-    #[serde(flatten)]
-    found: Found,
-}
-
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactSpec { objects, delete, ssh_only, trial, joined } = queries::read_spec(call, "Impact", body)?;
     if let Some(name) = trial {
         let flows =
             stopped_flows(api, call, PendingChange::Trial(name), api.registry.reader().revision().0).await?;
-        return queries::created("Impact", &json!({}), &json!({"flows": flows}));
+        return queries::created("Impact", &EmptySpec {}, &TrialImpact { flows });
     }
     if let Some(host) = joined {
         let warnings = Box::pin(effects::of_join(&api.registry, &host)).await?;
-        return queries::created("Impact", &json!({}), &json!({"warnings": warnings}));
+        return queries::created("Impact", &EmptySpec {}, &JoinImpact { warnings });
     }
 
     let mut changes = changes::of_request(&objects, &delete)?;
@@ -98,17 +93,24 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
     let ((rules, tests, mut needs_trial), mut connections, flows) =
         tokio::try_join!(calculation, connections, flows)?;
+    let (rules, tests) = rules.zip(tests).ok_or_else(|| Status::internal("the calculation was cancelled"))?;
+
     if !queries::may_change_policy(call) {
-        connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
+        connections.nodes.iter_mut().for_each(|node| node.examples.clear());
     }
     if is_trial_required {
         needs_trial.push("the settings of this cluster require a trial for each change of rules".to_owned());
     }
 
-    let status = json!({
-        "revision": revision, "rules": rules, "connections": connections, "flows": flows, "tests": tests, "needsTrial": needs_trial,
-    });
-    queries::created("Impact", &json!({}), &status)
+    let status = ImpactStatus {
+        revision,
+        rules,
+        connections,
+        flows: Some(flows),
+        tests,
+        needs_trial: Some(needs_trial),
+    };
+    queries::created("Impact", &EmptySpec {}, &status)
 }
 
 /// A viewer gets only their number.
@@ -140,7 +142,7 @@ async fn warnings_before_write(api: &Api, call: &Call<'_>, mut changes: Changes)
             Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
         status.warnings.extend(baseline.warnings(change).await);
     }
-    queries::created("Impact", &json!({}), &status)
+    queries::created("Impact", &EmptySpec {}, &status)
 }
 
 /// Whether the change cuts off the caller.
@@ -176,7 +178,7 @@ async fn check_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Result<Lo
 }
 
 pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let spec: queries::EmptySpec = queries::read_spec(call, "Sever", body)?;
+    let spec: EmptySpec = queries::read_spec(call, "Sever", body)?;
     let purpose = match call.write_options("CreateOptions")?.dry_run {
         true => Purpose::Preview { objects: Vec::new(), delete: Vec::new() },
         false => Purpose::Sever,
@@ -184,7 +186,7 @@ pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let revision = api.registry.reader().revision().0;
     let connections = ask_nodes(api, call, revision, purpose).await?;
-    queries::created("Sever", &spec, &json!({"revision": revision, "connections": connections}))
+    queries::created("Sever", &spec, &SeverStatus { revision, connections })
 }
 
 async fn ask_nodes(
@@ -192,7 +194,7 @@ async fn ask_nodes(
     call: &Call<'_>,
     revision: u64,
     purpose: Purpose,
-) -> Result<Connections<NodeConnections>, ApiError> {
+) -> Result<Connections, ApiError> {
     let (cluster, time_limit) = (api.cluster(), purpose.time_limit());
     let nodes: BTreeSet<String> =
         cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
@@ -210,17 +212,18 @@ async fn ask_nodes(
         let answer = answers.as_ref()?.get(node).cloned();
         answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
     };
-    let mut all = Connections::<NodeConnections>::default();
+
+    let mut all = Connections::default();
     for node in nodes {
-        let mut found =
+        let Found { count, examples, problem } =
             reply(&node).unwrap_or_else(|reason| Found { problem: Some(reason), ..Found::default() });
-        match found.problem.take() {
+        match problem {
             Some(reason) => all.unknown.push(UnknownNode { node: node.clone(), reason }),
             None => all.answered += 1,
         }
-        all.nodes.extend((!found.examples.is_empty()).then_some(NodeConnections { node, found }));
+        all.nodes.extend((!examples.is_empty()).then_some(NodeConnections { node, count, examples }));
     }
-    all.nodes.sort_by_key(|node| !node.found.examples.iter().any(|example| example.yours));
+    all.nodes.sort_by_key(|node| !node.examples.iter().any(|example| example.yours));
     Ok(all)
 }
 

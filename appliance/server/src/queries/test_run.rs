@@ -1,10 +1,10 @@
 //! `POST /apis/appliance/v1/testruns`: runs all cases of the stored PolicyTests.
 
 use appliance_analysis::policy_tests;
+use appliance_protocol::queries::test_run::TestRunStatus;
 use appliance_registry::options::Freshness;
 use appliance_resources::Status;
 use bytes::Bytes;
-use serde_json::json;
 
 use super::EmptySpec;
 use crate::api::{Answer, Api};
@@ -21,7 +21,6 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         size.map(|()| policy_tests::run(&stored.tracer, may_continue).unwrap_or_default())
     });
     let cases = run.await?.map_err(|error| Status::bad_request(error.to_string()))?;
-    let status =
-        json!({"revision": revision, "passed": cases.iter().all(|case| case.passed), "cases": cases});
+    let status = TestRunStatus { revision, passed: cases.iter().all(|case| case.passed), cases };
     Ok(response::warn(queries::created("TestRun", &spec, &status)?, &warnings))
 }

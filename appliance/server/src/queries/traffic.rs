@@ -1,26 +1,25 @@
 //! `POST /apis/appliance/v1/traffics` and `suggestions`: what hosts have recorded. They also work without a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
-use appliance_analysis::traffic::{Filter, Names, Observation, Suggestion, TrafficStatus};
+use appliance_analysis::traffic::{Filter, Names, Observation};
+use appliance_protocol::queries::traffic::{Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::Outgoing;
 use appliance_resources::rule_text::selector_text;
-use appliance_resources::{AnyResource, Kind, Selector, Status};
+use appliance_resources::{AnyResource, Kind, Message, Selector, Status};
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::json;
 use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries;
-use crate::request::options::takes_names;
+use crate::queries::{self, EmptySpec};
+use crate::request::options::{takes_advice, takes_names};
 
 /// Upper limit for the flows in a response.
 const FLOWS_MAX: usize = 2_000;
@@ -64,7 +63,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let members = members(api)?;
     if let Some(unknown) = hosts.difference(&members).next() {
         return Err(Status::bad_request(format!(
-            "no member has the name {unknown}; `appliance ctl status --all` lists them"
+            "no member has the name {unknown}; `appliance status --all` lists them"
         ))
         .into());
     }
@@ -75,7 +74,10 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let limit = if filter.limit == 0 { FLOWS_MAX } else { filter.limit.min(FLOWS_MAX) };
     filter.limit = share(&hosts, limit);
     filter.seconds = if filter.seconds == 0 { SECONDS_KEPT } else { filter.seconds };
-    queries::created("Traffic", &json!({}), &collect(api, hosts, Subject::Flows(filter), limit).await?)
+
+    let status = collect(api, hosts, Subject::Flows(filter), limit).await?;
+    let status = if takes_advice(call.query) { status } else { without_advice(status) };
+    queries::created("Traffic", &EmptySpec {}, &status)
 }
 
 /// The flows of the last hour that a change denies, at all hosts.
@@ -86,7 +88,12 @@ pub(super) async fn stopped(
 ) -> Result<TrafficStatus, ApiError> {
     let hosts = members(api)?;
     let subject = Subject::Stopped { change, revision, limit: share(&hosts, STOPPED_MAX) };
-    collect(api, hosts, subject, STOPPED_MAX).await
+    collect(api, hosts, subject, STOPPED_MAX).await.map(without_advice)
+}
+
+fn without_advice(mut status: TrafficStatus) -> TrafficStatus {
+    status.traffic.flows.iter_mut().for_each(|flow| flow.description.advice = None);
+    status
 }
 
 /// The number of flows that each host sends.
@@ -118,12 +125,7 @@ async fn collect(
         let stored = stored.with_bans(&reader, status.traffic.flows.iter().map(|flow| flow.key.source))?;
         let names = Names::new(&stored.tracer);
         for flow in &mut status.traffic.flows {
-            flow.texts.clear();
-            for (name, age) in [("first", flow.first_seconds_ago), ("last", flow.last_seconds_ago)] {
-                flow.texts
-                    .insert(name.to_owned(), Time::from(now - Duration::from_secs(age.into())).to_string());
-            }
-            names.describe(flow);
+            names.describe(flow, Time::from(now));
         }
         Ok::<_, ApiError>(status)
     });
@@ -133,7 +135,7 @@ async fn collect(
 pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: SuggestionSpec = queries::read_spec(call, "Suggestion", body)?;
     let selector: Selector =
-        spec.selector.parse().map_err(|error| Status::bad_request(format!("spec.selector: {error}")))?;
+        spec.selector.parse().map_err(|error| Status::bad_field("spec.selector", format!("{error}")))?;
     let stored = api.registry.policy().await?;
 
     let mut hosts = BTreeSet::new();
@@ -153,10 +155,8 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         }
     }
     if hosts.is_empty() {
-        let message = format!(
-            "no protected or observed host matches {}; to watch a host first: appliance ctl protect HOST --observe",
-            selector_text(&spec.selector)
-        );
+        let problem = format!("no protected or observed host matches {}", selector_text(&spec.selector));
+        let message = Message::from(problem).then("; to watch a host first: ").ctl("protect HOST --observe");
         return Err(Status::bad_request(message).into());
     }
 
@@ -183,7 +183,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
     if !takes_names(call.query) {
         suggestion.omit_names();
     }
-    queries::created("Suggestion", &json!({}), &suggestion)
+    queries::created("Suggestion", &EmptySpec {}, &suggestion)
 }
 
 pub(super) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {

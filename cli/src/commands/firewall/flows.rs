@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{
-    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, TrafficStatus,
-};
+use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome};
+use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 
@@ -90,9 +89,11 @@ async fn run(
         return watch(args, env, &client, &spec, wanted).await;
     }
 
-    let answer = stored::query(&client, "traffics", spec).await?;
+    let path = if screen.is_some() { "traffics?advice=true" } else { "traffics" };
+    let answer = stored::query(&client, path, spec).await?;
     let mut status: TrafficStatus = decode(&answer)?;
-    let advised = status.traffic.flows.iter().filter(|flow| !flow.text("remedy").is_empty() && !flow.is_scan);
+    let advised =
+        status.traffic.flows.iter().filter(|flow| flow.description.remedy.is_some() && !flow.is_scan);
     let random =
         random_ports::warn(&mut env.console, &client, advised.filter_map(local_port).collect()).await;
 
@@ -100,7 +101,7 @@ async fn run(
     if screen.is_some() {
         for flow in &mut status.traffic.flows {
             if local_port(flow).is_some_and(|port| random.contains(&port)) {
-                flow.texts.remove("remedy");
+                flow.description.remedy = None;
             }
         }
     }
@@ -236,8 +237,8 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
         .flows
         .iter()
         .filter(|flow| names_flows || !flow.is_broadcast)
-        .map(|flow| flow.text("remedy"))
-        .filter(|remedy| !remedy.is_empty() && known.insert(*remedy));
+        .filter_map(|flow| flow.description.remedy.as_ref())
+        .filter(|remedy| known.insert(*remedy));
     let remedies: Vec<String> = remedies.take(listed_max).map(|remedy| format!("  {remedy}")).collect();
     lines.extend((!remedies.is_empty()).then(|| "To admit a flow:".to_owned()));
     text.extend(lines.iter().chain(&remedies).map(|line| printable(line) + "\n"));
@@ -245,15 +246,17 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
 }
 
 fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
-    let end = |address: IpAddr, name: &str| match flow.text(name) {
-        "" => address.to_string(),
-        name if name == flow.host && !is_wide => name.to_owned(),
-        name => format!("{name} ({address})"),
+    let description = &flow.description;
+    let end = |address: IpAddr, name: &Option<String>| match name {
+        None => address.to_string(),
+        Some(name) if *name == flow.host && !is_wide => name.clone(),
+        Some(name) => format!("{name} ({address})"),
     };
-    let time = |name: &str, seconds: u32| {
-        if is_wide { flow.text(name).to_owned() } else { format!("{} ago", age(seconds)) }
+    let time = |exact: &Option<String>, seconds: u32| {
+        if is_wide { exact.clone().unwrap_or_default() } else { format!("{} ago", age(seconds)) }
     };
-    let service = Some(flow.text("service")).filter(|name| !name.is_empty()).map(|name| format!(" ({name})"));
+
+    let service = description.service.as_ref().map(|name| format!(" ({name})"));
     let verdict = match flow.decision.verdict {
         Outcome::Allow if flow.answered + flow.open == 0 => "allow, no answer",
         Outcome::Allow => "allow",
@@ -267,13 +270,13 @@ fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
         None => String::new(),
     };
     vec![
-        end(flow.key.source, "sourceName"),
-        end(flow.key.destination, "destinationName"),
+        end(flow.key.source, &description.source_name),
+        end(flow.key.destination, &description.destination_name),
         flow.key.service() + &service.unwrap_or_default(),
         verdict.to_owned(),
         flow.count.to_string() + &open.unwrap_or_default(),
-        time("first", flow.first_seconds_ago),
-        time("last", flow.last_seconds_ago),
+        time(&description.first, flow.first_seconds_ago),
+        time(&description.last, flow.last_seconds_ago),
         flow.host.clone(),
         printable(&flow.decision.to_string()) + &remark,
     ]

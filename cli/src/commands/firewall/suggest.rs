@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{SuggestedRule, Suggestion};
+use appliance_analysis::traffic::SuggestedRule;
 use appliance_planner::as_command;
 use appliance_planner::peers::Peers;
+use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::suggested_policy::Enforcement;
-use appliance_planner::text::{command_line, quoted_words, rule_arguments, slug};
+use appliance_planner::text::{quoted_words, slug};
+use appliance_protocol::queries::traffic::Suggestion;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{
-    AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Port, yaml,
+    AnyResource, GlobalNetworkPolicy, Kind, Message, ObjectMeta, PolicySpec, PolicyType, Port, yaml,
 };
 use serde_json::json;
 
@@ -73,11 +75,10 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
             Some(screen) => {
                 let mut page = view(screen, &to, &suggestion);
                 let words = env.words.iter().skip(1).skip_while(|word| *word == "ctl").map(String::as_str);
-                let advice = format!(
-                    "Read them, because they also allow what should not have happened. To try them: {}",
-                    command_line(words.chain(["--enforce"]))
-                );
-                page.message(INDENT, &advice, Tone::Plain);
+                let advice =
+                    "Read them, because they also allow what should not have happened. To try them: ";
+                let command = quoted_words(words.chain(["--enforce"]));
+                page.message(INDENT, Message::from(advice).ctl(command), Tone::Plain);
                 env.console.show(page);
             }
             None => env.console.out(&(head(&suggestion) + &as_manifest(&policy, &suggestion))),
@@ -123,7 +124,7 @@ async fn enforce(
         None => env.console.out(&(head(suggestion) + &rules)),
     }
     for warning in &plan.warnings {
-        env.console.warn(&warning.message);
+        env.console.warn(warning.text());
     }
 
     if suggestion.needs_review && !args.yes {
@@ -168,14 +169,14 @@ fn view(screen: Screen, hosts: &Peers, suggestion: &Suggestion) -> Page {
         .map(|(host, seconds)| format!("{host} in the last {}", duration((*seconds).into())));
     page.message(
         0,
-        &format!("These rules allow what was answered by {}:", first_names(times, COMMENT_HOSTS_MAX)),
+        format!("These rules allow what was answered by {}:", first_names(times, COMMENT_HOSTS_MAX)),
         Tone::Strong,
     );
 
     let mut rows = Vec::new();
     for (suggested, direction) in rules(suggestion) {
         let rule = match as_command::of_rule(&suggested.rule, direction, hosts) {
-            Some(spec) => cell(quoted_words(rule_arguments("allow", &spec)), Tone::Command),
+            Some(spec) => cell(RuleCommand::Allow(spec).to_string(), Tone::Command),
             None => plain(RuleText::of(&suggested.rule).to_string()),
         };
         rows.push(vec![
@@ -192,8 +193,8 @@ fn view(screen: Screen, hosts: &Peers, suggestion: &Suggestion) -> Page {
     }
 
     page.separate();
-    for note in &suggestion.notes {
-        page.message(INDENT, &format!("Note: {note}"), Tone::Warning);
+    for note in Message::all_received(&suggestion.note_parts, &suggestion.notes) {
+        page.message(INDENT, Message::from("Note: ").then(note), Tone::Warning);
     }
     page
 }
@@ -232,7 +233,7 @@ fn as_commands(hosts: &Peers, suggestion: &Suggestion, in_policy: &PolicySpec) -
         let spec = as_command::of_rule(&suggested.rule, direction, hosts).ok_or_else(|| {
             format!("no command means `{}`; omit --commands to get YAML", RuleText::of(&suggested.rule))
         })?;
-        text += &format!("{}{}\n", comment(suggested), quoted_words(rule_arguments("allow", &spec)));
+        text += &format!("{}{}\n", comment(suggested), RuleCommand::Allow(spec));
     }
     Ok(text)
 }

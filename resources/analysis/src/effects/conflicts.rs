@@ -4,7 +4,7 @@
 //! cases get a warning: the rule loses all of its connections, or a Deny loses only because of the name of its policy.
 
 use appliance_resources::rule::overlap::{Comparer, Conditions};
-use appliance_resources::{Action, PolicySpec, PolicyType, ResourceKey, Selector};
+use appliance_resources::{Action, Message, PolicySpec, PolicyType, ResourceKey, Selector};
 
 use crate::evaluator::MatchingRule;
 use crate::tracer::Tracer;
@@ -40,7 +40,7 @@ impl Conflict {
     }
 
     /// The warning, unless the conflict looks intended.
-    pub(super) fn warning(&self, cluster: &Tracer, comparer: &Comparer) -> Option<String> {
+    pub(super) fn warning(&self, cluster: &Tracer, comparer: &Comparer) -> Option<Message> {
         let loser = self.side(&self.loser, cluster)?;
         let winner = self.side(&self.winner, cluster)?;
         if !winner.has_stage_of(&loser) {
@@ -48,19 +48,24 @@ impl Conflict {
         }
 
         let path = self.direction.rules_path();
-        let losing = format!("{}: {path}[{}]", loser.key, self.loser.index);
-        let winning = format!("{} {path}[{}]", winner.key, self.winner.index);
+        let losing_rule = format!("{path}[{}]", self.loser.index);
+        let winning_rule = format!("{path}[{}]", self.winner.index);
+        let losing = format!("{}: {losing_rule}", loser.key);
+        let winning = format!("{} {winning_rule}", winner.key);
+        let located = |text: String| {
+            Message::from(text).about(loser.key, &losing_rule).about(winner.key, &winning_rule)
+        };
         let has_all_packets = comparer.covers(&winner.conditions, &loser.conditions);
 
         // An Allow that is an exception from a wider Deny has a meaning only in this order.
         let is_exception = !has_all_packets && comparer.covers(&loser.conditions, &winner.conditions);
         let is_by_name = winner.spec.order == loser.spec.order;
         if (winner.action, loser.action) == (Action::Allow, Action::Deny) && is_by_name && !is_exception {
-            return Some(loses_by_name(&losing, &winning));
+            return Some(located(loses_by_name(&losing, &winning)));
         }
 
         let is_hidden = has_all_packets && winner.conditions.decides() && winner.applies_wherever(&loser);
-        is_hidden.then(|| loses_all_packets(&losing, &winning))
+        is_hidden.then(|| located(loses_all_packets(&losing, &winning)))
     }
 
     /// `None` for a rule of a profile.

@@ -1,17 +1,17 @@
 //! Writes findings as warnings. Each names the connections, the cause, and how to take the change back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_planner::rule::id::RuleId;
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::protection::{COMMAND, configuration_key};
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Selector};
+use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Selector};
 
 use super::connections::{Connections, Way};
 use super::judge::{Cause, Exemption, Finding, Obstacle};
@@ -44,7 +44,7 @@ impl Wording<'_> {
             }
 
             let Some(message) = self.message(finding, *way, connections) else { continue };
-            if warnings.iter().all(|known| known.message != message) {
+            if warnings.iter().all(|known| known.message != message.to_string()) {
                 let message = if count < WARNINGS_OF_REASON_MAX { message } else { left_out(reason) };
                 warnings.push(CommandWarning::new(reason, message));
             }
@@ -52,54 +52,48 @@ impl Wording<'_> {
         warnings
     }
 
-    fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> Option<String> {
+    fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> Option<Message> {
         let these = connections.text(way, &|address| self.name_of(address));
-        let about = |policy: &ResourceKey, effect: String| {
-            format!("{} {effect}{}", self.quoted(policy), self.removal(policy, "; to remove that rule"))
+        let about = |policy: &ResourceKey, effect: &str| {
+            self.quoted(policy)
+                .then(format!(" {effect} {these}"))
+                .then(self.removal(policy, "; to remove that rule"))
         };
+        let also = |verdict: &Verdict| Message::from(format!("this also {} {these}: ", verb(*verdict)));
 
         let message = match finding {
             Finding::SideEffect { verdict, cause } => {
-                let cause = self.cause(cause, *verdict);
-                format!("this also {} {these}: {cause}. {}", verb(*verdict), remedy(self.statement.origin))
+                also(verdict).then(self.cause(cause, *verdict)).then(". ").then(remedy(self.statement.origin))
             }
             Finding::Conflict(conflict) => conflict.warning(self.after, &self.comparer)?,
-            Finding::Overrules { verdict: Verdict::Deny, new, earlier } => format!(
-                "this also closes {these}: {} allows that, but deny wins over allow in any order{}",
-                self.quoted(earlier),
-                self.removal(new, ". To remove the deny")
-            ),
-            Finding::Overrules { verdict: Verdict::Allow, new, earlier } => format!(
-                "this also opens {these}: {} denies that, but the new rule comes before it in the order of rules{}",
-                self.quoted(earlier),
-                self.removal(new, ". To remove the new rule")
-            ),
+            Finding::Overrules { verdict: verdict @ Verdict::Deny, new, earlier } => also(verdict)
+                .then(self.quoted(earlier))
+                .then(" allows that, but deny wins over allow in any order")
+                .then(self.removal(new, ". To remove the deny")),
+            Finding::Overrules { verdict: verdict @ Verdict::Allow, new, earlier } => also(verdict)
+                .then(self.quoted(earlier))
+                .then(" denies that, but the new rule comes before it in the order of rules")
+                .then(self.removal(new, ". To remove the new rule")),
             Finding::Overridden(policy) if self.is_expected_to_win(policy) => return None,
-            Finding::Overridden(policy) => about(policy, format!("wins over this rule for {these}")),
+            Finding::Overridden(policy) => about(policy, "wins over this rule for"),
             Finding::ClosedTier(tier) => {
                 format!("the tier {tier} comes first, and denies {these} at its end; add a Pass rule to it")
+                    .into()
             }
-            Finding::AlwaysClosed(Obstacle::ClusterAccess) => {
-                format!(
-                    "the ClusterAccess comes before all rules, and denies {these}; add the clients to its networks"
-                )
-            }
+            Finding::AlwaysClosed(Obstacle::ClusterAccess) => Message::from(format!(
+                "the ClusterAccess comes before all rules, and denies {these}; add the clients to its networks"
+            )),
             Finding::AlwaysClosed(Obstacle::Unusable(object)) => {
-                format!("no rule applies to {these}, because {object} cannot be used; correct or delete it")
+                let text = format!(
+                    "no rule applies to {these}, because {object} cannot be used; correct or delete it"
+                );
+                Message::from(text).about(object, "")
             }
             Finding::AlwaysOpen(exemption) => always_open(exemption, connections),
-            Finding::Remains { verdict: Verdict::Allow, policy } => {
-                about(policy, format!("still allows {these}"))
-            }
-            Finding::Remains { verdict: Verdict::Deny, policy } => {
-                about(policy, format!("still denies {these}"))
-            }
-            Finding::OtherOption(policy) => {
-                about(policy, format!("comes first, so this option does not apply to {these}"))
-            }
-            Finding::OtherLimit(policy) => {
-                about(policy, format!("comes first, so its limit still applies to {these}"))
-            }
+            Finding::Remains { verdict: Verdict::Allow, policy } => about(policy, "still allows"),
+            Finding::Remains { verdict: Verdict::Deny, policy } => about(policy, "still denies"),
+            Finding::OtherOption(policy) => about(policy, "comes first, so this option does not apply to"),
+            Finding::OtherLimit(policy) => about(policy, "comes first, so its limit still applies to"),
         };
         Some(message)
     }
@@ -113,33 +107,30 @@ impl Wording<'_> {
             && self.statement.rules.keys().filter(|stated| *stated != policy).all(is_for_any_address)
     }
 
-    fn cause(&self, cause: &Cause, verdict: Verdict) -> String {
+    fn cause(&self, cause: &Cause, verdict: Verdict) -> Message {
+        let explained = |policy, effect: &str| self.quoted(policy).then(effect).then(self.because(policy));
+
         match cause {
             Cause::RuleEnds(policy) if self.after.objects().get(policy).is_none() => {
-                format!("{} is deleted", self.quoted(policy))
+                self.quoted(policy).then(" is deleted")
             }
-            Cause::RuleEnds(policy) => {
-                format!("{} no longer applies{}", self.quoted(policy), self.because(policy))
-            }
-            Cause::RuleBegins(policy) => {
-                format!("{} applies now{}", self.quoted(policy), self.because(policy))
-            }
-            Cause::OtherRule(policy) => {
-                format!("{} decides differently now{}", self.quoted(policy), self.because(policy))
-            }
+            Cause::RuleEnds(policy) => explained(policy, " no longer applies"),
+            Cause::RuleBegins(policy) => explained(policy, " applies now"),
+            Cause::OtherRule(policy) => explained(policy, " decides differently now"),
             Cause::EndOfTier(tier) if verdict == Verdict::Deny => {
                 format!("the tier {tier} applies now, and denies what none of its rules allows or passes on")
+                    .into()
             }
-            Cause::EndOfTier(tier) => format!("the tier {tier} no longer denies them at its end"),
-            Cause::Other => "the settings of the host or the order of its rules change".to_owned(),
+            Cause::EndOfTier(tier) => format!("the tier {tier} no longer denies them at its end").into(),
+            Cause::Other => "the settings of the host or the order of its rules change".into(),
         }
     }
 
     /// Names the changed lists and hosts that the selectors of a policy find.
-    fn because(&self, policy: &ResourceKey) -> String {
+    fn because(&self, policy: &ResourceKey) -> Message {
         let selectors = self.object(policy).map(selectors).unwrap_or_default();
 
-        let mut causes = BTreeSet::new();
+        let mut causes = BTreeMap::new();
         for key in &self.statement.changed {
             let [earlier, later] = [self.before, self.after].map(|state| state.objects().get(key));
             let is_relevant = |selector: &Selector| {
@@ -152,15 +143,15 @@ impl Wording<'_> {
                 }
             };
             if selectors.iter().any(is_relevant) {
-                causes.extend(self.change_of(earlier, later));
+                causes.extend(self.change_of(earlier, later).map(|cause| (cause, key)));
             }
         }
 
         if causes.is_empty() {
-            String::new()
-        } else {
-            format!(", because {}", first_names(causes, NAMED_MAX))
+            return Message::default();
         }
+        let text = Message::from(format!(", because {}", first_names(causes.keys(), NAMED_MAX)));
+        causes.into_values().take(NAMED_MAX).fold(text, |text, key| text.about(key, ""))
     }
 
     fn change_of(&self, earlier: Option<&AnyResource>, later: Option<&AnyResource>) -> Option<String> {
@@ -182,27 +173,26 @@ impl Wording<'_> {
     }
 
     /// A policy by its command, if it has one.
-    fn quoted(&self, policy: &ResourceKey) -> String {
+    fn quoted(&self, policy: &ResourceKey) -> Message {
         let of_nat = || {
             let object = self.object(policy).filter(|object| object.meta().is_derived)?;
             object.meta().annotations.get(COMMAND).cloned()
         };
 
         match self.rule(policy).map(|rule| rule.command()).or_else(of_nat) {
-            Some(command) => format!("the rule `{command}`"),
+            Some(command) => format!("the rule `{command}`").into(),
             None => match Author::of(&policy.into()) {
-                Author::Protect => "the default of protected hosts".to_owned(),
-                Author::Import => "an imported rule".to_owned(),
-                Author::Command | Author::Yaml => policy.to_string(),
+                Author::Protect => "the default of protected hosts".into(),
+                Author::Import => "an imported rule".into(),
+                Author::Command | Author::Yaml => Message::from(policy.to_string()).about(policy, ""),
             },
         }
     }
 
     /// The end of a warning with the command that removes a rule. It is empty for a policy in YAML.
-    fn removal(&self, policy: &ResourceKey, introduction: &str) -> String {
-        self.rule(policy)
-            .map(|rule| format!("{introduction}: {}", rule.command_line("--remove")))
-            .unwrap_or_default()
+    fn removal(&self, policy: &ResourceKey, introduction: &str) -> Message {
+        let Some(rule) = self.rule(policy) else { return Message::default() };
+        Message::from(introduction).then(": ").ctl(format!("{} --remove", quoted_words(rule.arguments())))
     }
 
     fn rule(&self, policy: &ResourceKey) -> Option<RuleId> {
@@ -238,22 +228,23 @@ fn reason(finding: &Finding) -> WarningReason {
     }
 }
 
-fn remedy(origin: Origin) -> &'static str {
-    match origin {
-        Origin::Command => "Once the change is stored, `appliance ctl undo` takes it back",
-        Origin::Manifests => "`appliance ctl history` lists the changes that `undo` can take back",
-        Origin::Join => "The host has the labels of its token, and `appliance ctl label` changes them",
-    }
+fn remedy(origin: Origin) -> Message {
+    let (before, command, after) = match origin {
+        Origin::Command => ("Once the change is stored, ", "undo", " takes it back"),
+        Origin::Manifests => ("", "history", " lists the changes that `undo` can take back"),
+        Origin::Join => ("The host has the labels of its token, and ", "label", " changes them"),
+    };
+    Message::from(before).mention(command).then(after)
 }
 
-fn left_out(reason: WarningReason) -> String {
-    let complete_list = match reason {
+fn left_out(reason: WarningReason) -> Message {
+    let start = Message::from("further warnings of this kind are left out; ");
+    match reason {
         WarningReason::OpensMore | WarningReason::ClosesMore => {
-            "before you make a change, `--impact` lists all that it opens and closes"
+            start.then("before you make a change, `--impact` lists all that it opens and closes")
         }
-        _ => "`appliance ctl status -o wide` lists all rules of a host",
-    };
-    format!("further warnings of this kind are left out; {complete_list}")
+        _ => start.mention("status -o wide").then(" lists all rules of a host"),
+    }
 }
 
 fn verb(verdict: Verdict) -> &'static str {
@@ -263,42 +254,40 @@ fn verb(verdict: Verdict) -> &'static str {
     }
 }
 
-fn always_open(exemption: &Exemption, connections: &Connections) -> String {
+fn always_open(exemption: &Exemption, connections: &Connections) -> Message {
     let ports = connections.ports_text();
     let hosts = connections.hosts_text();
 
     match exemption {
         Exemption::Ssh { names_interfaces: true, .. } => {
             "no rule closes SSH; name the interfaces at which it stays open with `protect --ssh-on INTERFACE`"
-                .to_owned()
+                .into()
         }
         Exemption::Ssh { on, .. } if !on.is_empty() => {
-            format!("no rule closes SSH at {}, which `protect --ssh-on` admits", on.join(","))
+            format!("no rule closes SSH at {}, which `protect --ssh-on` admits", on.join(",")).into()
         }
         Exemption::Ssh { from, .. } if !from.is_empty() => {
-            format!("no rule closes SSH for {}, which `protect --ssh-from` admits", from.join(","))
+            format!("no rule closes SSH for {}, which `protect --ssh-from` admits", from.join(",")).into()
         }
         Exemption::Ssh { .. } => {
-            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`".to_owned()
+            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`".into()
         }
-        Exemption::Cluster => {
-            format!(
-                "no rule closes the ports of the cluster ({ports}). To limit who reaches them: appliance ctl explain clusteraccess"
-            )
-        }
+        Exemption::Cluster => Message::from(format!("no rule closes the ports of the cluster ({ports})"))
+            .then(". To limit who reaches them: ")
+            .ctl("explain clusteraccess"),
         Exemption::OutgoingDns => {
             let no_ports = r#"{"spec":{"failsafeOutboundHostPorts":[]}}"#;
             let settings = configuration_key(connections.first_host()).name;
-            let patch = command_line(["patch", "felixconfig", &settings, "-p", no_ports]);
-            format!(
-                "no rule closes outgoing DNS of {hosts}, because a protected host always keeps it open. To close it: {patch}"
-            )
+            Message::from(format!("no rule closes outgoing DNS of {hosts}"))
+                .then(", because a protected host always keeps it open. To close it: ")
+                .ctl(quoted_words(["patch", "felixconfig", &settings, "-p", no_ports]))
         }
         Exemption::Failsafe => {
             format!("no rule closes {ports} on {hosts}: the FelixConfiguration has it as a failsafe port")
+                .into()
         }
-        Exemption::Dhcp => format!("no rule closes {ports} for the DHCP client of {hosts}"),
-        Exemption::Resolver => format!("no rule closes {ports} from {hosts} to its own DNS servers"),
+        Exemption::Dhcp => format!("no rule closes {ports} for the DHCP client of {hosts}").into(),
+        Exemption::Resolver => format!("no rule closes {ports} from {hosts} to its own DNS servers").into(),
     }
 }
 

@@ -7,6 +7,7 @@ use appliance_resources::packet::stage::Stage;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, ResourceKey, TierAction};
+use serde::{Deserialize, Serialize};
 
 /// Which [`Step`]s an evaluation records. Unless it records all, it skips the rules whose ports exclude the packet, which is much faster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -146,7 +147,7 @@ pub enum Reason<'a> {
 }
 
 /// A condition of a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Condition {
     /// The rule has expired.
     Expires,
@@ -167,7 +168,7 @@ pub enum Condition {
 }
 
 /// A condition for the source or the destination.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EntityCondition {
     /// `nets`.
     Nets,

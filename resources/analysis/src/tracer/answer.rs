@@ -1,7 +1,7 @@
 //! The answer to a question, in the form that the API and the command line show.
 //!
-//! `V` is the type of a verdict, `D` that of a direction, and `S` that of a step. A client reads the enums as text, because a newer
-//! node can have more values.
+//! `V` is the type of a verdict, `D` that of a direction, `S` that of a step, and `A` that of an action. A client uses types that
+//! also accept the values of a newer node.
 
 use appliance_resources::kinds::cluster_access::CLUSTER_ACCESS;
 use appliance_resources::packet::Packet;
@@ -9,21 +9,12 @@ use appliance_resources::packet::check::Check;
 use appliance_resources::packet::origin::{Change, Origin, Reference};
 use appliance_resources::packet::stage::Failsafes;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, PolicyType, ResourceKey};
-use serde::{Deserialize, Serialize};
+use appliance_resources::{Action, Message, PolicyType, ResourceKey};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::evaluator::{self, Reason, RuleResult, StageTrace};
-
-/// The status of a Trace.
-#[derive(Serialize, Deserialize)]
-pub struct TraceStatus<A = Answer> {
-    /// The revision of the policy.
-    #[serde(default)]
-    pub revision: u64,
-    /// The result at this revision.
-    #[serde(flatten)]
-    pub answer: A,
-}
+use crate::evaluator::{self, Condition, Reason, RuleResult, StageTrace};
+use crate::remedy::Remedy;
 
 /// Whether a connection is allowed, and why.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,6 +31,30 @@ pub struct Answer<V: Default = Verdict, D: Default = PolicyType, S: Default = St
     /// What the question can say more precisely, with the verdict for each choice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<Choice<V>>,
+    /// The `notes` for people. The API has them only if the question asks for each rule.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<Remark>,
+}
+
+/// A note in the words for people.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Remark {
+    /// What the note is about.
+    pub kind: NoteKind,
+    /// The note.
+    pub text: String,
+}
+
+/// The notes that a client shows in a way of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoteKind {
+    /// No endpoint applies to the connection.
+    Unprotected,
+    /// The hosts enforce a trial that the answer leaves out.
+    TrialLeftOut,
+    /// Any other note.
+    #[serde(other)]
+    Other,
 }
 
 /// What one endpoint does with the packet.
@@ -68,17 +83,20 @@ pub struct Half<V = Verdict, D = PolicyType, S = Step> {
     /// Beside `why`: the command that would admit a denied packet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    /// The `remedy` as data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advice: Option<Remedy>,
     /// The packet, as this host sees it.
     #[serde(skip)]
     pub packet: Option<Packet>,
 }
 
 /// A policy, or something else that can decide.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Step {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Step<A = Action> {
     /// The place on the path of the packet.
-    pub stage: &'static str,
+    pub stage: String,
     /// The tier of the policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,
@@ -93,12 +111,12 @@ pub struct Step {
     pub rule: Option<usize>,
     /// What happened to the packet. `None` if nothing matched.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub action: Option<Action>,
+    pub action: Option<A>,
     /// The options of a matching rule, or else the reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The rule itself, if the question asks for each rule.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub content: Option<Box<appliance_resources::Rule>>,
     /// The `content` as one line of text.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -106,6 +124,12 @@ pub struct Step {
     /// The command that has written the policy, if the request asks for the content.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The `command` without its comment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
+    /// The first condition of the rule that is not true, if the question asks for each rule.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub mismatch: Option<Condition>,
     /// The last change of the rule or the object, if the caller knows it.
     #[serde(flatten)]
     pub change: Option<Change>,
@@ -138,6 +162,25 @@ pub struct Choice<V = Verdict> {
 /// The conditions that a message names. The others are omitted.
 const CONDITIONS_MAX: usize = 4;
 
+impl Answer {
+    /// Adds a note, both for programs and for people.
+    pub fn note(&mut self, kind: NoteKind, note: impl Into<Message>) {
+        let note = note.into();
+        self.notes.push(note.to_string());
+        self.remarks.push(Remark { kind, text: note.for_people() });
+    }
+
+    /// Adds notes that clients only display.
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = impl Into<Message>>) {
+        notes.into_iter().for_each(|note| self.note(NoteKind::Other, note));
+    }
+}
+
+/// Reads a value that only a newer version understands as `None`.
+fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<Option<T>, D::Error> {
+    Ok(T::deserialize(serde_json::Value::deserialize(input)?).ok())
+}
+
 /// What was considered in one stage, and what decided.
 pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
     let (info, last) = (trace.stage.info(), decision(trace));
@@ -150,7 +193,7 @@ pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
         steps.extend(policy(rules, info.direction(), each_rule));
     }
     steps.extend(last.map(|(_, step)| step));
-    steps.iter_mut().for_each(|step| step.stage = info.name);
+    steps.iter_mut().for_each(|step| step.stage = info.name.to_owned());
     steps
 }
 
@@ -176,6 +219,7 @@ fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType, each_rule: bool)
             Some(condition) => Step {
                 rule: Some(result.index + 1),
                 message: format!("differs in {condition}"),
+                mismatch: Some(condition),
                 ..step.clone()
             },
             None => matched(result),

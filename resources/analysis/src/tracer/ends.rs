@@ -141,7 +141,7 @@ impl Tracer {
                 addresses.iter().flat_map(|one| self.ends_at(*one, question)).collect()
             }
             name => {
-                let sites = self.sites(name).map_err(|reason| QuestionError { field, reason })?;
+                let sites = self.sites(name).map_err(|reason| QuestionError::new(field, reason))?;
                 sites.into_iter().map(End::from).collect()
             }
         };
@@ -149,7 +149,7 @@ impl Tracer {
         if ends.is_empty() {
             let reason =
                 "no address is known for this protocol; write an address, or set expectedIPs. IPv6 needs icmpv6".to_owned();
-            return Err(QuestionError { field, reason });
+            return Err(QuestionError::new(field, reason));
         }
         Ok(ends)
     }
@@ -211,7 +211,7 @@ impl Tracer {
 }
 
 pub(super) fn unknown_host(name: &str) -> String {
-    format!("there is no host {name:?}; write an address, or a name that `appliance ctl status --all` lists")
+    format!("there is no host {name:?}; write an address, or a name that `appliance status --all` lists")
 }
 
 fn is_neighbour(network: &HostNetwork, address: IpAddr) -> bool {

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
+use appliance_planner::as_command;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -41,7 +42,7 @@ use ipnet::IpNet;
 pub(crate) use self::answer::steps;
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
-    answer::{Answer, Choice, Half, Step, TraceStatus},
+    answer::{Answer, Choice, Half, NoteKind, Step},
     places::Places,
     question::{Assumptions, NamesAt, Peer, Question, QuestionError},
     topology::Member,
@@ -51,13 +52,14 @@ use appliance_resources::nat::Nat;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ReportedAddresses, ResourceKey};
 
 use self::ends::unknown_host;
 use self::notes::{dhcp_note, nat_notes, way_notes};
 use self::route::{Hop, Route, Search, TooMany};
 use self::topology::{Known, Topology};
 use crate::evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps};
+use crate::words;
 
 const NO_COMMON_VERSION: &str =
     "the ends have no known addresses of the same IP version; add them to expectedIPs";
@@ -357,14 +359,13 @@ impl Tracer {
         let mut routes = Vec::new();
         for pair in self.pairs(question)? {
             Search::run(self, question, steps, pair, &mut routes).map_err(|TooMany| {
-                let reason =
-                    "there are too many ways; write addresses, via, interface and outInterface".to_owned();
-                QuestionError { field: "to", reason }
+                let reason = Message::from("there are too many ways; write addresses, via, interface and ")
+                    .either("outInterface", "out-interface");
+                QuestionError::new("to", reason)
             })?;
         }
         if routes.is_empty() {
-            let reason = NO_COMMON_VERSION.to_owned();
-            return Err(QuestionError { field: "to", reason });
+            return Err(QuestionError::new("to", NO_COMMON_VERSION));
         }
         self.check_names(question, &routes)?;
         Ok(routes)
@@ -373,7 +374,7 @@ impl Tracer {
     /// Refuses misspelled names, and interfaces that the hosts on these routes do not have. A packet there would be allowed.
     fn check_names(&self, question: &Question, routes: &[Route<'_>]) -> Result<(), QuestionError> {
         if let (Some(via), None) = (&question.via, self.via(question)) {
-            return Err(QuestionError { field: "via", reason: unknown_host(via) });
+            return Err(QuestionError::new("via", unknown_host(via)));
         }
         for (field, name, side) in [
             ("interface", &question.interface, InterfaceSide::Arriving),
@@ -389,7 +390,7 @@ impl Tracer {
                 None => continue,
             };
             let reason = format!("{endpoints} has the interface {name:?}; '*' is one without an endpoint");
-            return Err(QuestionError { field, reason });
+            return Err(QuestionError::new(field, reason));
         }
         Ok(())
     }
@@ -409,11 +410,13 @@ impl Tracer {
 
     /// One answer if all routes have the same verdict, otherwise the choices.
     fn combine(&self, question: &Question, routes: &[Route<'_>]) -> Answer {
+        let mut answer = Answer::default();
         let meets_no_host = routes.iter().all(|route| route.hops.is_empty());
         if meets_no_host && question.assumptions.needs_host && self.has_policy() {
             let advice =
                 "if a host forwards the packet or gets it through NAT, name that host with --via or --to";
-            return Answer { notes: vec![NO_HOST.to_owned(), advice.to_owned()], ..Answer::default() };
+            answer.add_notes([NO_HOST, advice]);
+            return answer;
         }
 
         let verdicts: Vec<Verdict> = routes.iter().map(Route::verdict).collect();
@@ -433,20 +436,27 @@ impl Tracer {
             let mut choices: Vec<Choice> = routes.iter().zip(&verdicts).map(choice).collect();
             choices.sort();
             choices.dedup();
-            return Answer { choices, ..Answer::default() };
+            return Answer { choices, ..answer };
         }
+
         // A route with policy explains more than one without.
         let shown = routes.iter().find(|route| !halves(route, false).is_empty()).unwrap_or(&routes[0]);
-        let mut halves = halves(shown, question.each_rule);
-        halves.iter_mut().filter(|_| question.each_rule).for_each(|half| self.add_rules(half));
-        let hops = routes.iter().flat_map(|route| &route.hops);
-        let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
-        let mut notes =
-            [Vec::from_iter(notes), self.assumed(question, shown), self.notes(verdicts[0], &halves)].concat();
-        if meets_no_host {
-            notes.push(NO_HOST.to_owned());
+        answer.verdict = Some(verdicts[0]);
+        answer.halves = halves(shown, question.each_rule);
+        if question.each_rule {
+            answer.halves.iter_mut().for_each(|half| self.add_rules(half));
         }
-        Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
+
+        let hops = routes.iter().flat_map(|route| &route.hops);
+        let mut of_nat: Vec<Message> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
+        of_nat.sort_by_cached_key(Message::to_string);
+        of_nat.dedup();
+
+        answer.add_notes(of_nat);
+        self.note_way(&mut answer, question, shown);
+        self.note_limits(&mut answer);
+        answer.add_notes(meets_no_host.then_some(NO_HOST));
+        answer
     }
 
     /// Whether any host could deny a packet. If none can, the way of the packet does not matter.
@@ -456,22 +466,22 @@ impl Tracer {
             || self.of_kind(Kind::GlobalNetworkSet).any(|set| set.block().is_some())
     }
 
-    /// The notes about the way of the packet.
-    fn assumed(&self, question: &Question, route: &Route<'_>) -> Vec<String> {
-        let mut notes = self.site_notes(route);
+    /// Adds the notes about the way of the packet.
+    fn note_way(&self, answer: &mut Answer, question: &Question, route: &Route<'_>) {
+        answer.add_notes(self.site_notes(route));
         for hop in &route.hops {
             if question.via.is_none() && route.via == Some(hop.node) {
-                notes.push(format!("assumed: the packet reaches {}; for another host, use --via", hop.node));
+                let note = format!("assumed: the packet reaches {}; for another host, use --via", hop.node);
+                answer.note(NoteKind::Other, note);
             }
             if let Some(network) = self.network(hop.node) {
-                notes.extend(way_notes(hop, network));
-                notes.extend(dhcp_note(hop, network, self.evaluator(hop.node)));
+                answer.add_notes(way_notes(hop, network));
+                answer.add_notes(dhcp_note(hop, network, self.evaluator(hop.node)));
             }
         }
         if question.assumptions.follows_links {
-            notes.extend(self.vpn_note(route));
+            answer.add_notes(self.vpn_note(route));
         }
-        notes
     }
 
     /// Names the hosts that may forward an allowed packet inside a VPN. No host tells whether its VPN has a server or is a mesh.
@@ -503,23 +513,30 @@ impl Tracer {
                 .and_then(|(policy, rule)| policy.rules_for(half.direction).get(rule - 1));
             step.content = rule.cloned().map(Box::new);
             step.text = rule.map(|rule| RuleText::of(rule).to_string());
-            step.command = policy.and_then(appliance_planner::as_command::of_policy);
+            step.command = policy.and_then(as_command::of_policy);
+            step.title = policy.and_then(words::title);
         }
     }
 
-    fn notes(&self, verdict: Verdict, halves: &[Half]) -> Vec<String> {
-        let mut notes = Vec::new();
-        if halves.is_empty() {
-            notes.push("not policed: no endpoint applies to this connection".to_owned());
+    /// Adds the notes about what the verdict does not cover.
+    fn note_limits(&self, answer: &mut Answer) {
+        if answer.halves.is_empty() {
+            let note = Message::default().either(
+                "not policed: no endpoint applies to this connection",
+                "no protected host is on the way",
+            );
+            answer.note(NoteKind::Unprotected, note);
         }
-        for half in halves.iter().filter(|half| !self.topology.is_member(&half.node)) {
+
+        let mut notes = Vec::new();
+        for half in answer.halves.iter().filter(|half| !self.topology.is_member(&half.node)) {
             notes.push(format!("{} is no member of the cluster, so it does not enforce this", half.node));
         }
         notes.dedup();
-        if verdict == Verdict::Allow {
+        if answer.verdict == Some(Verdict::Allow) {
             notes.push("not evaluated: other nftables tables, and firewalls between the hosts".to_owned());
         }
-        notes
+        answer.add_notes(notes);
     }
 }
 
@@ -559,6 +576,7 @@ fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule:
             steps,
             why: None,
             remedy: None,
+            advice: None,
             packet: each_rule.then(|| evaluation.packet.clone()),
         });
     }

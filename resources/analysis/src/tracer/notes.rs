@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::network::{HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::always_open::DHCP;
@@ -13,7 +14,7 @@ use super::route::Hop;
 use crate::evaluator::Evaluator;
 
 /// What the answer assumes about the way through a host, and why the packet may not take it.
-pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
+pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<Message> {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
     let (source, destination) = (packet.source.ip(), packet.final_destination().ip());
     let mut notes = Vec::new();
@@ -24,9 +25,10 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
         let mut others = network.possible_arrivals(source, packet.destination.ip());
         others.retain(|name| *name != arriving);
         let other = if others.is_empty() { "another one".to_owned() } else { others.join(" or ") };
-        notes.push(format!(
-            "assumed: the packet arrives at {node} on {arriving}; for {other}, use --interface"
-        ));
+        notes.push(
+            format!("assumed: the packet arrives at {node} on {arriving}; for {other}, use --interface")
+                .into(),
+        );
     }
     if let Path::Through { from, to } = &packet.path {
         // A bridge connects its ports without forwarding.
@@ -36,17 +38,19 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<String> {
             let family = Family::of_address(source);
             let exception =
                 if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
-            notes.push(format!(
-                "{node} does not forward {family}{exception}, so the packet is lost whatever the policy says"
-            ));
+            let lost =
+                format!("{node} does not forward {family}{exception}, so the packet is lost whatever ");
+            notes.push(Message::from(lost).either("the policy says", "the rules say"));
         } else if !network.omits_interfaces && network.leaving(Some(from), source, destination).is_empty() {
-            notes.push(format!("{node} has no route to {destination}"));
+            notes.push(format!("{node} has no route to {destination}").into());
         } else {
-            notes.push(format!("{node} routes the packet from {from} to {to}"));
+            notes.push(format!("{node} routes the packet from {from} to {to}").into());
         }
     }
     if let Some(own) = network.translated_source(packet) {
-        notes.push(format!("{node} masquerades the connection, so {destination} sees {own} as the client"));
+        notes.push(
+            format!("{node} masquerades the connection, so {destination} sees {own} as the client").into(),
+        );
     }
     notes
 }
@@ -85,21 +89,22 @@ pub(super) fn dhcp_note(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evalua
 }
 
 /// What the DNAT rules of a host mean for the answer.
-pub(super) fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
+pub(super) fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<Message> {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
     let found = hop.nat.found.zip(packet.translated_to).map(|((table, _), to)| {
-        let forwarded = match packet.path {
-            Path::Through { .. }
-                if !hop.evaluation.request.stages.iter().any(|met| met.stage == Stage::Published) =>
-            {
-                "; the packet is forwarded, so only policies with applyOnForward apply on this host"
-            }
-            _ => "",
-        };
         if table == OWN_NAT_TABLE {
-            return format!("{node} forwards this port to {to}");
+            return format!("{node} forwards this port to {to}").into();
         }
-        format!("{node} publishes this port: table {table} translates it to {to} (DNAT){forwarded}")
+
+        let note =
+            Message::from(format!("{node} publishes this port: table {table} translates it to {to} (DNAT)"));
+        let is_published = hop.evaluation.request.stages.iter().any(|met| met.stage == Stage::Published);
+        if is_published || !matches!(packet.path, Path::Through { .. }) {
+            return note;
+        }
+        note.then("; the packet is forwarded, so only ")
+            .either("policies with applyOnForward", "rules with --forward")
+            .then(" apply on this host")
     });
     let doubt = hop.nat.doubt.filter(|_| verdict == Verdict::Deny).map(|table| {
         format!(
@@ -107,5 +112,5 @@ pub(super) fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
              with --live, or name the new destination with --dnat"
         )
     });
-    found.into_iter().chain(doubt).collect()
+    found.into_iter().chain(doubt.map(Message::from)).collect()
 }

@@ -54,6 +54,6 @@ impl Tracer {
             ),
             _ => return Ok(places),
         };
-        Err(QuestionError { field, reason: reason.to_owned() })
+        Err(QuestionError::new(field, reason))
     }
 }

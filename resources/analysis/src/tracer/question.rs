@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use appliance_resources::ProtocolName;
 use appliance_resources::packet::{
     CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, Packet, WITH_PORTS,
 };
 use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::services::protocol_number;
+use appliance_resources::{ProtocolName, Status, message};
 
 /// A connection that begins at `from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +82,19 @@ pub struct QuestionError {
     /// The field, for example `to`.
     pub field: &'static str,
     /// What is wrong, and what to write.
-    pub reason: String,
+    pub reason: message::Message,
+}
+
+impl QuestionError {
+    pub(super) fn new(field: &'static str, reason: impl Into<message::Message>) -> QuestionError {
+        QuestionError { field, reason: reason.into() }
+    }
+}
+
+impl From<QuestionError> for Status {
+    fn from(error: QuestionError) -> Status {
+        Status::bad_field(&format!("spec.{}", error.field), error.reason)
+    }
 }
 
 /// What `to` accepts, for error messages.
@@ -137,16 +149,13 @@ impl Question {
 
     /// Reads both ends. `from` is a peer, and `to` has a port and a protocol.
     pub fn new(from: &str, to: &str) -> Result<Question, QuestionError> {
-        let client = parts(from).map_err(|reason| QuestionError { field: "from", reason })?;
+        let client = parts(from).map_err(|reason| QuestionError::new("from", reason))?;
         if client.protocol.is_some() {
-            return Err(QuestionError {
-                field: "from",
-                reason: "write one address or name; the protocol belongs to the other end".into(),
-            });
+            let reason = "write one address or name; the protocol belongs to the other end";
+            return Err(QuestionError::new("from", reason));
         }
-        let server = parts(to).map_err(|reason| QuestionError { field: "to", reason })?;
-        let message =
-            message(&server, client.port).map_err(|reason| QuestionError { field: "to", reason })?;
+        let server = parts(to).map_err(|reason| QuestionError::new("to", reason))?;
+        let message = message(&server, client.port).map_err(|reason| QuestionError::new("to", reason))?;
         let assumptions = Assumptions {
             uses_present_addresses: true,
             finds_routers: true,
@@ -209,7 +218,7 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, Stri
             protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
         }
         None if server.port.is_some() => ("tcp", None),
-        None => return Err(format!("it has no protocol; {EXAMPLES}")),
+        None => return Err(format!("its port is missing; {EXAMPLES}")),
     };
     let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
     let protocol = known
@@ -277,7 +286,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_end_and_the_fix() {
-        check("host1", "to: it has no protocol");
+        check("host1", "to: its port is missing");
         check("host1/tcp", "to: tcp needs a port");
         check("host1:443/icmp", "to: icmp has no ports");
         check("host1:443/tcp:8", "to: only icmp and icmpv6 have a type");

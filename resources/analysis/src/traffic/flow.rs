@@ -15,6 +15,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::evaluator::Evaluation;
+use crate::remedy::Remedy;
 use crate::tracer::steps;
 use crate::words::Cause;
 
@@ -115,10 +116,48 @@ pub struct Flow {
     /// Whether it goes to a broadcast or multicast address; see [`Key::is_broadcast`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_broadcast: bool,
-    /// What the node that answers adds: `first` and `last` as times, `sourceName`, `destinationName`, `service`, `command` and `remedy`,
-    /// and in the words for people `client`, `server` and `why`.
+    /// What the responding node adds. It is empty between members.
     #[serde(flatten)]
-    pub texts: BTreeMap<String, String>,
+    pub description: Description,
+}
+
+/// The names and the advice for a flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Description {
+    /// The client for people: a name, or its address with the name of its list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
+    /// The command that has written the deciding policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The host, list or DNS name of the server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination_name: Option<String>,
+    /// The time at which the flow was first seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first: Option<String>,
+    /// The time at which it was last seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last: Option<String>,
+    /// The command that would admit a denied flow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+    /// The server for people, in the form of `client`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// The usual name of the port or the protocol.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// The host or list of the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_name: Option<String>,
+    /// The cause of the verdict for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The `remedy` as data, only for a client that asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advice: Option<Remedy>,
 }
 
 /// Which flows a client wants.
@@ -198,19 +237,6 @@ pub struct HostTraffic {
     /// The sum of the broadcasts. They come last in `flows`.
     #[serde(skip_serializing_if = "Broadcasts::is_empty")]
     pub broadcasts: Broadcasts,
-}
-
-/// The status of a Traffic in the API.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct TrafficStatus {
-    /// The sum of the hosts.
-    #[serde(flatten)]
-    pub traffic: HostTraffic,
-    /// The number of hosts that have answered.
-    pub hosts: usize,
-    /// The others, with the reason.
-    pub unknown: BTreeMap<String, String>,
 }
 
 impl Key {
@@ -325,7 +351,7 @@ impl Flow {
             allowed_now: false,
             is_scan: false,
             is_broadcast: false,
-            texts: BTreeMap::new(),
+            description: Description::default(),
         }
     }
 
@@ -336,11 +362,6 @@ impl Flow {
         } else {
             has_no_ports(self.key.protocol)
         }
-    }
-
-    /// A text that the node has added, or nothing.
-    pub fn text(&self, name: &str) -> &str {
-        self.texts.get(name).map_or("", String::as_str)
     }
 
     /// The place in a list: the denials of known clients first, and of those the ones that have worked before, and the new ones.

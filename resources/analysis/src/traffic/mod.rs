@@ -9,7 +9,7 @@ mod tests;
 pub use appliance_resources::network::is_public;
 
 pub use self::flow::{
-    Broadcasts, Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus,
+    Broadcasts, Decision, Description, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total,
 };
 pub use self::names::Names;
 pub use self::suggest::{

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use appliance_planner::as_command;
 use appliance_planner::block::single_net;
 use appliance_planner::rule::id::RuleId;
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::{LIST, applies_to};
+use appliance_resources::command::RuleSpec;
+use appliance_resources::expiry::Time;
 use appliance_resources::host::sites::SITES;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{
@@ -21,10 +23,11 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::{protocol_name, protocol_text, service_at};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
-use super::flow::{Decision, Direction, Flow, Key, Outcome, has_no_ports};
+use super::flow::{Decision, Description, Direction, Flow, Key, Outcome, has_no_ports};
 use crate::evaluator::AddressSet;
+use crate::remedy::{Remedy, RemedyKind};
 use crate::tracer::{Half, Step, Tracer};
-use crate::words::Cause;
+use crate::words::{self, Cause};
 
 /// The objects that have addresses.
 pub struct Names<'a> {
@@ -73,42 +76,46 @@ impl<'a> Names<'a> {
         })
     }
 
-    /// Adds the texts.
-    pub fn describe(&self, flow: &mut Flow) {
+    /// Replaces the description of a flow.
+    pub fn describe(&self, flow: &mut Flow, now: Time) {
         // A restricted host can send any text.
         flow.domain.take_if(|name| !domain::is_name(name));
         // The host has evaluated the flow without the blocks.
         if flow.allowed_now && flow.direction != Direction::Outgoing && self.has_blocked_source(flow) {
             flow.allowed_now = false;
         }
+
         let is_blocked = flow.decision.is(Check::Blocked);
         let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
-        let command = self.deciding_policy(flow).and_then(as_command::of_policy);
-        let cause = Cause { command: command.as_deref(), is_ssh: self.is_ssh(flow), ..flow.decision.cause() };
+        let time = |seconds_ago: u32| Time(now.0.saturating_sub(seconds_ago.into())).to_string();
+        let policy = self.deciding_policy(flow);
+        let title = policy.and_then(words::title);
+        let cause = Cause { command: title.as_deref(), is_ssh: self.is_ssh(flow), ..flow.decision.cause() };
+        let advice = self.remedy(flow);
 
-        let texts = [
-            ("why", Some(cause.text())),
-            ("client", own(Direction::Outgoing).or_else(|| Some(self.peer(flow.key.source, is_blocked)))),
-            ("server", Some(self.server(flow))),
-            ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
-            ("destinationName", own(Direction::Incoming).or_else(|| self.name_of_server(flow))),
-            (
-                "service",
-                protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
-            ),
-            ("command", command),
-            ("remedy", self.remedy(flow)),
-        ];
-        flow.texts.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
+        flow.description = Description {
+            client: own(Direction::Outgoing).or_else(|| Some(self.peer(flow.key.source, is_blocked))),
+            command: policy.and_then(as_command::of_policy),
+            destination_name: own(Direction::Incoming).or_else(|| self.name_of_server(flow)),
+            first: Some(time(flow.first_seconds_ago)),
+            last: Some(time(flow.last_seconds_ago)),
+            remedy: advice.as_ref().map(Remedy::released_text),
+            server: Some(self.server(flow)),
+            service: protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
+            source_name: own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked)),
+            why: Some(cause.text()),
+            advice,
+        };
     }
 
     /// Adds to one part of a trace why it has its verdict, and the command that would admit a denied packet.
     pub fn explain(&self, half: &mut Half) {
         let Some(flow) = flow_of(half) else { return };
-        let command = deciding_step(half).and_then(|step| step.command.as_deref());
+        let command = deciding_step(half).and_then(|step| step.title.as_deref());
 
         half.why = Some(Cause { command, is_ssh: self.is_ssh(&flow), ..flow.decision.cause() }.text());
-        half.remedy = if half.reply { None } else { self.remedy(&flow) };
+        half.advice = if half.reply { None } else { self.remedy(&flow) };
+        half.remedy = half.advice.as_ref().map(Remedy::released_text);
     }
 
     fn is_ssh(&self, flow: &Flow) -> bool {
@@ -174,37 +181,43 @@ impl<'a> Names<'a> {
     }
 
     /// The command that admits a denied flow.
-    pub(super) fn remedy(&self, flow: &Flow) -> Option<String> {
-        let decision = Some(&flow.decision)
-            .filter(|decision| decision.verdict != Outcome::Allow && !flow.allowed_now)?;
+    pub(super) fn remedy(&self, flow: &Flow) -> Option<Remedy> {
+        let decision = &flow.decision;
+        if decision.verdict == Outcome::Allow || flow.allowed_now {
+            return None;
+        }
+
         if decision.is(Check::Blocked) {
             let block = self.owner(flow.key.source, true)?;
-            return Some(match block.meta().labels.get(LIST) {
-                Some(list) => command_line(["unblock", "--list", list]),
-                None => command_line(["unblock", &net_text(&single_net(block)?)]),
-            });
+            let command = match block.meta().labels.get(LIST) {
+                Some(list) => quoted_words(["unblock", "--list", list]),
+                None => quoted_words(["unblock", &net_text(&single_net(block)?)]),
+            };
+            return Some(Remedy::new(RemedyKind::Unblock, command));
         }
         if decision.policy.is_some() && decision.check.is_none() {
-            return Some(RuleId::of_policy(self.deciding_policy(flow)?)?.command_line("--remove"));
+            let deny = RuleId::of_policy(self.deciding_policy(flow)?)?;
+            return Some(Remedy::new(RemedyKind::RemoveDeny, deny.to_command().removal().to_string()));
         }
+        self.missing_rule(flow).map(Remedy::allow)
+    }
+
+    /// The `allow` for a flow that is denied only because no rule matches it.
+    fn missing_rule(&self, flow: &Flow) -> Option<RuleSpec> {
+        let decision = &flow.decision;
         if decision.is(Check::ProtectedHost) {
             let key = self.after_nat(flow).unwrap_or(flow.key);
-            let (from, to) = (key.source.to_string(), key.destination.to_string());
-            return Some(command_line([
-                "allow",
-                &port(&key)?,
-                "--forward",
-                "--from",
-                &from,
-                "--to",
-                &to,
-                "--at",
-                &flow.host,
-            ]));
+            let rule = rule_between(&key, key.source.to_string(), key.destination.to_string())?;
+            return Some(RuleSpec { forward: true, at: Some(vec![flow.host.clone()]), ..rule });
         }
+
         let is_at_the_end = decision.is(Check::End)
             || (decision.is(Check::EndOfTier) && decision.tier.as_deref() == Some("default"));
-        let (port, own) = (port(&flow.key).filter(|_| is_at_the_end)?, self.own_hosts(&flow.host)?);
+        if !is_at_the_end {
+            return None;
+        }
+
+        let own = self.own_hosts(&flow.host)?;
         let other = |address: IpAddr| match self.host(address).filter(|host| self.is_protected(host)) {
             Some(host) => host.to_owned(),
             None => flow
@@ -214,18 +227,10 @@ impl<'a> Names<'a> {
                 .unwrap_or_else(|| address.to_string()),
         };
         match flow.direction {
-            Direction::Incoming => {
-                Some(command_line(["allow", &port, "--from", &other(flow.key.source), "--to", &own]))
+            Direction::Incoming => rule_between(&flow.key, other(flow.key.source), own),
+            Direction::Outgoing => {
+                Some(RuleSpec { out: true, ..rule_between(&flow.key, own, other(flow.key.destination))? })
             }
-            Direction::Outgoing => Some(command_line([
-                "allow",
-                &port,
-                "--out",
-                "--from",
-                &own,
-                "--to",
-                &other(flow.key.destination),
-            ])),
             Direction::Forwarded => None,
         }
     }
@@ -298,6 +303,15 @@ fn flow_of(half: &Half) -> Option<Flow> {
 
     let domain = packet.names.destination.first().filter(|_| direction == Direction::Outgoing).cloned();
     Some(Flow { host: half.node.clone(), domain, ..Flow::new(direction, key, decision) })
+}
+
+fn rule_between(key: &Key, from: String, to: String) -> Option<RuleSpec> {
+    Some(RuleSpec {
+        ports: vec![port(key)?],
+        from: Some(vec![from]),
+        to: Some(vec![to]),
+        ..RuleSpec::default()
+    })
 }
 
 /// The port as `allow` takes it.

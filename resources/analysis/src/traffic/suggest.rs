@@ -10,7 +10,7 @@ use appliance_resources::network::is_public;
 use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, OUTGOING};
 use appliance_resources::rule::{Icmp, domain};
-use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName, Rule};
+use appliance_resources::{Action, EntityRule, Kind, Message, Port, Protocol, ProtocolName, Rule};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -108,6 +108,9 @@ pub struct Suggestion {
     /// Whether a rule admits everybody, or flows are missing. The notes say which.
     #[serde(rename = "needsReview")]
     pub needs_review: bool,
+    /// The `notes`, with their commands as separate parts. An older node sends none.
+    #[serde(rename = "noteParts")]
+    pub note_parts: Vec<Message>,
 }
 
 /// One rule, and how often it was needed.
@@ -168,9 +171,9 @@ impl Suggestion {
         let (mut needed, mut named, mut unanswered) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (host, observation) in hosts {
             suggestion.hosts.insert(host.clone(), observation.seconds);
-            suggestion.notes.extend(
-                observation.incomplete.then(|| format!("{host} has seen too many flows; some have no rule")),
-            );
+            if observation.incomplete {
+                suggestion.add_note(format!("{host} has seen too many flows; some have no rule").into());
+            }
             // A restricted host can send any text.
             for NamedFlow { name, flow } in
                 observation.named.iter().filter(|one| with_outgoing && domain::is_name(&one.name))
@@ -260,14 +263,14 @@ impl Suggestion {
         for (host, observation) in hosts {
             let remedy = |flow: &Flow| names.remedy(&Flow { host: host.clone(), ..flow.clone() });
             let wanted = observation.uncovered.iter().filter(|flow| !blocked.contains(&flow.key.source));
-            commands.extend(wanted.filter_map(remedy));
+            commands.extend(wanted.filter_map(remedy).map(|remedy| remedy.command));
         }
         self.needs_review |= !commands.is_empty();
         for command in commands.iter().take(NOTES_MAX) {
-            self.notes.push(format!("a flow of the last hour needs its own rule: {command}"));
+            self.add_note(Message::from("a flow of the last hour needs its own rule: ").ctl(command));
         }
         if commands.len() > NOTES_MAX {
-            self.notes.push("for the other such flows: appliance ctl drops --since 1h -o wide".to_owned());
+            self.add_note(Message::from("for the other such flows: ").ctl("drops --since 1h -o wide"));
         }
     }
 
@@ -276,7 +279,14 @@ impl Suggestion {
             let more = items.drain(NOTES_MAX..).count();
             items.push(format!("and {more} more"));
         }
-        self.notes.extend((!items.is_empty()).then(|| format!("{text} {}", items.join(", "))));
+        if !items.is_empty() {
+            self.add_note(format!("{text} {}", items.join(", ")).into());
+        }
+    }
+
+    fn add_note(&mut self, note: Message) {
+        self.notes.push(note.to_string());
+        self.note_parts.push(note);
     }
 }
 

@@ -1,6 +1,9 @@
-//! How a suggestion names the peers of a port.
+//! How a suggestion names the peers of a port, and how a flow is described.
 
 use std::collections::BTreeMap;
+
+use appliance_resources::packet::check::Check;
+use serde_json::json;
 
 use super::*;
 use crate::evaluator::tests::objects;
@@ -83,4 +86,27 @@ fn many_addresses_stand_for_a_private_network_or_for_everybody() {
     assert_eq!(rules(&from("10.1.0", 5)), ["443 from 10.1.0.0/24"]);
     assert_eq!(rules(&from("198.51.100", 5))[0].matches("/32").count(), 5);
     assert_eq!(rules(&from("198.51.100", 17)), ["443 from "]);
+}
+
+#[test]
+fn description_has_the_released_fields_in_their_order() {
+    let tracer = Tracer::new(objects(OBJECTS), &Default::default(), Vec::new());
+    let key =
+        Key { source: [192, 168, 7, 9].into(), destination: [10, 0, 0, 4].into(), protocol: 6, port: 22 };
+    let decision = Decision::by(Outcome::Deny, Check::End);
+    let mut flow = Flow { host: "db1".to_owned(), ..Flow::new(Direction::Incoming, key, decision) };
+    assert_eq!(json!(flow.description), json!({}), "members exchange no description");
+
+    let now = "2027-01-01T12:00:00Z";
+    Names::new(&tracer).describe(&mut flow, now.parse().expect("a time"));
+    assert_eq!(serde_json::from_value::<Flow>(json!(flow)).expect("a flow"), flow);
+
+    let command = "allow 22/tcp --from 192.168.7.9 --to role=db,site=a";
+    let rule = json!({"ports": ["22/tcp"], "from": ["192.168.7.9"], "to": ["role=db,site=a"]});
+    let expected = json!({
+        "client": "192.168.7.9 (office)", "destinationName": "db1", "first": now, "last": now,
+        "remedy": format!("appliance ctl {command}"), "server": "db1", "service": "ssh", "sourceName": "office",
+        "why": "no rule allows it", "advice": {"kind": "Allow", "command": command, "rule": rule},
+    });
+    assert_eq!(json!(flow.description).to_string(), expected.to_string());
 }

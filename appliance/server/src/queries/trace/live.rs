@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_agent::questions::trace_session::{self, Host};
+use appliance_agent::questions::trace_session;
 use appliance_analysis::tracer::{Places, Question};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_protocol::queries::trace::{Host, LiveTraceStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_resources::packet::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
 use appliance_resources::packet::origin::Origin;
 use appliance_resources::{Reason, Status, parse_duration};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::authors::Authors;
 use super::{Spec, names, prepare};
@@ -33,24 +34,24 @@ pub(super) async fn trace(
     call: &Call<'_>,
     spec: &Spec,
     mut question: Question,
-) -> Result<Value, ApiError> {
+) -> Result<LiveTraceStatus, ApiError> {
     let user = call.caller.name();
     if call.caller.role() != Some(&Role::Admin) {
         let message = format!("User {user:?} cannot trace real packets: this needs the role admin");
         return Err(Status::forbidden_path(message).into());
     }
-    let duration = check(spec).map_err(Status::bad_request)?;
+    let duration = check(spec)?;
     let stored = policy(api, None).await?;
     names::resolve(api, &stored.tracer, &mut question).await?;
     let places = stored.tracer.places(&question);
     drop(stored);
-    let Places { nodes, pairs } = places.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    let Places { nodes, pairs } = places.map_err(Status::from)?;
     if pairs.len() > FLOWS_MAX {
         let message = format!(
-            "spec.to: the ends have {} pairs of addresses, the limit is {FLOWS_MAX}; write addresses",
+            "the ends have {} pairs of addresses, the limit is {FLOWS_MAX}; write addresses",
             pairs.len()
         );
-        return Err(Status::bad_request(message).into());
+        return Err(Status::bad_field("spec.to", message).into());
     }
     if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
         let reason = "some members have a version without live traces; upgrade them first";
@@ -64,27 +65,24 @@ pub(super) async fn trace(
     tracing::info!("{user:?} traces the packets from {:?} to {:?} on {nodes:?}", spec.from, spec.to);
     let mut hosts = trace_session::run(api.cluster(), nodes, flows, duration).await;
     add_changes(api, &mut hosts).await?;
-    Ok(match trace_session::verdict(&hosts) {
-        Some(verdict) => json!({"verdict": verdict, "hosts": hosts}),
-        None => json!({"hosts": hosts}),
-    })
+    Ok(LiveTraceStatus { verdict: trace_session::verdict(&hosts), hosts })
 }
 
 /// Checks the fields, and returns the duration.
-fn check(spec: &Spec) -> Result<Option<Duration>, String> {
+fn check(spec: &Spec) -> Result<Option<Duration>, ApiError> {
     if !spec.live {
-        return Err("spec.for: only a live trace has a duration".to_owned());
+        return Err(Status::bad_field("spec.for", "only a live trace has a duration").into());
     }
     let given = json!(spec);
     let mut fields = given.as_object().into_iter().flatten();
     if let Some((field, _)) =
         fields.find(|(field, value)| !FIELDS.contains(&field.as_str()) && **value != false)
     {
-        return Err(format!("spec.{field}: not possible in a live trace"));
+        return Err(Status::bad_field(&format!("spec.{field}"), "not possible in a live trace").into());
     }
     let Some(text) = &spec.duration else { return Ok(None) };
     let duration = parse_duration(text).filter(|duration| (DURATION_MIN..=DURATION_MAX).contains(duration));
-    duration.map(Some).ok_or_else(|| "spec.for: write a duration from 1s to 10m".to_owned())
+    duration.map(Some).ok_or_else(|| Status::bad_field("spec.for", "write a duration from 1s to 10m").into())
 }
 
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {

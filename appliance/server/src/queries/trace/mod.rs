@@ -18,15 +18,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_analysis::tracer::{Peer, Question, QuestionError, TraceStatus};
+use appliance_analysis::tracer::{NoteKind, Peer, Question, QuestionError};
 use appliance_analysis::traffic::Names;
+use appliance_protocol::queries::trace::TraceStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache;
 use appliance_registry::policy_cache::prepared::Prepared;
-use appliance_resources::{AnyResource, Rule, Status};
+use appliance_resources::{AnyResource, Message, Rule, Status};
 use appliance_storage::Revision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -82,21 +83,28 @@ struct Spec {
     rules: bool,
 }
 
+impl Spec {
+    fn is_current(&self) -> bool {
+        self.revision.is_none() && self.time.is_none()
+    }
+}
+
 pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: Spec = queries::read_spec(call, KIND, body)?;
-    let mut question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    let mut question = question(&spec).map_err(Status::from)?;
     if spec.live || spec.duration.is_some() {
         return queries::created(KIND, &spec, &live::trace(api, call, &spec, question).await?);
     }
-    let is_current = spec.revision.is_none() && spec.time.is_none();
-    let may_be_old = is_current && !catch_up(api).await;
+
+    let may_be_old = spec.is_current() && !catch_up(api).await;
     let mut prepared = prepare(api, &spec, clients(&question)).await?;
     let mut notes = names::resolve(api, &prepared.tracer, &mut question).await?;
     if matches!(question.from, Peer::Domain { .. }) {
         prepared = prepare(api, &spec, clients(&question)).await?;
     }
+
     let mut local = LocalRules::default();
-    if is_current {
+    if spec.is_current() {
         let hosts = prepared.tracer.places(&question).unwrap_or_default().nodes;
         local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts }).await?;
     }
@@ -104,6 +112,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if prepared.tracer.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
         notes.extend(names::add_known(api, &prepared.tracer, &mut question).await);
     }
+
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
         let status = answer(&history, &prepared, local, &question, may_continue);
@@ -111,30 +120,39 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         status
     })
     .await??;
-    status.answer.notes.extend(notes);
+
+    status.answer.add_notes(notes);
     if may_be_old {
-        status
-            .answer
-            .notes
-            .push(format!("{} cannot reach a leader, so its policy may be old", api.options.node_name));
+        let note = Message::from(format!("{} cannot reach a leader, so its ", api.options.node_name));
+        status.answer.note(NoteKind::Other, note.either("policy", "rules").then(" may be old"));
     }
-    if let Some(trial) = api.registry.open_trial_name()?.filter(|_| is_current) {
-        status.answer.notes.push(match spec.trial {
-            true => format!("this includes the changes of trial {trial}"),
-            false => {
-                format!("this is the stored policy, but the hosts enforce trial {trial}; ask with --trial")
-            }
-        });
+    if let Some((kind, note)) = trial_note(api, &spec, Revision(status.revision)).await? {
+        status.answer.note(kind, note);
     }
-    if !is_current
-        && let Some(trial) = state::trial_at(api.registry.history(), Revision(status.revision)).await
-    {
-        status
-            .answer
-            .notes
-            .push(format!("trial {trial} was open at this revision; its changes are not included"));
+    if !spec.rules {
+        status.answer.remarks.clear();
     }
     queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
+}
+
+/// Says whether the answer includes the trial that is open at its revision.
+async fn trial_note(
+    api: &Api,
+    spec: &Spec,
+    revision: Revision,
+) -> Result<Option<(NoteKind, String)>, ApiError> {
+    if !spec.is_current() {
+        let Some(trial) = state::trial_at(api.registry.history(), revision).await else { return Ok(None) };
+        let note = format!("trial {trial} was open at this revision; its changes are not included");
+        return Ok(Some((NoteKind::Other, note)));
+    }
+
+    let Some(trial) = api.registry.open_trial_name()? else { return Ok(None) };
+    if spec.trial {
+        return Ok(Some((NoteKind::Other, format!("this includes the changes of trial {trial}"))));
+    }
+    let note = format!("this is the stored policy, but the hosts enforce trial {trial}; ask with --trial");
+    Ok(Some((NoteKind::TrialLeftOut, note)))
 }
 
 /// Waits for the newest revision. Returns false without a leader: operators need a trace especially when the network fails.
@@ -192,17 +210,16 @@ fn answer(
     } else {
         prepared.tracer.with_local_rules(local.by_host).answer(question)
     };
-    let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
-    answer.notes.extend(local.notes);
+    let mut answer = answer.map_err(Status::from)?;
+    answer.add_notes(local.notes);
     if question.each_rule {
         let names = Names::new(&prepared.tracer);
         answer.halves.iter_mut().for_each(|half| names.explain(half));
     }
     Authors::new(history, prepared, may_continue).add_to(&mut answer)?;
     if history.is_compacted(prepared.revision) {
-        answer.notes.push(
-            "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),
-        );
+        let note = "only the policy of this revision is kept; nodes, addresses and workloads are newer";
+        answer.note(NoteKind::Other, note);
     }
     Ok(TraceStatus { revision: prepared.revision.0, answer })
 }
@@ -273,7 +290,7 @@ mod tests {
         let api = Harness::start().await;
         for (spec, expected) in [
             (json!({"from": "192.0.2.1", "to": "nowhere:443"}), "spec.to: there is no host"),
-            (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: it has no protocol"),
+            (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: its port is missing"),
             (json!({"from": "fe80::9%eth0", "to": "10.0.0.1:443"}), "has a zone; write only the address"),
             (json!({"from": "a", "to": "b:443", "revision": 9999}), "there is no revision 9999; the newest"),
             (json!({"from": "192.0.2.1"}), "spec: missing field `to`"),

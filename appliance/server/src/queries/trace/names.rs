@@ -29,11 +29,11 @@ pub(super) async fn resolve(
     let mut notes = Vec::new();
     if let Some(name) = tracer.domain_of(&question.to) {
         question.to =
-            look_up(api, "to", name, tracer.member_at(&question.from, question), &mut notes).await?;
+            look_up(api, "spec.to", name, tracer.member_at(&question.from, question), &mut notes).await?;
     }
     if let Some(name) = tracer.domain_of(&question.from) {
         question.from =
-            look_up(api, "from", name, tracer.member_at(&question.to, question), &mut notes).await?;
+            look_up(api, "spec.from", name, tracer.member_at(&question.to, question), &mut notes).await?;
     }
     Ok(notes)
 }
@@ -105,10 +105,8 @@ async fn look_up(
         Some(Reply::Problem(why)) => printable(&why),
         Some(Reply::Names(_)) | None => "it does not answer".to_owned(),
     };
-    let message = format!(
-        "spec.{field}: there is no host {name:?}, and {host} cannot look it up: {why}; write an address"
-    );
-    Err(Status::bad_request(message).into())
+    let message = format!("there is no host {name:?}, and {host} cannot look it up: {why}; write an address");
+    Err(Status::bad_field(field, message).into())
 }
 
 /// `None` if the host does not answer. A restricted host can ask only itself.

@@ -87,6 +87,6 @@ pub(crate) async fn trial_at(history: &History, revision: Revision) -> Option<St
 
 /// What the open trial changes.
 pub(crate) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
-    let none = || Status::bad_request("spec.trial: no trial is open");
+    let none = || Status::bad_field("spec.trial", "no trial is open");
     registry.trial_changes(&registry.open_trial_name()?.ok_or_else(none)?)
 }

@@ -1,0 +1,74 @@
+//! The parts of a trace that a pipe and a terminal both show.
+
+use appliance_protocol::queries::trace::received::{Choice, Host, LiveStep, Packet, Step};
+
+/// What a packet without a verdict means.
+pub(crate) const ENDED_ELSEWHERE: &str =
+    "the packet ended outside of nftables; check routes, forwarding, rp_filter and iptables-legacy";
+
+/// The fields that a calculated step has in common with a live one, so that a printer treats both alike.
+pub(crate) fn as_live(step: &Step) -> LiveStep {
+    let Step { stage, tier, policy, check, rule, action, message, change, .. } = step.clone();
+    LiveStep { stage: Some(stage), tier, policy, check, rule, action, message, change, ..LiveStep::default() }
+}
+
+/// The flags for one of the `choices`, without those that are the same for all.
+pub(crate) fn distinct_flags(choice: &Choice, choices: &[Choice]) -> String {
+    let differs = |flag: &(&str, Option<&str>)| choices.iter().any(|other| !flags(other).contains(flag));
+    let given = flags(choice).into_iter().filter(differs).filter_map(|(flag, value)| match value? {
+        "*" => Some(format!("{flag} '*'")),
+        value => Some(format!("{flag} {value}")),
+    });
+    given.collect::<Vec<_>>().join(" ")
+}
+
+/// The flags that choose one of several ways, with their values.
+fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 5] {
+    [
+        ("--from", Some(&choice.from)),
+        ("--to", Some(&choice.to)),
+        ("--via", choice.via.as_deref()),
+        ("--interface", choice.interface.as_deref()),
+        ("--out-interface", choice.out_interface.as_deref()),
+    ]
+}
+
+/// The answer in place of a verdict.
+pub(crate) fn without_verdict(hosts: &[Host]) -> &'static str {
+    let has_packets = hosts.iter().any(|host| !host.recording.packets.is_empty());
+    if has_packets { "No single answer" } else { "No packet was traced" }
+}
+
+/// What a host says besides its packets.
+pub(crate) fn remarks(Host { node, error, recording }: &Host) -> Vec<String> {
+    let mut lines = Vec::new();
+    match error {
+        Some(error) => lines.push(format!("{node}: {error}")),
+        None if recording.packets.is_empty() => lines.push(format!("{node}: no packet of a new connection")),
+        None => {}
+    }
+    if recording.established != 0 {
+        lines.push(format!("{node}: {} of established connections", packets(recording.established)));
+    }
+    if recording.incomplete {
+        lines.push(format!("{node}: some packets are missing, because a buffer was full"));
+    }
+    lines
+}
+
+/// ` from CLIENT to SERVER, in eth0`.
+pub(crate) fn way(packet: &Packet) -> String {
+    let Packet { from, to, dnat, interface, out_interface, .. } = packet;
+    let parts = [
+        (" from", Some(from)),
+        (" to", Some(to)),
+        (", translated to", dnat.as_ref()),
+        (", in", interface.as_ref()),
+        (", out", out_interface.as_ref()),
+    ];
+    parts.iter().filter_map(|(words, value)| Some(format!("{words} {}", value.as_ref()?))).collect()
+}
+
+pub(crate) fn packets(count: u64) -> String {
+    if count == 1 { "1 packet".to_owned() } else { format!("{count} packets") }
+}
