@@ -17,5 +17,6 @@ pub use self::model::firewall::Firewall;
 pub use self::read::system::{FILE_BYTES_MAX, System};
 pub use self::read::{read_file, read_live};
 pub use self::switch::Switch;
+pub use self::switch::shell_line::ShellLine;
 pub use self::translate::host::Host;
 pub use self::translate::{ConvertedNat, Import, convertible_nat, translate};

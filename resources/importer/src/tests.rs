@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use appliance_planner::text::{nat_arguments, rule_arguments};
+use appliance_planner::rule_command::RuleCommand;
 use expect_test::expect;
 
 use crate::{Host, System, read_file, translate};
@@ -40,10 +40,18 @@ fn import(files: &[(&str, &str)], skipped: &str) -> Result<String, String> {
     let mut lines =
         Vec::from_iter(import.protect.ssh_from.map(|from| format!("ssh from {}", from.join(","))));
     lines.extend(import.batch.block.iter().map(|block| format!("block {}", block.addresses.join(","))));
-    lines.extend(import.batch.deny.iter().map(|rule| rule_arguments("deny", rule).join(" ")));
-    lines.extend(import.batch.allow.iter().map(|rule| rule_arguments("allow", rule).join(" ")));
-    lines.extend(import.batch.port_forward.iter().map(|rule| nat_arguments("port-forward", rule).join(" ")));
-    lines.extend(import.batch.masquerade.iter().map(|rule| nat_arguments("masquerade", rule).join(" ")));
+    lines.extend(import.batch.deny.iter().map(|rule| RuleCommand::Deny(rule.clone()).to_words().join(" ")));
+    lines.extend(import.batch.allow.iter().map(|rule| RuleCommand::Allow(rule.clone()).to_words().join(" ")));
+    lines.extend(
+        import
+            .batch
+            .port_forward
+            .iter()
+            .map(|rule| RuleCommand::PortForward(rule.clone()).to_words().join(" ")),
+    );
+    lines.extend(
+        import.batch.masquerade.iter().map(|rule| RuleCommand::Masquerade(rule.clone()).to_words().join(" ")),
+    );
     lines.extend(
         import
             .batch

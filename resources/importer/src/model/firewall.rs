@@ -16,14 +16,14 @@ use super::packets::{Field, ICMP_V6, PING};
 /// The characters of a rule in a message.
 const QUOTED_MAX: usize = 300;
 
-pub(crate) const SIX_TO_FOUR_NOTE: &str = "The rule of firewalld against invalid 6to4 addresses is left out.";
-
 /// The rules of all other firewalls of a host.
 #[derive(Debug, Default)]
 pub struct Firewall {
     pub(crate) tables: Vec<Table>,
     /// What the readers have assumed or left out.
     pub(crate) notes: BTreeSet<String>,
+    /// Whether firewalld rejects invalid 6to4 addresses. The tables lack that rule.
+    pub(crate) has_6to4_rule: bool,
     /// The services of firewalld in use, by a port such as `9090/tcp`.
     pub(crate) service_names: BTreeMap<String, String>,
 }

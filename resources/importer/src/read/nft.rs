@@ -11,8 +11,7 @@ use super::nft_match::Matcher;
 use super::nft_rule;
 use super::system::{Input, System};
 use crate::model::firewall::{
-    Backend, Base, Chain, Condition, Firewall, Hook, Origin, Rule, SIX_TO_FOUR_NOTE, Table, Target,
-    note_about_set,
+    Backend, Base, Chain, Condition, Firewall, Hook, Origin, Rule, Table, Target, note_about_set,
 };
 
 /// JSON, with protocols as numbers.
@@ -97,7 +96,7 @@ pub(super) fn read(all: &Listing, script: &[Origin], firewall: &mut Firewall) ->
         }
         for family in families {
             let mut chains = chains(&objects);
-            add_rules(&objects, &listing, script, *family, &mut chains, &mut firewall.notes)?;
+            add_rules(&objects, &listing, script, *family, &mut chains, firewall)?;
             add(*family, chains, firewall);
         }
     }
@@ -163,7 +162,7 @@ fn add_rules(
     script: &[Origin],
     family: Family,
     chains: &mut BTreeMap<String, Chain>,
-    notes: &mut BTreeSet<String>,
+    firewall: &mut Firewall,
 ) -> Result<(), String> {
     let texts = texts_by_handle(listing);
     let (matcher, mut count, mut searches) = (Matcher::new(family, objects), 0, 0);
@@ -174,7 +173,7 @@ fn add_rules(
             .and_then(|handle| texts.get(&handle))
             .map_or_else(|| object["expr"].to_string(), |text| (*text).to_owned());
         if table == "inet firewalld" && SIX_TO_FOUR.iter().all(|net| text.contains(net)) {
-            notes.insert(SIX_TO_FOUR_NOTE.to_owned());
+            firewall.has_6to4_rule = true;
             continue;
         }
         let mut origin = Origin { place: format!("table {table}, chain {chain}"), text };
@@ -193,7 +192,7 @@ fn add_rules(
         for (name, is_empty) in matcher.sets_in(&origin.text) {
             // A file has the whole content of its sets, unless they are empty.
             if owner.is_none() && (is_empty || script.is_empty()) {
-                notes.insert(note_about_set(name, is_empty));
+                firewall.notes.insert(note_about_set(name, is_empty));
             }
         }
 

@@ -77,15 +77,21 @@ pub(super) fn of_nft(parts: &[&Table], listing: &str, converted: &Converted) -> 
             {
                 continue;
             }
-            body += &format!(
-                "{}\n",
-                by_names(line).replace("policy drop", "policy accept").replace(" : drop", " : accept")
-            );
+            body += &format!("{}\n", without_drops(&by_names(line)));
             continue;
         }
         body += &format!("{line}\n");
     }
     format!("table {name}{SUFFIX}\ndelete table {name}{SUFFIX}\ntable {name}{SUFFIX} {{\n{body}}}\n")
+}
+
+/// Lets a policy or a verdict map accept what it drops. A text in quotes, such as a comment, stays as it is.
+fn without_drops(line: &str) -> String {
+    let mut parts = Vec::from_iter(line.split('"').map(str::to_owned));
+    for unquoted in parts.iter_mut().step_by(2) {
+        *unquoted = unquoted.replace("policy drop", "policy accept").replace(" : drop", " : accept");
+    }
+    parts.join("\"")
 }
 
 /// The chains from which a packet can reach such a rule.
@@ -126,4 +132,17 @@ fn without_position<'a>(text: &'a str, chain: &str) -> &'a str {
         .and_then(|(_, rest)| rest.split_once(chain))
         .map_or("", |(_, rest)| rest);
     rest.trim_start_matches(|letter: char| letter.is_whitespace() || letter.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_rule_keeps_its_comment() {
+        assert_eq!(
+            without_drops(r#"iifname vmap { "eth0" : drop } comment "like policy drop""#),
+            r#"iifname vmap { "eth0" : accept } comment "like policy drop""#
+        );
+    }
 }

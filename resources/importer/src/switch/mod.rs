@@ -6,16 +6,19 @@
 
 mod denials;
 mod kept;
+pub(crate) mod shell_line;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use appliance_planner::text::quoted;
+use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::host::other_firewalls::owner_of;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::Scope;
 
+use self::shell_line::ShellLine;
 use crate::model::firewall::{Backend, Firewall, Origin, Rule, Table};
 use crate::read::docker::has_exceptions_from_policy;
 use crate::read::system::{Input, System};
@@ -39,8 +42,10 @@ pub struct Switch {
     pub files: BTreeMap<PathBuf, String>,
     /// The commands that load the NAT rules from these files.
     pub nat: Vec<String>,
-    /// Lines for a shell.
-    pub steps: Vec<String>,
+    /// The lines that switch the other firewall off.
+    pub steps: Vec<ShellLine>,
+    /// The command in `nat` that loads the rules of nftables.
+    nat_of_nft: Option<String>,
     folder: PathBuf,
     /// The NAT rules that have become commands.
     converted: BTreeSet<Origin>,
@@ -66,6 +71,9 @@ impl Switch {
             };
             if !text.is_empty() {
                 let load = switch.add_script("nat", program, &text);
+                if !matches!(parts[0].backend, Backend::Iptables(_)) {
+                    switch.nat_of_nft = Some(load.clone());
+                }
                 if !switch.nat.contains(&load) {
                     switch.nat.push(load);
                 }
@@ -93,7 +101,10 @@ impl Switch {
         if has_firewalld {
             self.step("systemctl disable firewalld");
             self.step("systemctl mask firewalld");
-            self.step("systemctl kill --signal=KILL firewalld  # A normal stop would flush the rules of Docker and fail2ban.");
+            self.commented_step(
+                "systemctl kill --signal=KILL firewalld",
+                "A normal stop would flush the rules of Docker and fail2ban.",
+            );
         }
         let has_own_iptables = self.open_iptables(firewall);
         self.delete_tables(firewall);
@@ -109,18 +120,19 @@ impl Switch {
             }
         }
         if has_own_iptables && self.steps.len() == count {
-            self.step("# If a script or a unit loads the rules of iptables at boot, remove it.");
+            self.comment("If a script or a unit loads the rules of iptables at boot, remove it.");
         }
         if firewall.has_chain("sshguard") {
-            self.step("# The jump to the chain of sshguard ends at the next boot. Change its BACKEND to sshg-fw-nft-sets.");
+            self.comment("The jump to the chain of sshguard ends at the next boot. Change its BACKEND to sshg-fw-nft-sets.");
         }
         if (has_firewalld || firewall.has_chain("ufw-user-input"))
             && Input::find(system, &["/etc/fail2ban/jail.conf"])?.is_some()
         {
-            self.step("# If the banaction of fail2ban is ufw or firewallcmd, change it to appliance, and restart fail2ban.");
+            self.comment("If the banaction of fail2ban is ufw or firewallcmd, change it to appliance, and restart fail2ban.");
         }
-        self.step(
-            "appliance ctl import --steps  # The check: it must say that no other firewall is in force.",
+        self.commented_step(
+            Message::default().ctl("import --steps"),
+            "The check: it must say that no other firewall is in force.",
         );
         Ok(())
     }
@@ -136,12 +148,12 @@ impl Switch {
             let path = self.add_file(UNIT, &unit);
             self.step(format!("systemctl enable {path}"));
             if self.files.values().any(|text| text.contains("--match-set")) {
-                self.step(format!(
-                    "# The saved rules use ipset. Add an ExecStartPre that restores their sets to {path}."
+                self.comment(format!(
+                    "The saved rules use ipset. Add an ExecStartPre that restores their sets to {path}."
                 ));
             }
             // The other NAT rules of iptables stay in the kernel until the reboot.
-            self.steps.extend(self.nat.iter().filter(|command| command.starts_with("nft ")).cloned());
+            self.steps.extend(self.nat_of_nft.clone().map(ShellLine::Command));
         }
     }
 
@@ -161,11 +173,11 @@ impl Switch {
             match of_docker {
                 None => {}
                 Some(table) if !has_exceptions_from_policy(table) => continue,
-                Some(_) if scope.closes_forwarding => self.step(
-                    "# This host routes more than Docker's traffic. From the next boot on, only `--forward closed` limits that.",
+                Some(_) if scope.closes_forwarding => self.comment(
+                    "This host routes more than Docker's traffic. From the next boot on, only `--forward closed` limits that.",
                 ),
                 Some(_) => {
-                    self.step("# From the next boot on, Docker can drop the forwarded connections that the other firewall accepts.");
+                    self.comment("From the next boot on, Docker can drop the forwarded connections that the other firewall accepts.");
                     continue;
                 }
             }
@@ -227,7 +239,10 @@ impl Switch {
             has_own |= !name.contains("firewalld");
         }
         if has_own {
-            self.step("systemctl disable nftables  # Do not stop it, which would delete the tables of all programs.");
+            self.commented_step(
+                "systemctl disable nftables",
+                "Do not stop it, which would delete the tables of all programs.",
+            );
         }
     }
 
@@ -244,7 +259,10 @@ impl Switch {
                     quoted(&settings.path.to_string_lossy())
                 ));
                 if has_docker {
-                    self.step("sed -i '/forward/d' /etc/sysctl.d/99-ufw.conf  # Docker sets its policy only if forwarding is off.");
+                    self.commented_step(
+                        "sed -i '/forward/d' /etc/sysctl.d/99-ufw.conf",
+                        "Docker sets its policy only if forwarding is off.",
+                    );
                 }
             }
         }
@@ -259,7 +277,10 @@ impl Switch {
 
     /// ufw's chains for forwarded packets stay until the next boot, because they let its routes pass Docker's policy.
     fn disable_ufw_beside_docker(&mut self, firewall: &Firewall) {
-        self.step("sed -i 's/^ENABLED=.*/ENABLED=no/' /etc/ufw/ufw.conf  # ufw's own command would open Docker's FORWARD policy.");
+        self.commented_step(
+            "sed -i 's/^ENABLED=.*/ENABLED=no/' /etc/ufw/ufw.conf",
+            "ufw's own command would open Docker's FORWARD policy.",
+        );
 
         for table in &firewall.tables {
             let program = match &table.backend {
@@ -305,8 +326,19 @@ impl Switch {
         quoted(&path.to_string_lossy())
     }
 
-    fn step(&mut self, line: impl Into<String>) {
-        let line = line.into();
+    fn step(&mut self, command: impl Into<String>) {
+        self.add_line(ShellLine::Command(command.into()));
+    }
+
+    fn commented_step(&mut self, command: impl Into<Message>, comment: &str) {
+        self.add_line(ShellLine::Commented(command.into(), comment.to_owned()));
+    }
+
+    fn comment(&mut self, text: impl Into<String>) {
+        self.add_line(ShellLine::Comment(text.into()));
+    }
+
+    fn add_line(&mut self, line: ShellLine) {
         if !self.steps.contains(&line) {
             self.steps.push(line);
         }

@@ -1,5 +1,6 @@
 //! Where the import differs from the other firewall on purpose. Each difference leaves a note.
 
+use appliance_resources::Message;
 use appliance_resources::address::Ranges;
 use appliance_resources::packet::UDP;
 use appliance_resources::packet::always_open::DHCP;
@@ -10,7 +11,7 @@ use super::hooks;
 use super::host::{Findings, Host};
 use super::route::Route;
 use crate::model::addresses::multicast;
-use crate::model::firewall::{Firewall, Phase, SIX_TO_FOUR_NOTE};
+use crate::model::firewall::{Firewall, Phase};
 use crate::model::interfaces;
 use crate::model::packets::Field;
 
@@ -59,22 +60,26 @@ pub(super) fn apply(
     if let Some(denial) = responses.iter().find(|decision| decision.denies())
         && decisions.iter().any(Decision::allows)
     {
-        findings.note(format!(
-            "Responses always pass, so an allowed port opens if only its responses were denied, as by {}",
-            denial.origin
-        ));
+        findings.note_rule(
+            "Responses always pass, so an allowed port opens if only its responses were denied, as by ",
+            &denial.origin,
+        );
     }
     Ok(())
 }
 
 /// The notes of the readers and the general differences, as far as they apply to this firewall and host.
-pub(super) fn general(firewall: &Firewall, host: &Host) -> Vec<String> {
+pub(super) fn general(firewall: &Firewall, host: &Host) -> Vec<Message> {
     let has_word = |wanted: &[&str]| {
         firewall.rules().any(|rule| rule.origin.text.split(' ').any(|word| wanted.contains(&word)))
     };
 
-    let applies = |note: &&String| *note != SIX_TO_FOUR_NOTE || host.may_use_ipv6();
-    let mut notes = Vec::from_iter(firewall.notes.iter().filter(applies).map(String::as_str));
+    let mut notes = Vec::from_iter(firewall.notes.iter().map(String::as_str));
+    if firewall.has_6to4_rule && host.may_use_ipv6() {
+        notes.push("The rule of firewalld against invalid 6to4 addresses is left out.");
+        notes.sort_unstable();
+    }
+
     notes.push(
         "The cluster's ports (by default 2380/tcp and 6443/tcp), lo, the DHCP client, IGMP and neighbour discovery are always open.",
     );
@@ -86,10 +91,12 @@ pub(super) fn general(firewall: &Firewall, host: &Host) -> Vec<String> {
     if !has_word(&["invalid", "INVALID"]) {
         notes.push("Packets that connection tracking finds invalid are dropped.");
     }
+
+    let mut notes = Vec::from_iter(notes.into_iter().map(Message::from));
     if has_word(&["log", "LOG", "NFLOG", "ULOG"]) {
-        notes.push("Log rules are left out. `appliance ctl drops` shows what is denied.");
+        notes.push(Message::from("Log rules are left out. ").mention("drops").then(" shows what is denied."));
     }
-    notes.into_iter().map(str::to_owned).collect()
+    notes
 }
 
 pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {

@@ -1,9 +1,10 @@
 //! What the translation needs to know beside the rules, and what it has to tell.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use appliance_resources::Message;
 use appliance_resources::is_visible_to_others;
 use appliance_resources::network::HostNetwork;
 
@@ -42,16 +43,22 @@ impl Host {
 
 #[derive(Default)]
 pub(super) struct Findings {
-    /// The differences between the two firewalls.
-    pub(super) notes: BTreeSet<String>,
+    /// The differences between the two firewalls, each once and in the order of their texts.
+    pub(super) notes: BTreeMap<String, Message>,
     /// The rules that are not understood, and can change a verdict.
     pub(super) unknown: BTreeSet<Rc<Origin>>,
     expanded: usize,
 }
 
 impl Findings {
-    pub(super) fn note(&mut self, text: impl Into<String>) {
-        self.notes.insert(text.into());
+    pub(super) fn note(&mut self, note: impl Into<Message>) {
+        let note = note.into();
+        self.notes.insert(note.to_string(), note);
+    }
+
+    /// A note that ends with a rule of the other firewall. A terminal lays the rule out as a command, which keeps its comment whole.
+    pub(super) fn note_rule(&mut self, start: &str, rule: impl ToString) {
+        self.note(Message::from(start).shell(rule.to_string()));
     }
 
     /// Counts the rules that `origin` expands to.

@@ -27,6 +27,7 @@ mod simplify;
 mod ssh;
 mod walk;
 
+use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::{BatchSpec, ProtectSpec};
 
@@ -55,7 +56,7 @@ pub struct Import {
     /// The NAT rules that the batch replaces.
     pub nat: Vec<ConvertedNat>,
     /// Where the result differs from the other firewall, as sentences.
-    pub differences: Vec<String>,
+    pub differences: Vec<Message>,
     /// Whether the other firewall denies the connections to the host that no rule names.
     pub filters_incoming: bool,
 }
@@ -103,7 +104,7 @@ fn translate_with(
         protect,
         batch,
         nat,
-        differences: findings.notes.into_iter().chain(differences::general(firewall, host)).collect(),
+        differences: findings.notes.into_values().chain(differences::general(firewall, host)).collect(),
         filters_incoming,
     })
 }

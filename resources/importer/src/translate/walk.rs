@@ -109,7 +109,7 @@ impl<'a> Walk<'a> {
         // The id is a hash, which most imports need not calculate.
         let skipped = &self.route.host.skipped;
         if !skipped.is_empty() && skipped.contains(&rule.origin.id()) {
-            self.findings.note(format!("Skipped: {}", rule.origin));
+            self.findings.note_rule("Skipped: ", &rule.origin);
             return true;
         }
 
@@ -118,7 +118,7 @@ impl<'a> Walk<'a> {
         let is_of_other_program = rule.owner.is_some() && rule.owner != self.route.publisher;
         let is_left_out = is_of_other_program && rule.has_unknown_match() && !self.base.is_nat;
         if is_left_out && rule.target == Target::Accept {
-            self.findings.note(format!("What this rule accepts can need an `allow`: {}", rule.origin.text));
+            self.findings.note_rule("What this rule accepts can need an `allow`: ", &rule.origin.text);
         }
         is_left_out
     }
@@ -218,8 +218,7 @@ fn apply_rates(decision: &mut Decision, rule: &Rule, findings: &mut Findings) {
             _ => decision.doubt = Some(rule.origin.clone()),
         }
         if is_shared && decision.doubt.is_none() {
-            findings
-                .note(format!("A rate that all sources share counts for each source: {}", rule.origin.text));
+            findings.note_rule("A rate that all sources share counts for each source: ", &rule.origin.text);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Prints the result of an import and the steps of a switch.
 
 use appliance_importer::{Import, Switch};
-use appliance_planner::text::{nat_arguments, quoted_words, rule_arguments};
+use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::Rule;
 use appliance_resources::command::ProtectSpec;
 use appliance_resources::name_list::first_names;
@@ -24,15 +24,15 @@ pub(crate) fn import(import: &Import) -> Vec<String> {
         lines.push(format!("block {list}{}", first_names(&block.addresses, ADDRESSES_MAX)));
     }
 
-    lines.extend(batch.deny.iter().map(|rule| quoted_words(rule_arguments("deny", rule))));
+    lines.extend(batch.deny.iter().map(|rule| RuleCommand::Deny(rule.clone()).to_string()));
     for (direction, rules) in
         [("incoming", &batch.ingress), ("outgoing", &batch.egress), ("forwarded", &batch.forwarded)]
     {
         lines.extend(rules.iter().map(|rule| format!("ordered {direction}: {}", ordered(rule))));
     }
-    lines.extend(batch.allow.iter().map(|rule| quoted_words(rule_arguments("allow", rule))));
-    lines.extend(batch.port_forward.iter().map(|rule| quoted_words(nat_arguments("port-forward", rule))));
-    lines.extend(batch.masquerade.iter().map(|rule| quoted_words(nat_arguments("masquerade", rule))));
+    lines.extend(batch.allow.iter().map(|rule| RuleCommand::Allow(rule.clone()).to_string()));
+    lines.extend(batch.port_forward.iter().map(|rule| RuleCommand::PortForward(rule.clone()).to_string()));
+    lines.extend(batch.masquerade.iter().map(|rule| RuleCommand::Masquerade(rule.clone()).to_string()));
 
     if !import.filters_incoming {
         lines.push("the other firewall does not filter incoming connections".to_owned());
@@ -41,7 +41,7 @@ pub(crate) fn import(import: &Import) -> Vec<String> {
 }
 
 pub(crate) fn switch(switch: &Switch) -> Vec<String> {
-    let mut lines: Vec<String> = switch.steps.iter().map(|step| format!("step: {step}")).collect();
+    let mut lines: Vec<String> = switch.steps.iter().map(|step| format!("step: {}", step.text())).collect();
     lines.extend(switch.nat.iter().map(|command| format!("loads NAT: {command}")));
 
     for (path, content) in &switch.files {

@@ -75,9 +75,13 @@ impl ImporterSession<'_> {
         let firewall = self.read(arguments, body)?;
         let import = translate(&firewall, &self.host(arguments))?;
 
-        let is_shown = |text: &&String| !self.hidden.iter().any(|hidden| text.starts_with(hidden));
-        let differences =
-            import.differences.iter().filter(is_shown).map(|text| format!("difference: {text}"));
+        let is_shown = |text: &String| !self.hidden.iter().any(|hidden| text.starts_with(hidden));
+        let differences = import
+            .differences
+            .iter()
+            .map(ToString::to_string)
+            .filter(is_shown)
+            .map(|text| format!("difference: {text}"));
         let mut output = print::import(&import);
         output.extend(differences);
 
@@ -133,4 +137,5 @@ fn parse_as_command(import: Import) -> Result<Request, String> {
     let protect = ProtectSpec { all: true, with: Some(import.batch), ..import.protect };
     let spec = CommandSpec { protect: Some(protect), ..CommandSpec::default() };
     Request::parse(&spec, Defaults { host: None, now: Time::default() })
+        .map_err(|error| error.into_message().to_string())
 }

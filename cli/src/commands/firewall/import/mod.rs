@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use appliance_importer::{
-    ConvertedNat, Firewall, Host, Switch, convertible_nat, read_file, read_live, translate,
+    ConvertedNat, Firewall, Host, ShellLine, Switch, convertible_nat, read_file, read_live, translate,
 };
 use appliance_planner::peers::label;
 use appliance_resources::command::{CommandSpec, ProtectSpec};
@@ -15,7 +15,7 @@ use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_key};
-use appliance_resources::{AnyResource, Kind, Unknown};
+use appliance_resources::{AnyResource, FailureCause, Kind, Message, Unknown};
 use serde_json::json;
 
 use self::system::ThisHost;
@@ -25,10 +25,8 @@ use crate::args::firewall::Import;
 use crate::client::Client;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::views;
-
-/// A part of the refusal of a trial that is too large.
-const TOO_LARGE: &str = "try them one after the other";
+use crate::facts::import::{Item, Section};
+use crate::{output, views};
 
 pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let activity = env.console.progress().begin("reading the other firewall");
@@ -40,12 +38,12 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
 
     let firewall = firewall.map_err(without_control_codes)?;
     if args.filename.is_none() && !firewall.denies() {
-        let advice = if args.steps { "" } else { " To close its ports: appliance ctl protect" };
-        say(
-            args,
-            env,
-            &format!("No other firewall is in force on this host, so nothing was changed.{advice}\n"),
-        );
+        let mut sentence =
+            Message::from("No other firewall is in force on this host, so nothing was changed.");
+        if !args.steps {
+            sentence = sentence.then(" To close its ports: ").ctl("protect");
+        }
+        say(args, env, &[Section::Sentence(sentence)]);
         return Ok(ExitStatus::Success);
     }
     let client = env.client()?;
@@ -57,8 +55,8 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
         import(args, env, &client, &firewall, &network).await?
     };
     if matches!(exit, ExitStatus::Success) && !args.commands {
-        let text = next_steps(args, &client, &firewall, &converted, &network).await?;
-        say(args, env, &text);
+        let steps = next_steps(args, &client, &firewall, &converted, &network).await?;
+        say(args, env, &steps);
     }
     Ok(exit)
 }
@@ -107,13 +105,13 @@ async fn import(
     if args.to.is_some() {
         import
             .differences
-            .push("A host that joins later needs this import again, for the options of protect.".to_owned());
+            .push("A host that joins later needs this import again, for the options of protect.".into());
     }
     if args.commands {
         env.console.out(&text::rules_file(&import, &hosts)?);
         return Ok((ExitStatus::Success, import.nat));
     }
-    let description = text::render(&import, &hosts);
+    let preview = text::preview(&import, &hosts);
     let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
     if spec.ssh_ports.is_empty() {
         spec.ssh_ports = plain.ssh_ports;
@@ -132,17 +130,16 @@ async fn import(
             closed.name
         ).into());
     }
-    say(args, env, &description);
+    say(args, env, &preview);
     command.now = Some(args.now);
     command.check_logins(env).await?;
     protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
     let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
-    let result = protect::run(command, env, &args.change, needs_trial).await;
-    result.map(|exit| (exit, import.nat)).map_err(|why| {
-        why.to_string()
-            .replace(TOO_LARGE, "that is too large for a trial, so check the result, and add --now")
-            .into()
-    })
+    match protect::run(command, env, &args.change, needs_trial).await {
+// The node advises several smaller trials, but an import cannot be divided.
+Err(error) if error.cause == FailureCause::TooLargeForTrial => Err("nothing was changed, because the import is too large for a trial. Check the result, and add --now".into()),
+result => Ok((result?, import.nat)),
+}
 }
 
 /// The NAT rules whose commands this host has. The others must be saved, for example after an import with an earlier version.
@@ -182,7 +179,7 @@ async fn imported_nat(
 }
 
 /// The hosts that `--to` names.
-fn select(to: &str, nodes: &[AnyResource]) -> Result<Vec<String>, String> {
+fn select(to: &str, nodes: &[AnyResource]) -> Result<Vec<String>, Message> {
     let (labels, names): (Vec<&str>, Vec<&str>) =
         to.split(',').map(str::trim).partition(|item| item.contains('='));
     let labels = labels.into_iter().map(label).collect::<Result<Vec<_>, _>>()?;
@@ -195,9 +192,8 @@ fn select(to: &str, nodes: &[AnyResource]) -> Result<Vec<String>, String> {
         }
     }
     if hosts.is_empty() {
-        return Err(format!(
-            "--to {to:?} names no host of this cluster. To label one: appliance ctl label HOST role=web"
-        ));
+        let why = format!("--to {to:?} names no host of this cluster. To label one: ");
+        return Err(Message::from(why).ctl("label HOST role=web"));
     }
     Ok(hosts)
 }
@@ -238,7 +234,7 @@ async fn next_steps(
     firewall: &Firewall,
     converted: &[ConvertedNat],
     network: &HostNetwork,
-) -> Result<String, CommandError> {
+) -> Result<Vec<Section>, CommandError> {
     let is_live = args.filename.is_none() && client.is_local();
     // The rules of a file must not replace those that this host loads at boot.
     let folder = if is_live { args.save_to.clone() } else { args.save_to.join("from-file") };
@@ -250,9 +246,9 @@ async fn next_steps(
         } else {
             format!("saves the other NAT rules in {}, and ", folder.display())
         };
-        return Ok(format!(
-            "\nWithout --dry-run, the import {nat}says how to switch the other firewall off.\n"
-        ));
+        let sentence =
+            format!("Without --dry-run, the import {nat}says how to switch the other firewall off.");
+        return Ok(vec![Section::Gap, Section::Sentence(sentence.into())]);
     }
     let status = status::ask(client, json!({})).await?;
     let state = status.hosts.first().map(|host| host.state().protection);
@@ -282,34 +278,30 @@ async fn next_steps(
             )
         })?;
     }
-    let mut text = format!(
-        "\n{}",
-        text::section(
-            "NAT rules and marks are not imported, but saved. These commands load them:",
-            &switch.nat,
-            usize::MAX
-        )
+
+    let nat = Section::List(
+        "NAT rules and marks are not imported, but saved. These commands load them:",
+        switch.nat.into_iter().map(ShellLine::Command).map(Item::Shell).collect(),
     );
-    if switch.steps.is_empty() {
+    let steps = if switch.steps.is_empty() {
         let condition = if status.trial.is_some() { "After the confirmation" } else { "On each host" };
-        text += &format!(
-            "The other firewall is unchanged. {condition}, this says how to switch it off: appliance ctl import --steps\n"
-        );
-    }
-    Ok(text
-        + &text::section(
-            "The other firewall is still in force. To switch it off, run as root:",
-            &switch.steps,
-            usize::MAX,
-        ))
+        let start = format!("The other firewall is unchanged. {condition}, this says how to switch it off: ");
+        Section::Sentence(Message::from(start).ctl("import --steps"))
+    } else {
+        let steps = switch.steps.into_iter().map(Item::Shell).collect();
+        Section::List("The other firewall is still in force. To switch it off, run as root:", steps)
+    };
+    Ok(vec![Section::Gap, nat, steps])
 }
 
 /// With `-o` and `--commands`, standard output has only the result.
-fn say(args: &Import, env: &mut Environment, text: &str) {
+fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
     match env.console.screen() {
-        _ if args.change.output.is_some() || args.commands => env.console.err(text),
-        Some(screen) => env.console.show(views::change::sections(screen, text)),
-        None => env.console.out(text),
+        _ if args.change.output.is_some() || args.commands => {
+            env.console.err(output::import::render(sections))
+        }
+        Some(screen) => env.console.show(views::import::render(screen, sections)),
+        None => env.console.out(&output::import::render(sections).to_string()),
     }
 }
 

@@ -1,43 +1,55 @@
 //! The result of an import, in the form of commands.
 
-use appliance_importer::Import;
-use appliance_planner::text::{nat_arguments, quoted_words, rule_arguments};
+use appliance_importer::{Import, ShellLine};
+use appliance_planner::rule_command::RuleCommand;
+use appliance_planner::text::quoted_words;
 use appliance_resources::command::{BatchSpec, ListSpec, ProtectSpec, RuleSpec};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
 
+use crate::facts::import::{Item, Section};
+use crate::facts::rule_cells;
 use crate::output::printable;
-use crate::output::rule_table;
 
 /// With more rules of one kind, the differences would be hard to find.
 const RULES_MAX: usize = 200;
 
-pub(super) fn render(Import { protect, batch, differences, .. }: &Import, hosts: &[String]) -> String {
-    let mut commands = vec![quoted_words(protect_arguments(protect, hosts))];
+/// What the user sees before the change.
+pub(super) fn preview(Import { protect, batch, differences, .. }: &Import, hosts: &[String]) -> Vec<Section> {
+    let entries = |addresses: &[String]| format!("{} entries", addresses.len());
+
+    let mut commands = vec![ShellLine::Command(quoted_words(protect_arguments(protect, hosts)))];
     for block in &batch.block {
         commands.push(match &block.list {
-            Some(name) => format!("block --list {name}  # {} entries", block.addresses.len()),
-            None => format!("block {}", block.addresses.join(",")),
+            Some(name) => {
+                ShellLine::Commented(format!("block --list {name}").into(), entries(&block.addresses))
+            }
+            None => ShellLine::Command(format!("block {}", block.addresses.join(","))),
         });
     }
-    commands.extend(batch.deny.iter().map(|rule| quoted_words(rule_arguments("deny", rule))));
-    commands.extend(batch.allow.iter().map(|rule| quoted_words(rule_arguments("allow", rule))));
-    commands.extend(nat_commands(batch));
-    let lists: Vec<String> =
-        batch.lists.iter().map(|list| format!("{}: {} entries", list.name, list.addresses.len())).collect();
+    commands.extend(
+        batch.deny.iter().map(|rule| RuleCommand::Deny(rule.clone()).to_string()).map(ShellLine::Command),
+    );
+    commands.extend(
+        batch.allow.iter().map(|rule| RuleCommand::Allow(rule.clone()).to_string()).map(ShellLine::Command),
+    );
+    commands.extend(nat_commands(batch).map(ShellLine::Command));
+
+    let lists = batch.lists.iter().map(|list| format!("{}: {}", list.name, entries(&list.addresses)));
+
     let incoming =
         batch.ingress.iter().chain(&batch.forwarded).map(|rule| ordered(rule, PolicyType::Ingress));
-    let mut rules: Vec<String> =
+    let mut rules: Vec<ShellLine> =
         incoming.chain(batch.egress.iter().map(|rule| ordered(rule, PolicyType::Egress))).collect();
     rules.dedup();
-    [
-        section("The other firewall as commands:", &commands, RULES_MAX),
-        section("Lists:", &lists, RULES_MAX),
-        section("In this order, after deny and before allow:", &rules, RULES_MAX),
-        section("Differences:", differences, usize::MAX),
+
+    vec![
+        shortened("The other firewall as commands:", commands),
+        shortened("Lists:", lists.map(ShellLine::Command).collect()),
+        shortened("In this order, after deny and before allow:", rules),
+        Section::List("Differences:", differences.iter().cloned().map(Item::Sentence).collect()),
     ]
-    .concat()
 }
 
 /// The lines for a rules file. The addresses of a list stand in its place, because the file must be complete.
@@ -49,7 +61,7 @@ pub(super) fn rules_file(
     if ordered > 0 {
         return Err(format!(
             "commands cannot express this firewall, because the order of {ordered} of its rules matters. Import it without --commands; \
-             `appliance ctl export` then prints the other rules"
+             `appliance export` then prints the other rules"
         ));
     }
     let mut protection = protect_arguments(protect, hosts);
@@ -62,19 +74,17 @@ pub(super) fn rules_file(
     lines.push(quoted_words(protection));
     let addresses = batch.block.iter().flat_map(|block| &block.addresses);
     lines.extend(addresses.map(|address| quoted_words(["block", address])));
-    for (verb, rules) in [("deny", &batch.deny), ("allow", &batch.allow)] {
-        lines.extend(
-            rules.iter().map(|rule| quoted_words(rule_arguments(verb, &without_lists(rule, &batch.lists)))),
-        );
-    }
+    let with_addresses = |rule| without_lists(rule, &batch.lists);
+    lines.extend(batch.deny.iter().map(|rule| RuleCommand::Deny(with_addresses(rule)).to_string()));
+    lines.extend(batch.allow.iter().map(|rule| RuleCommand::Allow(with_addresses(rule)).to_string()));
     lines.extend(nat_commands(batch));
     Ok(lines.iter().map(|line| printable(line) + "\n").collect())
 }
 
 fn nat_commands(batch: &BatchSpec) -> impl Iterator<Item = String> {
-    let forwards = batch.port_forward.iter().map(|rule| nat_arguments("port-forward", rule));
+    let forwards = batch.port_forward.iter().cloned().map(RuleCommand::PortForward);
 
-    forwards.chain(batch.masquerade.iter().map(|rule| nat_arguments("masquerade", rule))).map(quoted_words)
+    forwards.chain(batch.masquerade.iter().cloned().map(RuleCommand::Masquerade)).map(|rule| rule.to_string())
 }
 
 fn without_lists(rule: &RuleSpec, lists: &[ListSpec]) -> RuleSpec {
@@ -87,15 +97,14 @@ fn without_lists(rule: &RuleSpec, lists: &[ListSpec]) -> RuleSpec {
     RuleSpec { from: replaced(&rule.from), to: replaced(&rule.to), ..rule.clone() }
 }
 
-pub(super) fn section(title: &str, lines: &[String], limit: usize) -> String {
-    if lines.is_empty() {
-        return String::new();
+fn shortened(heading: &'static str, lines: Vec<ShellLine>) -> Section {
+    let omitted = lines.len().saturating_sub(RULES_MAX);
+
+    let mut items = Vec::from_iter(lines.into_iter().take(RULES_MAX).map(Item::Shell));
+    if omitted > 0 {
+        items.push(Item::Sentence(format!("… and {omitted} more; -o yaml prints all").into()));
     }
-    let mut text: String = lines.iter().take(limit).map(|line| format!("  {}\n", printable(line))).collect();
-    if lines.len() > limit {
-        text += &format!("  … and {} more; -o yaml prints all\n", lines.len() - limit);
-    }
-    format!("{title}\n{text}\n")
+    Section::List(heading, items)
 }
 
 fn protect_arguments(protect: &ProtectSpec, hosts: &[String]) -> Vec<String> {
@@ -112,16 +121,21 @@ fn protect_arguments(protect: &ProtectSpec, hosts: &[String]) -> Vec<String> {
     words
 }
 
-fn ordered(rule: &Rule, direction: PolicyType) -> String {
-    let [service, action, peers] = rule_table::cells(rule, direction);
-    let peers = peers.replace(
-        "some ports",
-        &format!("source port {}", RuleText::of(rule).source_ports.unwrap_or_default()),
-    );
-    let comment = rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT));
-    let comment = comment.map(|comment| format!("  # {comment}")).unwrap_or_default();
-    format!(
-        "{action} {service} {}{peers}{comment}",
-        if direction == PolicyType::Ingress { "from " } else { "" }
-    )
+fn ordered(rule: &Rule, direction: PolicyType) -> ShellLine {
+    // The cells of a table do not name the source ports, so this line adds them itself.
+    let mut from_any_port = rule.clone();
+    from_any_port.source.ports.clear();
+    from_any_port.source.not_ports.clear();
+    let [service, action, peers] = rule_cells::cells(&from_any_port, direction);
+
+    let preposition = if direction == PolicyType::Ingress { "from " } else { "" };
+    let mut text = format!("{action} {service} {preposition}{peers}");
+    if let Some(ports) = RuleText::of(rule).source_ports {
+        text += &format!(", source port {ports}");
+    }
+
+    match rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT)) {
+        Some(comment) => ShellLine::Commented(text.into(), comment.clone()),
+        None => ShellLine::Command(text),
+    }
 }

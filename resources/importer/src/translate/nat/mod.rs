@@ -105,7 +105,7 @@ impl Conversion {
         parts: Option<Vec<Part>>,
         direction: Direction,
         host: &Host,
-        mut notes: BTreeSet<String>,
+        notes: BTreeSet<String>,
         findings: &mut Findings,
     ) {
         let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return };
@@ -120,7 +120,7 @@ impl Conversion {
         for Part { family, packets, .. } in parts {
             self.admitted[direction as usize][family as usize].push(Decision::new(packets, Verdict::ALLOW));
         }
-        findings.notes.append(&mut notes);
+        notes.into_iter().for_each(|note| findings.note(note));
     }
 }
 

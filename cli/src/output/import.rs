@@ -1,0 +1,33 @@
+//! The sections of an import for a pipe or for standard error, with one line for each item.
+
+use appliance_resources::Message;
+use appliance_resources::text::printable;
+
+use crate::facts::import::{Item, Section};
+
+pub(crate) fn render(sections: &[Section]) -> Message {
+    let mut text = Message::default();
+    for section in sections {
+        match section {
+            Section::Gap => {}
+            Section::Sentence(sentence) => text += sentence,
+            Section::List(_, items) if items.is_empty() => continue,
+            Section::List(heading, items) => {
+                text += format!("{heading}\n");
+                items.iter().for_each(|item| text += line(item));
+            }
+        }
+        text += "\n";
+    }
+    text
+}
+
+/// An item can quote the other firewall, whose control characters must not begin another line.
+fn line(item: &Item) -> Message {
+    let text = match item {
+        Item::Sentence(sentence) => sentence.clone(),
+        Item::Shell(line) => line.text(),
+    };
+
+    Message::from("  ").either(printable(&text.to_string()), printable(&text.for_people())).then("\n")
+}
