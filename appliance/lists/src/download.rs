@@ -10,6 +10,7 @@ use appliance_cluster::peers::proxy::{PASSWORD_PAUSE, Proxy};
 use appliance_cluster::peers::retry_after;
 use appliance_planner::list_file::GZIP;
 use appliance_planner::nets::NetSet;
+use appliance_resources::Message;
 use appliance_resources::kinds::list_source::check_url;
 use futures_util::future::select_ok;
 use http::header::{
@@ -55,13 +56,20 @@ pub(crate) enum DownloadError {
     /// A server or a proxy has declined the request, and must not get the next one soon. It can name the pause.
     #[error("{0}")]
     Declined(String, Option<Duration>),
+    /// The files were read, but their content is not stored.
+    #[error("{0}")]
+    NotStored(Message),
 }
 
 impl DownloadError {
+    pub(crate) fn message(&self) -> Message {
+        if let DownloadError::NotStored(why) = self { why.clone() } else { self.to_string().into() }
+    }
+
     fn of_url(mut self, url: &str) -> DownloadError {
-        let (DownloadError::Unreachable(why) | DownloadError::Refused(why) | DownloadError::Declined(why, _)) =
-            &mut self;
-        *why = format!("{}: {why}", without_query(url));
+        if let Unreachable(why) | Refused(why) | Declined(why, _) = &mut self {
+            *why = format!("{}: {why}", without_query(url));
+        }
         self
     }
 }

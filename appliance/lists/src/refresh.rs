@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::author;
+use appliance_planner::facts::Download;
 use appliance_planner::list::List;
 use appliance_planner::list_file::{self, BadLines};
-use appliance_planner::list_source::{Origin, how_to_accept};
+use appliance_planner::list_source::how_to_accept;
 use appliance_planner::nets::NETS_MAX;
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::command::Done;
-use appliance_resources::command::WarningReason;
+use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{FailureCause, Reason, Status};
+use appliance_resources::{FailureCause, ListSourceSpec, Message, Reason, Status};
 use time::OffsetDateTime;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -42,75 +43,79 @@ pub struct Refresh<'a> {
     is_recorded: bool,
     /// The number of entries by URL.
     entries: BTreeMap<String, usize>,
-    warnings: Vec<(WarningReason, String)>,
+    /// The warnings about the files.
+    pub warnings: Vec<CommandWarning>,
 }
 
 impl<'a> Refresh<'a> {
     /// Downloads the content of a list. Certificates must be valid at `now`.
     pub async fn begin(
         cluster: &'a ClusterHandle,
-        list: &mut List,
+        list: &List,
         now: Time,
         is_recorded: bool,
-    ) -> Result<Refresh<'a>, ApiError> {
+    ) -> Result<(Refresh<'a>, Download), ApiError> {
         let name = list.name.clone();
         let mut followed = None;
-        if let Origin::Refresh(spec) = &mut list.origin {
+        let spec = if let Some(spec) = list.new_source() {
+            spec.clone()
+        } else {
             let unknown = || {
                 Status::bad_request(format!(
-                    "the list {name} has no URL; `appliance ctl get listsources` shows those that have one"
+                    "the list {name} has no URL; `appliance get listsources` shows those that have one"
                 ))
             };
             let stored = Followed::read(cluster.records.reader(), &name)?.ok_or_else(unknown)?;
-            *spec = stored.spec.clone();
-            followed = Some(stored);
-        }
+            followed.insert(stored).spec.clone()
+        };
+
         let mut refresh =
             Refresh { cluster, name, followed, is_recorded, entries: BTreeMap::new(), warnings: Vec::new() };
-        match refresh.download(list, now).await {
-            Ok(()) => Ok(refresh),
+        match refresh.download(spec, list.is_accepted, now).await {
+            Ok(download) => Ok((refresh, download)),
             Err(error) => {
                 refresh.record_failure(&error).await;
-                Err(ApiError::new(422, Some(Reason::Invalid), format!("nothing was changed: {error}")))
+                let message = Message::from("nothing was changed: ").then(error.message());
+                Err(ApiError::new(422, Some(Reason::Invalid), message))
             }
         }
     }
 
-    /// Takes the result of the write.
-    pub async fn finish(self, result: &mut Result<Done, ApiError>) {
-        match result {
+    /// Records the result of the write, and returns it. An error can get more advice.
+    pub async fn finish(self, result: Result<Done, ApiError>) -> Result<Done, ApiError> {
+        match &result {
             Ok(done) => {
-                let mut left_out = Vec::new();
-                if let Some(plan) = &mut done.plan {
-                    for (reason, warning) in &self.warnings {
-                        plan.warn(*reason, warning);
-                    }
-                    let omissions =
-                        plan.warnings.iter().filter(|warning| warning.reason == WarningReason::LeftOut);
-                    left_out = omissions.map(|warning| warning.message.clone()).collect();
-                }
+                let warnings = done.plan.iter().flat_map(|plan| &plan.warnings).chain(&self.warnings);
+                let omissions = warnings.filter(|warning| warning.reason == WarningReason::LeftOut);
+                let left_out = omissions.map(|warning| warning.message.clone()).collect();
                 self.record_success(left_out).await;
             }
             Err(error) if error.is_temporary() => {}
             // A recorded failure would cause an early retry, which does not know the client's address.
             Err(error) if self.followed.is_some() && error.status().cause() == FailureCause::LockOut => {
-                let remedy = command_line(["never-block", "ADDRESS"]);
-                let message =
-                    format!("{error}. The next automatic download will block it. To prevent that: {remedy}");
-                *error = ApiError::new(422, Some(Reason::Invalid), message);
+                let advice = ". The next automatic download will block it. To prevent that: ";
+                let message = error.status().text().then(advice).ctl("never-block ADDRESS");
+                return Err(ApiError::new(422, Some(Reason::Invalid), message));
             }
-            Err(error) => self.record_failure(&DownloadError::Refused(error.to_string())).await,
+            Err(error) => self.record_failure(&DownloadError::NotStored(error.status().text())).await,
         }
+        result
     }
 
-    async fn download(&mut self, list: &mut List, now: Time) -> Result<(), DownloadError> {
+    async fn download(
+        &mut self,
+        spec: ListSourceSpec,
+        is_accepted: bool,
+        now: Time,
+    ) -> Result<Download, DownloadError> {
         let deadline = Instant::now() + DOWNLOAD_TIMEOUT;
         let tls = tls::config(now).map_err(DownloadError::Unreachable)?;
-        let spec = list.origin.spec().cloned().unwrap_or_default();
         let bad_lines = BadLines::skipped_if(spec.skip_bad_lines);
-        for url in spec.urls {
-            let name = without_query(&url);
-            let Ok(bytes) = timeout_at(deadline, download::get(&url, &tls)).await else {
+
+        let mut nets = Vec::new();
+        for url in &spec.urls {
+            let name = without_query(url);
+            let Ok(bytes) = timeout_at(deadline, download::get(url, &tls)).await else {
                 let seconds = DOWNLOAD_TIMEOUT.as_secs();
                 return Err(DownloadError::Unreachable(format!(
                     "{name}: the download takes more than {seconds} s"
@@ -120,36 +125,38 @@ impl<'a> Refresh<'a> {
             let parsed = spawn_blocking(move || list_file::parse(&bytes, FILE_BYTES_MAX, bad_lines)).await;
             let parsed = parsed.map_err(|error| DownloadError::Refused(error.to_string()))?;
             let file = parsed.map_err(|error| DownloadError::Refused(error.describe(name)))?;
-            self.warnings
-                .extend(file.warning.map(|warning| (WarningReason::Other, format!("{name} {warning}"))));
-            self.warnings
-                .extend(file.skipped.map(|skipped| (WarningReason::LeftOut, format!("{name} {skipped}"))));
-            self.entries.insert(url, file.nets.len());
-            list.nets.extend(file.nets);
-            if list.nets.len() > NETS_MAX {
+
+            for (reason, text) in
+                [(WarningReason::Other, file.warning), (WarningReason::LeftOut, file.skipped)]
+            {
+                self.warnings.extend(text.map(|text| CommandWarning::new(reason, format!("{name} {text}"))));
+            }
+            self.entries.insert(url.clone(), file.nets.len());
+            nets.extend(file.nets);
+            if nets.len() > NETS_MAX {
                 return Err(DownloadError::Refused(format!("the files have more than {NETS_MAX} networks")));
             }
         }
-        list.nets.sort_unstable();
-        list.nets.dedup();
-        if !list.is_accepted
-            && let Some(why) = self.objection()
-        {
-            return Err(DownloadError::Refused(format!("{why}. {}", how_to_accept(&self.name))));
+        nets.sort_unstable();
+        nets.dedup();
+        if !is_accepted && let Some(why) = self.objection() {
+            return Err(DownloadError::NotStored(why.then(". ").then(how_to_accept(&self.name))));
         }
-        Ok(())
+        Ok(Download { spec, nets })
     }
 
     /// Compares with the last download. The planner compares with the stored list, in which a large file hides the loss in a small one.
-    fn objection(&self) -> Option<String> {
+    fn objection(&self) -> Option<Message> {
         let (followed, reader) = (self.followed.as_ref()?, self.cluster.records.reader());
         let before = followed.last().entries;
         // An older `ctl` knows no ListSource, so its `unblock --list` deletes only the parts.
         if !before.is_empty() && !reader.has_any(&state::parts(&self.name)) {
-            let delete = command_line(["delete", "listsource", &self.name]);
-            return Some(format!(
-                "the list was deleted without `{delete}`, and the download would create it again"
-            ));
+            let delete = format!("delete listsource {}", quoted(&self.name));
+            return Some(
+                Message::from("the list was deleted without ")
+                    .mention(delete)
+                    .then(", and the download would create it again"),
+            );
         }
         if self.entries.len() == 1 || followed.was_edited(reader) {
             return None;
@@ -157,10 +164,9 @@ impl<'a> Refresh<'a> {
         for (url, after) in &self.entries {
             let before = before.get(url).copied().unwrap_or(0);
             if before >= COMPARED_ENTRIES_MIN && after * 2 < before {
-                return Some(format!(
-                    "{} loses more than half of its entries: {after} instead of {before}",
-                    without_query(url)
-                ));
+                let name = without_query(url);
+                let why = format!("{name} loses more than half of its entries: {after} instead of {before}");
+                return Some(why.into());
             }
         }
         None
@@ -186,7 +192,7 @@ impl<'a> Refresh<'a> {
             DownloadError::Declined(_, pause) => {
                 (attempt.declined.saturating_add(1), pause.unwrap_or_default().as_secs())
             }
-            DownloadError::Unreachable(_) | DownloadError::Refused(_) => (0, 0),
+            DownloadError::Unreachable(_) | DownloadError::Refused(_) | DownloadError::NotStored(_) => (0, 0),
         };
 
         let problem = match error {
@@ -197,12 +203,14 @@ impl<'a> Refresh<'a> {
                 }
                 format!("{} cannot download {why}", self.cluster.node_name)
             }
-            DownloadError::Refused(why) | DownloadError::Declined(why, _) => {
+            DownloadError::Refused(_) | DownloadError::Declined(..) | DownloadError::NotStored(_) => {
                 attempt.unreachable_from.clear();
-                why.split_whitespace().collect::<Vec<_>>().join(" ")
+                error.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
             }
         };
         attempt.problem = Some(problem.chars().take(PROBLEM_CHARS_MAX).collect());
+        attempt.problem_parts =
+            if problem.len() <= PROBLEM_CHARS_MAX { error.message() } else { Message::default() };
         self.record(followed, attempt).await;
     }
 

@@ -8,7 +8,7 @@ use appliance_cluster::records::record_store::{self, RecordStore, Versioned};
 use appliance_cluster::records::{self, LIST_DOWNLOADS, Other};
 use appliance_planner::list_source::{self, part_prefix};
 use appliance_registry::error::ApiError;
-use appliance_resources::{Kind, ListSource, ListSourceSpec, ResourceKey};
+use appliance_resources::{Kind, ListSource, ListSourceSpec, Message, ResourceKey};
 use appliance_storage::{Author, Compare, Key, Op, Reader, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,9 @@ pub(crate) struct Attempt {
     pub(crate) member: u64,
     pub(crate) time: Option<u64>,
     pub(crate) problem: Option<String>,
+    /// The same text, with its commands as separate parts.
+    #[serde(skip_serializing_if = "Message::is_empty")]
+    pub(crate) problem_parts: Message,
     /// The members that could not reach a server in this round.
     pub(crate) unreachable_from: BTreeSet<u64>,
     /// How often in a row a server has declined the request.
@@ -45,6 +48,14 @@ pub struct Followed {
     /// The revision of the ListSource.
     pub(crate) revision: Revision,
     pub(crate) last: Option<Versioned<Attempt>>,
+}
+
+impl Attempt {
+    /// An older member changes only the text of the problem, and leaves the parts of an earlier one.
+    pub(crate) fn problem(&self) -> Option<Message> {
+        let text = self.problem.as_ref()?;
+        Some(if self.problem_parts.to_string() == *text { self.problem_parts.clone() } else { text.into() })
+    }
 }
 
 impl Followed {
@@ -125,4 +136,15 @@ pub(crate) fn parts(name: &str) -> Key {
 
 fn attempt_key(name: &str) -> Key {
     Key::from(format!("{LIST_DOWNLOADS}{name}"))
+}
+
+#[test]
+fn problem_of_an_older_member_wins_over_the_parts_that_it_has_left() {
+    let parts = list_source::how_to_accept("drop");
+    let mut attempt =
+        Attempt { problem: Some(parts.to_string()), problem_parts: parts.clone(), ..Attempt::default() };
+    assert_eq!(attempt.problem(), Some(parts));
+
+    attempt.problem = Some("the server does not answer".to_owned());
+    assert_eq!(attempt.problem(), Some("the server does not answer".into()));
 }

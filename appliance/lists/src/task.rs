@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::author;
+use appliance_planner::facts::Facts;
 use appliance_planner::list::List;
-use appliance_planner::list_source::how_to_accept;
+use appliance_planner::list_source::acceptance;
 use appliance_planner::request::Request;
-use appliance_planner::text::command_line;
+use appliance_planner::text::command;
 use appliance_registry::error::ApiError;
 use appliance_registry::open_trial;
 use appliance_registry::options::WriteOptions;
@@ -17,6 +18,7 @@ use appliance_registry::registry::Registry;
 use appliance_registry::write::command::Command;
 use appliance_registry::write::test_check::{TestCheck, Warnings};
 use appliance_registry::write::{ClientAddresses, Write};
+use appliance_resources::Message;
 use appliance_storage::Revision;
 use tokio::time::Instant;
 
@@ -137,24 +139,29 @@ impl Task {
 
     /// Writes as a client, so that the PolicyTests and the limits for network sets apply.
     async fn refresh(&self, name: &str) -> Result<(), ApiError> {
-        let (mut list, now) = (List::to_refresh(name.to_owned()), prepared::now(self.registry.reader()));
-        let refresh = Refresh::begin(&self.cluster, &mut list, now, true).await?;
+        let list = List::to_refresh(name.to_owned());
+        let mut facts = Facts::at(prepared::now(self.registry.reader()));
+        let (refresh, download) = Refresh::begin(&self.cluster, &list, facts.now, true).await?;
+        facts.downloads.insert(name.to_owned(), download);
+
         let tests = TestCheck::new(false, Warnings::default());
         let author = author::node(&self.cluster.node_name, &format!("refresh of the list {name}"));
         let write = Write::by_client(&self.registry, author, &tests, ClientAddresses::default());
         let request = Request::Refresh(list);
-        let command = Command { request: &request, now, trial: None, authorise: &|_| Ok(()) };
-        let mut result = write.command(&command, &WriteOptions::default()).await;
-        refresh.finish(&mut result).await;
-        result.map(drop)
+        let command = Command { request: &request, facts: &facts, trial: None, authorise: &|_| Ok(()) };
+        let result = write.command(&command, &WriteOptions::default()).await;
+        refresh.finish(result).await.map(drop)
     }
 }
 
-fn alarm(list: &Followed) -> Option<String> {
-    let (name, problem) = (&list.name, list.last().problem?);
-    let mut text = format!("the list {name} is not updated: {problem}");
-    if !problem.ends_with(&how_to_accept(name)) {
-        text += &format!(". To try again now: {}", command_line(["refresh", name]));
+fn alarm(list: &Followed) -> Option<Message> {
+    let name = &list.name;
+    let mut alarm = Message::from(format!("the list {name} is not updated: ")).then(list.last().problem()?);
+
+    // Another attempt would be refused for the same reason.
+    let needs_acceptance = alarm.parts().ends_with(acceptance(name).parts());
+    if !needs_acceptance {
+        alarm += Message::from(". To try again now: ").then(command(["refresh", name]));
     }
-    Some(text)
+    Some(alarm)
 }

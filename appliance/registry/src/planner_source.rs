@@ -7,6 +7,7 @@ use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{
     self, ABSENT, MemberId, MemberRecord, OPEN_TRIAL, feature_level, reported_addresses,
 };
+use appliance_planner::facts::Past;
 use appliance_planner::never_block::Remainder;
 use appliance_planner::rollback::Rollback;
 use appliance_planner::sites;
@@ -154,23 +155,25 @@ pub(crate) fn member_by_name(reader: &Reader, host: &str) -> Result<Option<Membe
     Ok(absent.find(|member| member.name == host))
 }
 
-/// Adds to a rollback what it needs from the history.
-pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(), ApiError> {
+/// Reads what a rollback needs from the history.
+pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past, ApiError> {
     let (history, named) = (registry.history(), rollback.undone().unwrap_or(rollback.revision));
     if registry.is_future(named) {
         return Err(Status::bad_request(format!(
-            "there is no revision {named} yet; `appliance ctl history` lists them"
+            "there is no revision {named} yet; `appliance history` lists them"
         ))
         .into());
     }
     let too_old = expired(rollback.revision, history.oldest()?.0);
+
+    let mut past = Past::default();
     if let Some(undone) = rollback.undone() {
         let outline = history.outline(Revision(undone))?.ok_or_else(|| too_old.clone())?;
-        rollback
-            .set_undone(outline.changes.iter().filter_map(|change| ResourceKey::parse(change.key.as_str()?)));
+        past.undone
+            .extend(outline.changes.iter().filter_map(|change| ResourceKey::parse(change.key.as_str()?)));
     }
     let keys: Option<BTreeSet<Key>> =
-        rollback.keys().map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
+        rollback.keys(&past.undone).map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
     let edited = registry.bans().others(registry.reader())?;
     let is_wanted = move |key: &Key| match &keys {
         Some(keys) => keys.contains(key),
@@ -187,28 +190,26 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
         }
         Err(ListError::Fatal(error)) => return Err(error.into()),
     };
-    rollback.past = records.iter().map(decode).collect::<Result<_, _>>()?;
+
     // The guard would refuse the whole rollback for a block of a network that is never blocked now.
     let never = spared::never_blocked(registry.reader())?;
     let source = StoreSource::new(registry)?;
-    for mut object in std::mem::take(&mut rollback.past) {
+    for record in &records {
+        let mut object = decode(record)?;
         // The earlier address of a site may belong to somebody else now.
         sites::refresh(&source, &mut object)?;
         match Remainder::of(&object, &never) {
-            Remainder::Unaffected | Remainder::Conflict(_) => rollback.past.push(object),
-            Remainder::Part(rest) => rollback.past.push(*rest),
+            Remainder::Unaffected | Remainder::Conflict(_) => past.objects.push(object),
+            Remainder::Part(rest) => past.objects.push(*rest),
             Remainder::Nothing => {}
         }
     }
-    Ok(())
+    Ok(past)
 }
 
 impl From<PlanError> for ApiError {
     fn from(error: PlanError) -> ApiError {
-        match error {
-            PlanError::Refused(why) => ApiError::new(422, Some(Reason::Invalid), why),
-            PlanError::Unreadable(why) => Status::internal(why).into(),
-        }
+        error.into_status(|why| ApiError::new(422, Some(Reason::Invalid), why).into_status()).into()
     }
 }
 

@@ -117,7 +117,9 @@ async fn restore(
             None => {
                 let has_commands = shown == Shown::Commands && !status.difference.is_empty();
                 let lines = if has_commands { &status.difference } else { &status.messages };
-                lines.iter().for_each(|line| env.console.out(&format!("{}\n", printable(line))));
+                let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
+                env.console.outcome().note_preview(&text);
+                env.console.out(&text);
             }
         }
     };
@@ -150,17 +152,20 @@ async fn restore(
 }
 
 fn say_unchanged(env: &mut Environment, revision: u64, is_undo: bool) {
-    if is_undo {
-        env.console.say_either(
-            &format!("Nothing to do: no change of policy in revision {revision} is left to undo.\n"),
-            &format!("Nothing to do: nothing of change {revision} is left to undo.\n"),
-        );
+    let (in_pipe, for_people) = if is_undo {
+        (
+            format!("Nothing to do: no change of policy in revision {revision} is left to undo.\n"),
+            format!("Nothing to do: nothing of change {revision} is left to undo.\n"),
+        )
     } else {
-        env.console.say_either(
-            &format!("Nothing to do: the policy is that of revision {revision}.\n"),
-            &format!("Nothing to do: the rules are as they were after change {revision}.\n"),
-        );
-    }
+        (
+            format!("Nothing to do: the policy is that of revision {revision}.\n"),
+            format!("Nothing to do: the rules are as they were after change {revision}.\n"),
+        )
+    };
+
+    env.console.outcome().note_preview(&for_people);
+    env.console.say_either(&in_pipe, for_people);
 }
 
 /// Reads `KIND/NAME`.

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use appliance_planner::ports::Ports;
 use appliance_planner::suggestion::closest;
 use appliance_planner::text::quoted;
+use appliance_resources::Message;
 use appliance_resources::protection::comment_text;
 use appliance_resources::services::{protocol_number, services};
 
@@ -72,7 +73,7 @@ impl Services {
     }
 
     /// Replaces the names in the arguments by their ports.
-    pub(crate) fn resolve(&self, arguments: &[String]) -> Result<Resolved, String> {
+    pub(crate) fn resolve(&self, arguments: &[String]) -> Result<Resolved, Message> {
         self.resolve_with(arguments, |_| Vec::new())
     }
 
@@ -81,7 +82,7 @@ impl Services {
         &self,
         arguments: &[String],
         stored: impl Fn(&str) -> Vec<Ports>,
-    ) -> Result<Resolved, String> {
+    ) -> Result<Resolved, Message> {
         let mut resolved = Resolved::default();
         let mut fixed_names = Vec::new();
         for (item, parsed) in Ports::parse_items(arguments, &self.system) {
@@ -165,7 +166,7 @@ impl Services {
     }
 
     /// The one profile with this name, and its ports. `why` is the error for the name without profiles.
-    fn profile(&self, name: &str, why: String) -> Result<(&Profile, &[Ports]), String> {
+    fn profile(&self, name: &str, why: Message) -> Result<(&Profile, &[Ports]), Message> {
         let candidates = self.candidates(name);
         let Some((first, others)) = candidates.split_first() else { return Err(self.unknown(name, why)) };
 
@@ -179,7 +180,8 @@ impl Services {
                     first.file.display(),
                     list(other_ports),
                     other.file.display()
-                ));
+                )
+                .into());
             }
         }
 
@@ -187,18 +189,19 @@ impl Services {
             return Err(format!(
                 "{name:?} is a profile of this machine, but a file must mean the same on every host; write its ports: {}",
                 list(ports)
-            ));
+).into());
         }
         Ok((first, ports))
     }
 
     /// Improves the error `why` about an item that is no port and no name.
-    fn unknown(&self, name: &str, why: String) -> String {
+    fn unknown(&self, name: &str, why: Message) -> Message {
         if let Some((profile, _)) = name.split_once('/')
             && !self.other_names(&[profile.to_owned()]).is_empty()
             && !self.candidates(profile).is_empty()
         {
-            return format!("{name}: a profile has its own protocols, so write only {}", quoted(profile));
+            return format!("{name}: a profile has its own protocols, so write only {}", quoted(profile))
+                .into();
         }
 
         let key = key(name);
@@ -207,18 +210,19 @@ impl Services {
             format!(
                 "{name:?} is no profile of this machine; it usually stands for {ports}, so write these ports"
             )
+            .into()
         } else if key == nfs::MOUNTD {
-            format!("{name:?} is no known service. {}", nfs::FIXED_PORTS)
+            format!("{name:?} is no known service. {}", nfs::FIXED_PORTS).into()
         } else if let Some(similar) = closest(name, self.names())
             && !is_built_in(similar)
             && !self.is_for_rules_file
         {
-            format!("{name:?} is no port and no known service; did you mean {}?", quoted(similar))
+            format!("{name:?} is no port and no known service; did you mean {}?", quoted(similar)).into()
         } else {
             why
         };
 
-        self.unread().iter().fold(advice, |text, unread| format!("{text}\nNote: {unread}"))
+        self.unread().iter().fold(advice, |text, unread| text.then("\nNote: ").then(unread))
     }
 
     /// Says what the profiles with a built-in name, or with one of `/etc/services`, have besides all ports of the `command`.

@@ -44,7 +44,7 @@ impl Machine {
 
     #[track_caller]
     fn refuses(&self, argument: &str, expected: &str) {
-        let why = self.services().resolve(&[argument.to_owned()]).unwrap_err();
+        let why = self.services().resolve(&[argument.to_owned()]).unwrap_err().to_string();
         assert!(why.contains(expected), "{why}");
     }
 }

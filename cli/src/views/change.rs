@@ -1,4 +1,4 @@
-//! The result of a command that changes something, the rules that differ, and the steps of an import.
+//! The result of a command that changes something, and the rules that differ.
 
 use appliance_resources::command::CommandStatus;
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
@@ -56,10 +56,6 @@ pub(crate) fn preview(status: &CommandStatus, now: Time) -> Vec<String> {
         }
     }
     lines
-}
-
-pub(crate) fn as_preview(message: &str) -> String {
-    message.to_owned()
 }
 
 /// `None` if the message of the node needs no other words.
@@ -148,25 +144,6 @@ pub(crate) fn difference(page: &mut Page, status: &CommandStatus) {
             &[Span::new(format!("{} ", sign.symbol()), tone), Span::new(subject, Tone::Command)],
         );
     }
-}
-
-/// A text whose headings are followed by indented lines. These are commands, or sentences if they end with a full stop. A
-/// comment stays on one line, because the rest of a wrapped comment would run when it is pasted.
-pub(crate) fn sections(screen: Screen, text: &str) -> Page {
-    let mut page = Page::new(screen);
-    for line in text.lines() {
-        match line.strip_prefix("  ") {
-            None if line.is_empty() => page.separate(),
-            None => page.message(0, line, if line.ends_with(':') { Tone::Strong } else { Tone::Plain }),
-            Some(comment) if comment.starts_with('#') => {
-                page.verbatim(INDENT, &Span::new(comment, Tone::Faint))
-            }
-            Some(step) if step.contains("  # ") => page.verbatim(INDENT, &Span::new(step, Tone::Command)),
-            Some(sentence) if sentence.ends_with('.') => page.message(INDENT, sentence, Tone::Plain),
-            Some(command) => page.paragraph(INDENT, &[Span::new(command, Tone::Command)]),
-        }
-    }
-    page
 }
 
 #[cfg(test)]

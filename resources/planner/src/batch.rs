@@ -1,8 +1,6 @@
 //! Many rules in the revision of a `protect`. They are written as by their commands, but not compared with each other.
 
-use std::collections::BTreeSet;
-
-use appliance_resources::command::{BatchSpec, WarningReason};
+use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{FORWARD_TIER, FORWARD_TIER_ORDER, IMPORTED, short_hash};
@@ -12,8 +10,9 @@ use appliance_resources::{
 
 use crate::as_command;
 use crate::block::Block;
+use crate::facts::Facts;
 use crate::fleet::{Fleet, Host};
-use crate::list::{self, List, Purpose};
+use crate::list::{List, Purpose};
 use crate::nat::NatRules;
 use crate::peers::Peers;
 use crate::plan::{Plan, metadata};
@@ -29,60 +28,39 @@ const RULES_PER_POLICY: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Batch {
-    to: Peers,
-    lists: Vec<List>,
+    pub(crate) to: Peers,
+    pub(crate) lists: Vec<List>,
     pub(crate) rules: Vec<Rules>,
     pub(crate) blocks: Vec<Block>,
     pub(crate) nat: Vec<NatRules>,
-    ingress: Vec<Rule>,
-    egress: Vec<Rule>,
-    forwarded: Vec<Rule>,
+    pub(crate) ingress: Vec<Rule>,
+    pub(crate) egress: Vec<Rule>,
+    pub(crate) forwarded: Vec<Rule>,
 }
 
 impl Batch {
-    /// The caller adds the rules and blocks.
-    pub(crate) fn new(spec: &BatchSpec) -> Result<Batch, String> {
-        let mut lists = Vec::new();
-        for list in &spec.lists {
-            lists.push(List::parse(
-                list::parse_name(&list.name).map_err(|why| format!("list {why}"))?,
-                &list.addresses,
-            )?);
-        }
-        Ok(Batch {
-            to: Peers::parse("--to", std::slice::from_ref(&spec.to))?,
-            lists,
-            rules: Vec::new(),
-            blocks: Vec::new(),
-            nat: Vec::new(),
-            ingress: spec.ingress.clone(),
-            egress: spec.egress.clone(),
-            forwarded: spec.forwarded.clone(),
-        })
-    }
-
     /// Adds to the plan that protects these hosts.
     pub(crate) fn plan(&self, fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
+        // A batch has no downloads, and gets the checks of a direct write even in a trial.
+        let facts = &Facts::at(fleet.now);
+
         for block in &self.blocks {
-            let mut planned = block.plan(fleet.source, fleet.now)?;
+            let mut planned = block.plan(fleet.source, facts)?;
             plan.results.append(&mut planned.results);
             plan.append(planned);
         }
         for list in &self.lists {
-            list.replace(fleet.source, plan, Purpose::Rules)?;
+            list.replace(fleet.source, facts, plan, Purpose::Rules)?;
         }
         let names: Vec<&str> = self.lists.iter().map(|list| list.name.as_str()).collect();
         for rules in &self.rules {
-            rules.write(fleet.source, plan, &names, fleet.now, false)?;
+            rules.write(fleet.source, plan, &names, facts)?;
         }
         for nat in &self.nat {
             nat.write(fleet.source, plan)?;
         }
         self.write_ordered(fleet.source, plan)?;
-        // Rules share their tiers.
-        let mut keys = BTreeSet::new();
-        plan.steps.retain(|step| keys.insert(step.key.clone()));
-        warn_of_other_policies(fleet, hosts, &keys, plan)
+        warn_of_other_policies(fleet, hosts, plan)
     }
 
     fn write_ordered(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
@@ -140,18 +118,13 @@ fn parts<'a>(ingress: &'a [Rule], egress: &'a [Rule]) -> impl Iterator<Item = Po
     })
 }
 
-fn warn_of_other_policies(
-    fleet: &Fleet<'_>,
-    hosts: &[&Host],
-    planned: &BTreeSet<ResourceKey>,
-    plan: &mut Plan,
-) -> Result<(), PlanError> {
+fn warn_of_other_policies(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
     let applies = |policy: &&AnyResource| {
         let selector = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok());
         selector.is_some_and(|selector| hosts.iter().any(|host| selector.matches(host.labels())))
     };
     let policies = fleet.policies(plan)?;
-    let others = policies.iter().filter(|policy| !planned.contains(&policy.key())).filter(applies);
+    let others = policies.iter().filter(|policy| !plan.decides(&policy.key())).filter(applies);
     let names = first_names(others.map(as_command::name), NAMED_MAX);
     if !names.is_empty() {
         plan.warn(

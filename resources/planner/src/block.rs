@@ -12,6 +12,7 @@ use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey};
 use ipnet::IpNet;
 
+use crate::facts::Facts;
 use crate::fleet;
 use crate::list::{self, List, Purpose};
 use crate::nets::{NetSet, entries};
@@ -48,10 +49,12 @@ pub enum Unblock {
 }
 
 impl Block {
-    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let mut plan = Plan::default();
         match self {
-            Block::List { list, end } => list.replace(source, &mut plan, Purpose::Block { end: *end })?,
+            Block::List { list, end } => {
+                list.replace(source, facts, &mut plan, Purpose::Block { end: *end })?
+            }
             Block::Addresses { nets, by, end } => {
                 for net in nets {
                     block(source, &mut plan, *net, by.as_deref(), *end)?;
@@ -61,7 +64,7 @@ impl Block {
                 }
             }
         }
-        fleet::warn_of_disarmed(fleet::disarmed(source, now)?.iter(), &mut plan);
+        fleet::warn_of_disarmed(fleet::disarmed(source, facts.now)?.iter(), &mut plan);
         Ok(plan)
     }
 }

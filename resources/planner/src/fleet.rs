@@ -8,11 +8,13 @@ use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::protection::{self, SSH_PORT, Ssh};
-use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
+use appliance_resources::{
+    AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, Message, ResourceKey,
+};
 
 use crate::plan::{Operation, Plan};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
-use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::text::{NAMED_MAX, command, first_names};
 
 /// What is known about the SSH server of a host.
 #[derive(Clone, Debug, Default)]
@@ -132,10 +134,11 @@ pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut Plan) {
     };
     let observed = with(|host| host.endpoint.is_observed());
     if let Some(first) = observed.first() {
-        let (hosts, protect) = (subject(&observed), command_line(["protect", first]));
+        let hosts = subject(&observed);
+        let protect = command(["protect", first]);
         plan.warn(
             WarningReason::NotEnforced,
-            format!("{hosts} only observed, so all ports stay open until: {protect}"),
+            Message::from(format!("{hosts} only observed, so all ports stay open until: ")).then(protect),
         );
     }
     warn_of_disarmed(with(|host| host.is_disarmed).into_iter(), plan);
@@ -152,10 +155,10 @@ pub(crate) fn warn_of_disarmed<'a>(hosts: impl Iterator<Item = &'a String>, plan
     let hosts: BTreeSet<&String> = hosts.collect();
     if !hosts.is_empty() {
         let message = format!(
-            "{} disarmed, so all ports stay open until its time is over; to end that, run there: appliance arm",
+            "{} disarmed, so all ports stay open until its time is over; to end that, run there: ",
             subject(&hosts)
         );
-        plan.warn(WarningReason::NotEnforced, message);
+        plan.warn(WarningReason::NotEnforced, Message::from(message).shell("appliance arm"));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Turns a command and the stored objects into changes and warnings. It has no clock and no I/O.
 //!
 //! ```text
-//!   CommandSpec ─► Request::parse ─► Request::plan ─► Plan: changes, conditions, messages, warnings
-//!                                         ▲
-//!                                       Source: the stored objects
+//!   CommandSpec ─► Request::parse ─► Request::plan ─► Plan: changes, conditions, results, warnings
+//!                        │              ▲       ▲
+//!                  Request::needs ─► Facts    Source: the stored objects
 //! ```
 //!
 //! | command | objects |
@@ -12,7 +12,7 @@
 //! | `allow`, `deny` ([`rule`]) | a GlobalNetworkPolicy for each port. Its name follows from the rule, so a repetition finds it |
 //! | `port-forward`, `masquerade` ([`nat`]) | a NatPolicy for each port and IP version |
 //! | [`block`] | a GlobalNetworkSet for each address, or some for a [`list`] |
-//! | `--url`, `refresh` | also a ListSource ([`list_source`]). The caller downloads, and reads the files with [`list_file`] |
+//! | `--url`, `refresh` | also a ListSource ([`list_source`]). The node downloads, and reads the files with [`list_file`] |
 //! | [`never_block`] | the SafetySettings |
 //! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
 //! | `suggest --enforce` ([`suggested_policy`]) | those of `allow`, the observed endpoints, and a policy with the other rules |
@@ -21,6 +21,9 @@
 //! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny` and `block` |
 //!
 //! [`as_command`] goes the other way, from an object to its command.
+//!
+//! A request does not change after it is parsed, and a plan does not change after it is returned. The node gathers the [`facts`] before
+//! it plans, and puts the warnings of its own checks into the response.
 //!
 //! A node plans inside its write pipeline. `ctl` plans for a node that is too old for that, for `suggest --enforce`, and for each undo on the web page.
 //!
@@ -31,15 +34,17 @@
 //! 1. Add its fields to `resources/src/command.rs`. A list whose omission means "all" needs `if_empty`.
 //! 2. Parse the fields in `request/fields.rs`, and plan the command in a file of its own. Add its line to `as_command.rs`.
 //! 3. Add its flags to `cli/src/args/firewall.rs`. A file in `cli/src/commands/firewall` copies them into the request.
-//! 4. If the plan needs facts that are not in the store, add them to the request in `appliance/server/src/commands`.
-//! 5. Check `appliance/registry/src/write/command.rs`, which has special cases for `protect`, `unprotect`, `sync` and `refresh`.
-//! 6. Add cases to `testdata`, and an action with its model to `tests/commands`.
+//! 4. If the plan needs facts that are not in the store, add a [`request::Need`]. The compiler reports each place that must answer it.
+//! 5. Add a `ResultAction` to `resources/src/command_result.rs`. The compiler asks for its words in a pipe and on a terminal.
+//! 6. Check `appliance/registry/src/write/command.rs`, which has special cases for `protect`, `unprotect`, `sync` and `refresh`.
+//! 7. Add cases to `testdata`, and an action with its model to `tests/commands`.
 //!
-//! `CONTRIBUTING.md` has the steps for a new flag of a rule.
+//! `CONTRIBUTING.md` has the steps for a new flag of `allow`.
 
 pub mod as_command;
 mod batch;
 pub mod block;
+pub mod facts;
 mod fleet;
 pub mod handover;
 mod interfaces;

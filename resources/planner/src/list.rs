@@ -10,18 +10,19 @@ use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::validate::name;
 use appliance_resources::{
-    AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ListSource, ListSourceSpec, ObjectMeta,
-    ResourceKey,
+    AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ListSource, ListSourceSpec, Message,
+    ObjectMeta, ResourceKey,
 };
 use ipnet::IpNet;
 
+use crate::facts::Facts;
 use crate::list_source::{self, Origin, how_to_accept, part_prefix};
 use crate::nets::{self, entries};
 use crate::never_block::{Omission, warn_of_ssh_clients};
 use crate::plan::{Plan, lasts, metadata};
 use crate::sharp_change;
 use crate::source::{PlanError, Source};
-use crate::text::command_line;
+use crate::text::command;
 
 /// The average number of entries in a part is at most this. With the longest entries, it has about half of the limit for objects.
 pub(crate) const PART_ENTRIES: usize = 40_000;
@@ -34,10 +35,7 @@ const EXAMPLE_ENTRIES_MAX: usize = 3;
 pub struct List {
     /// Its name.
     pub name: String,
-    /// Sorted, and not empty. For URLs, the caller adds them before it plans.
-    pub nets: Vec<IpNet>,
-    /// Where they come from.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
     /// Whether a sharp change is only a warning.
     pub is_accepted: bool,
 }
@@ -59,7 +57,7 @@ pub fn parse_name(text: &str) -> Result<String, String> {
 
 impl List {
     pub(crate) fn parse(name: String, addresses: &[String]) -> Result<List, String> {
-        Ok(List { name, nets: nets::parse_all(addresses)?, origin: Origin::File, is_accepted: true })
+        Ok(List { name, origin: Origin::File(nets::parse_all(addresses)?), is_accepted: true })
     }
 
     /// Checks the URLs, because they are used before the ListSource is written.
@@ -74,25 +72,44 @@ impl List {
         };
         let source = ListSource { metadata: ObjectMeta::named(&name), spec: spec.clone() };
         AnyResource::from(source).validate().map_err(|errors| errors.to_string())?;
-        Ok(List { name, nets: Vec::new(), origin: Origin::Urls(spec), is_accepted: accept })
+        Ok(List { name, origin: Origin::Urls(spec), is_accepted: accept })
     }
 
     /// A list whose stored URLs are downloaded again.
     pub fn to_refresh(name: String) -> List {
-        List {
-            name,
-            nets: Vec::new(),
-            origin: Origin::Refresh(ListSourceSpec::default()),
-            is_accepted: false,
+        List { name, origin: Origin::Refresh, is_accepted: false }
+    }
+
+    /// The URLs that the command sets. `None` for a file, and for a refresh, which uses the stored ones.
+    pub fn new_source(&self) -> Option<&ListSourceSpec> {
+        if let Origin::Urls(spec) = &self.origin { Some(spec) } else { None }
+    }
+
+    /// Whether the stored source is as the command asks. A command never takes `--public-only` away from the same URLs, because a
+    /// Deny rule may rely on it.
+    pub fn follows(&self, stored: &ListSourceSpec) -> bool {
+        let Some(wanted) = self.new_source() else { return false };
+
+        (&stored.urls, stored.period(), stored.block) == (&wanted.urls, wanted.period(), wanted.block)
+            && stored.skip_bad_lines == wanted.skip_bad_lines
+            && (stored.public_only || stored.block || !wanted.public_only)
+    }
+
+    /// The new entries. `None` if the facts lack the download.
+    pub(crate) fn nets<'a>(&'a self, facts: &'a Facts) -> Option<&'a [IpNet]> {
+        match &self.origin {
+            Origin::File(nets) => Some(nets),
+            Origin::Urls(_) | Origin::Refresh => Some(&facts.downloads.get(&self.name)?.nets),
         }
     }
 
     /// Plans `refresh`.
-    pub(crate) fn refresh(&self, source: &dyn Source) -> Result<Plan, PlanError> {
-        let is_block = self.origin.spec().is_some_and(|spec| spec.block);
+    pub(crate) fn refresh(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+        let is_block = facts.downloads.get(&self.name).is_some_and(|download| download.spec.block);
         let mut plan = Plan::default();
         self.replace(
             source,
+            facts,
             &mut plan,
             if is_block { Purpose::Block { end: None } } else { Purpose::Rules },
         )?;
@@ -103,6 +120,7 @@ impl List {
     pub(crate) fn replace(
         &self,
         source: &dyn Source,
+        facts: &Facts,
         plan: &mut Plan,
         mut purpose: Purpose,
     ) -> Result<(), PlanError> {
@@ -124,9 +142,14 @@ impl List {
 
         let earlier_changes = plan.changes().count();
         let followed = list_source::find(source, name)?;
-        let download = self.origin.plan(name, followed.as_ref(), plan)?;
-        let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before)?;
-        self.check_change(&before, &nets, followed.as_ref(), plan)?;
+        let download = self.origin.plan(name, followed.as_ref(), facts.downloads.get(name), plan)?;
+
+        let wanted = self
+            .nets(facts)
+            .ok_or_else(|| PlanError::Unreadable(format!("the list {name} was not downloaded")))?;
+        let nets = self.without_omissions(source, plan, purpose, download.as_ref(), &before, wanted)?;
+        let has_same_urls = download.zip(followed).is_some_and(|(new, old)| new.urls == old.spec.urls);
+        self.check_change(&before, &nets, has_same_urls, plan)?;
         self.write_parts(source, plan, purpose, &nets, &stored)?;
 
         let is_changed = plan.changes().count() > earlier_changes;
@@ -142,6 +165,7 @@ impl List {
         purpose: Purpose,
         download: Option<&ListSourceSpec>,
         before: &[IpNet],
+        wanted: &[IpNet],
     ) -> Result<Vec<IpNet>, PlanError> {
         let mut omissions = match download {
             Some(spec) if spec.block => vec![Omission::private(), Omission::ssh_clients(source)?],
@@ -152,7 +176,7 @@ impl List {
             omissions.push(Omission::never_blocked(source)?);
             omissions.push(Omission::members(source, before)?);
         }
-        let mut nets = self.nets.clone();
+        let mut nets = wanted.to_vec();
         for omission in omissions {
             nets = omission.apply(&self.name, nets, plan);
             if nets.is_empty() {
@@ -174,12 +198,10 @@ impl List {
         &self,
         before: &[IpNet],
         after: &[IpNet],
-        followed: Option<&ListSource>,
+        has_same_urls: bool,
         plan: &mut Plan,
-    ) -> Result<(), String> {
+    ) -> Result<(), Message> {
         let name = &self.name;
-        let has_same_urls =
-            self.origin.spec().zip(followed).is_some_and(|(new, old)| new.urls == old.spec.urls);
         let (very_wide, smaller) =
             (sharp_change::very_wide(before, after), sharp_change::smaller(before, after));
         let mut objection = very_wide.clone();
@@ -190,8 +212,8 @@ impl List {
             && let Some(why) = objection
         {
             let remedy =
-                if has_same_urls { how_to_accept(name) } else { "If that is right, add --accept".to_owned() };
-            return Err(format!("with this download, the list {name} {why}. {remedy}"));
+                if has_same_urls { how_to_accept(name) } else { "If that is right, add --accept".into() };
+            return Err(Message::from(format!("with this download, the list {name} {why}. ")).then(remedy));
         }
         if let Some(why) = very_wide {
             plan.warn(WarningReason::Other, format!("the list {name} {why}"));
@@ -298,11 +320,13 @@ fn parts(source: &dyn Source, name: &str, purpose: Purpose) -> Result<Vec<AnyRes
             Err(format!("the list {name} is blocked; choose another name").into())
         }
         (Purpose::Block { .. }, Some(false)) => {
-            let mut delete = command_line(["delete", "gns", "-l", &label, "--yes"]);
+            let mut delete = command(["delete", "gns", "-l", &label, "--yes"]);
             if list_source::find(source, name)?.is_some() {
-                delete = format!("{} && {delete}", command_line(["delete", "listsource", name]));
+                delete = command(["delete", "listsource", name]).shell(" && ").then(delete);
             }
-            Err(format!("the list {name} is no block, but a list for rules. To delete it: {delete}").into())
+            Err(Message::from(format!("the list {name} is no block, but a list for rules. To delete it: "))
+                .then(delete)
+                .into())
         }
         _ => Ok(parts),
     }

@@ -4,35 +4,29 @@ use std::time::Duration;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::protection::short_hash;
-use appliance_resources::{AnyResource, Kind, ListSource, ListSourceSpec, ResourceKey};
+use appliance_resources::{AnyResource, Kind, ListSource, ListSourceSpec, Message, ResourceKey};
+use ipnet::IpNet;
 
+use crate::facts::Download;
 use crate::plan::{Plan, metadata};
 use crate::source::{PlanError, Source};
-use crate::text::{command_line, duration, slug};
+use crate::text::{command, duration, slug};
 
 /// Providers refuse clients that download more often.
 const USUAL_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// Where the new content of a list comes from.
-#[derive(Debug)]
-pub enum Origin {
-    /// The command has the addresses.
-    File,
+#[derive(Debug, PartialEq)]
+pub(crate) enum Origin {
+    /// The command has the addresses. They are sorted, and not empty.
+    File(Vec<IpNet>),
     /// The command sets these URLs.
     Urls(ListSourceSpec),
-    /// The command downloads the stored URLs again. The caller adds the source that it has read.
-    Refresh(ListSourceSpec),
+    /// The command downloads the stored URLs again.
+    Refresh,
 }
 
 impl Origin {
-    /// The settings of a download.
-    pub fn spec(&self) -> Option<&ListSourceSpec> {
-        match self {
-            Origin::File => None,
-            Origin::Urls(spec) | Origin::Refresh(spec) => Some(spec),
-        }
-    }
-
     /// Makes an omitted `every` mean the default, and not the stored value.
     pub(crate) fn forget_stored_period(&mut self) {
         if let Origin::Urls(spec) = self {
@@ -45,22 +39,26 @@ impl Origin {
         &self,
         name: &str,
         stored: Option<&ListSource>,
+        download: Option<&Download>,
         plan: &mut Plan,
-    ) -> Result<Option<ListSourceSpec>, String> {
+    ) -> Result<Option<ListSourceSpec>, PlanError> {
         let object = stored.cloned().map(AnyResource::from);
+        let downloaded = download.map(|download| &download.spec);
+
         match self {
-            Origin::File if stored.is_some() => {
-                let delete = command_line(["delete", "listsource", name]);
-                Err(format!(
-                    "the list {name} follows a URL, so its next download would undo this change. To end that: {delete}"
-                ))
+            Origin::File(_) if stored.is_some() => {
+                let delete = command(["delete", "listsource", name]);
+                let why = format!(
+                    "the list {name} follows a URL, so its next download would undo this change. To end that: "
+                );
+                Err(Message::from(why).then(delete).into())
             }
-            Origin::Refresh(spec) if stored.is_none_or(|stored| stored.spec != *spec) => {
-                Err(format!("the URL of the list {name} has changed during the download; try again"))
+            Origin::Refresh if stored.is_none_or(|stored| Some(&stored.spec) != downloaded) => {
+                Err(format!("the URL of the list {name} has changed during the download; try again").into())
             }
-            Origin::File | Origin::Refresh(_) => {
+            Origin::File(_) | Origin::Refresh => {
                 plan.depend_on(key(name), object.as_ref());
-                Ok(self.spec().cloned())
+                Ok(downloaded.cloned())
             }
             Origin::Urls(spec) => {
                 let mut spec = spec.clone();
@@ -98,8 +96,13 @@ pub fn key(list: &str) -> ResourceKey {
 }
 
 /// The sentence that ends the refusal of a download.
-pub fn how_to_accept(list: &str) -> String {
-    format!("If that is right, accept it: {}", command_line(["refresh", list, "--accept"]))
+pub fn how_to_accept(list: &str) -> Message {
+    Message::from("If that is right, accept it: ").then(acceptance(list))
+}
+
+/// The command that stores a refused download.
+pub fn acceptance(list: &str) -> Message {
+    command(["refresh", list, "--accept"])
 }
 
 /// Uses a listing, which also works with a node that is older than the kind.
@@ -119,10 +122,11 @@ pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut Plan) -> Result<(
             .changes()
             .any(|step| step.key.kind == Kind::GlobalNetworkSet && step.key.name.starts_with(&prefix));
         if restores_part && plan.changes().all(|step| step.key != stored.key()) {
-            let delete = command_line(["delete", "listsource", name]);
+            let delete = command(["delete", "listsource", name]);
             plan.warn(
                 WarningReason::Kept,
-                format!("the next download replaces the list {name} again. To prevent that: {delete}"),
+                Message::from(format!("the next download replaces the list {name} again. To prevent that: "))
+                    .then(delete),
             );
         }
     }

@@ -19,8 +19,12 @@ pub const LOCAL_SECONDS_MAX: u64 = 24 * 60 * 60;
 /// The owner of local blocks, which keeps their names apart from the stored ones.
 const OWNER: &str = "--local";
 
-/// How long the objects of a command last. `None` if it removes them.
+/// How long the objects of a command last. `None` if it removes them, or is not local.
 pub fn duration(spec: &CommandSpec) -> Option<Duration> {
+    if !spec.local {
+        return None;
+    }
+
     let of_rule = spec.allow.as_ref().or(spec.deny.as_ref()).and_then(|rule| rule.for_seconds);
     of_rule.or_else(|| spec.block.as_ref()?.for_seconds).map(Duration::from_secs)
 }

@@ -26,9 +26,7 @@ pub struct NeverBlock {
 impl NeverBlock {
     pub(crate) fn plan(&self, source: &dyn Source, is_trial: bool) -> Result<Plan, PlanError> {
         if is_trial {
-            return Err("never-block cannot be tried, and needs no trial; leave out --confirm"
-                .to_owned()
-                .into());
+            return Err("never-block cannot be tried, and needs no trial; leave out --confirm".into());
         }
         let (mut plan, stored) = (Plan::default(), settings(source)?);
         let mut next = stored.clone().unwrap_or_else(|| SafetySettings {

@@ -329,9 +329,7 @@ pub(crate) fn unknown_name(name: &str) -> String {
     } else {
         ""
     };
-    format!(
-        "{name:?} is no host of this cluster and no list; `appliance ctl status --all` lists the hosts{hint}"
-    )
+    format!("{name:?} is no host of this cluster and no list; `appliance status --all` lists the hosts{hint}")
 }
 
 /// The refusal of a rule with a list that is a block.

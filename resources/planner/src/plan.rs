@@ -1,5 +1,7 @@
 //! The changes of one command, the state on which they depend, and what the command says about them.
 
+use std::collections::BTreeMap;
+
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine};
@@ -9,8 +11,9 @@ use appliance_resources::{AnyResource, Message, ObjectMeta, ResourceKey};
 /// The result of planning. It holds only while each of its objects has the version that was read.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// The objects, each at most once.
-    pub steps: Vec<Step>,
+    steps: Vec<Step>,
+    /// The position of each object in `steps`.
+    positions: BTreeMap<ResourceKey, usize>,
     /// Whether the plan also requires that no HostEndpoint is written meanwhile.
     pub depends_on_endpoints: bool,
     /// What the command does.
@@ -67,7 +70,7 @@ pub enum Operation {
 
 impl Plan {
     /// Writes an object, unless it is equal to `stored`. Returns whether it does.
-    pub fn put(&mut self, mut wanted: AnyResource, stored: Option<&AnyResource>) -> bool {
+    pub(crate) fn put(&mut self, mut wanted: AnyResource, stored: Option<&AnyResource>) -> bool {
         wanted.set_defaults();
         let (key, wanted) = (wanted.key(), manifest(wanted));
         let differs = stored.is_none_or(|stored| manifest(stored.clone()) != wanted);
@@ -102,17 +105,36 @@ impl Plan {
             Operation::Put(_) | Operation::Delete => stored.cloned().map(without_list_content),
             Operation::Keep(_) | Operation::Read => None,
         };
-        self.steps.push(Step { key, version: version.unwrap_or(0), operation, earlier });
+        self.merge(Step { key, version: version.unwrap_or(0), operation, earlier });
+    }
+
+    /// Rules share their tiers and sites, and hosts their settings. The first step for an object stays, unless it only reads the object.
+    /// If a later write replaced a `Keep`, a command with two versions of one rule would switch between them at each run.
+    fn merge(&mut self, step: Step) {
+        let position = *self.positions.entry(step.key.clone()).or_insert(self.steps.len());
+        match self.steps.get_mut(position) {
+            None => self.steps.push(step),
+            Some(first) if first.operation == Operation::Read && step.operation != Operation::Read => {
+                *first = step
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Moves the changes before the other steps.
+    pub(crate) fn sort_changes_first(&mut self) {
+        let (changes, others): (Vec<Step>, Vec<Step>) = self.steps.drain(..).partition(Step::is_change);
+
+        self.positions.clear();
+        changes.into_iter().chain(others).for_each(|step| self.merge(step));
     }
 
     /// Adds the steps and the warnings of another plan.
     pub(crate) fn append(&mut self, other: Plan) {
-        self.steps.extend(other.steps);
+        other.steps.into_iter().for_each(|step| self.merge(step));
         self.stated_rules.extend(other.stated_rules);
         self.depends_on_endpoints |= other.depends_on_endpoints;
-        for warning in other.warnings {
-            self.warn(warning.reason, warning.parts);
-        }
+        other.warnings.into_iter().for_each(|warning| warning.add_to(&mut self.warnings));
     }
 
     pub(crate) fn report(&mut self, result: ResultLine) {
@@ -125,13 +147,28 @@ impl Plan {
     }
 
     /// Adds a warning, unless the plan has it already.
-    pub fn warn(&mut self, reason: WarningReason, message: impl Into<Message>) {
+    pub(crate) fn warn(&mut self, reason: WarningReason, message: impl Into<Message>) {
         CommandWarning::new(reason, message).add_to(&mut self.warnings);
+    }
+
+    /// One step for each object.
+    pub fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    /// Whether the plan writes, keeps or deletes an object.
+    pub(crate) fn decides(&self, key: &ResourceKey) -> bool {
+        self.operation(key).is_some_and(|operation| *operation != Operation::Read)
+    }
+
+    /// What happens to an object.
+    pub fn operation(&self, key: &ResourceKey) -> Option<&Operation> {
+        self.positions.get(key).map(|position| &self.steps[*position].operation)
     }
 
     /// The steps that write or delete.
     pub fn changes(&self) -> impl Iterator<Item = &Step> {
-        self.steps.iter().filter(|step| matches!(step.operation, Operation::Put(_) | Operation::Delete))
+        self.steps.iter().filter(|step| step.is_change())
     }
 
     /// Whether the command changes an object.
@@ -140,16 +177,16 @@ impl Plan {
     }
 
     /// The result for the client, without the revision and the trial.
-    pub fn into_status(self, shows_objects: bool) -> CommandStatus {
+    pub fn status(&self, shows_objects: bool) -> CommandStatus {
         let mut status = CommandStatus {
             changed: Some(self.is_change()),
-            messages: self.exported,
-            warnings: self.warnings,
+            messages: self.exported.clone(),
+            warnings: self.warnings.clone(),
             difference: self.difference.iter().map(ToString::to_string).collect(),
-            difference_lines: self.difference,
+            difference_lines: self.difference.clone(),
             ..CommandStatus::default()
         };
-        self.results.into_iter().for_each(|result| status.report(result));
+        self.results.iter().cloned().for_each(|result| status.report(result));
 
         for Step { key, operation, .. } in &self.steps {
             match operation {
@@ -162,6 +199,12 @@ impl Plan {
             }
         }
         status
+    }
+}
+
+impl Step {
+    fn is_change(&self) -> bool {
+        matches!(self.operation, Operation::Put(_) | Operation::Delete)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use appliance_resources::message::Flag;
 use appliance_resources::services::{PROTOCOL_PREFIX, protocol_number, protocol_text, services};
-use appliance_resources::{Action, Port, Protocol, ProtocolName, Rule, parse_net};
+use appliance_resources::{Action, Message, Port, Protocol, ProtocolName, Rule, parse_net};
 
 use crate::suggestion::closest;
 
@@ -30,7 +31,7 @@ pub enum Ports {
 impl Ports {
     /// Parses arguments, each of which can be a list. As in ufw, a protocol at the end of `80,443/tcp` is for all numbers.
     /// `system` is the content of `/etc/services`, for the names that are not built in.
-    pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, String> {
+    pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, Message> {
         let mut all = Vec::new();
         for (_, ports) in Ports::parse_items(arguments, system) {
             let ports = ports?;
@@ -42,7 +43,7 @@ impl Ports {
     }
 
     /// Each item of the arguments with its own result, for a caller that knows further names.
-    pub fn parse_items<'a>(arguments: &'a [String], system: &str) -> Vec<(&'a str, Result<Ports, String>)> {
+    pub fn parse_items<'a>(arguments: &'a [String], system: &str) -> Vec<(&'a str, Result<Ports, Message>)> {
         let mut all = Vec::new();
         for argument in arguments {
             let items: Vec<&str> =
@@ -147,22 +148,24 @@ impl fmt::Display for Ports {
     }
 }
 
-fn one(text: &str, system: &str) -> Result<Ports, String> {
+fn one(text: &str, system: &str) -> Result<Ports, Message> {
     if let Some(number) = protocol_number(text) {
         return Ok(Ports::Protocol(number));
     }
     if text.starts_with(PROTOCOL_PREFIX) {
-        return Err(format!("{text}: the numbers of protocols are from 1 to 255"));
+        return Err(format!("{text}: the numbers of protocols are from 1 to 255").into());
     }
     let (name, protocol) =
         match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
             _ if parse_net(text).is_some() => {
-                return Err(format!("{text} is an address, not a port; write --from {text}"));
+                let in_rule = format!("a client belongs into a rule: `appliance allow PORT --from {text}`");
+                let problem = Message::from(format!("{text} is an address, not a port; "));
+                return Err(problem.hint(Flag::From, format!("write --from {text}"), in_rule));
             }
             None => (text, None),
             Some((name, _, _, Some(protocol)) | (_, Some(protocol), name, _)) => (name, Some(protocol)),
             Some((_, _, other, _)) => {
-                return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {other:?}"));
+                return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {other:?}").into());
             }
         };
     let (first, last, usual) = match (range(name), name) {
@@ -171,8 +174,10 @@ fn one(text: &str, system: &str) -> Result<Ports, String> {
         (None, "any" | "all") => (1, u16::MAX.into(), None),
         (None, "ping" | "icmp") => return Ok(Ports::Ping),
         (None, "from" | "to" | "port" | "proto" | "in" | "out" | "on") => {
-            return Err(format!(
-                "{name:?} is no port; write it like this: 5432/tcp --from 10.0.0.0/24 --to db1"
+            return Err(Message::from(format!("{name:?} is no port; ")).hint(
+                Flag::From,
+                "write it like this: 5432/tcp --from 10.0.0.0/24 --to db1",
+                "write a port such as 5432/tcp",
             ));
         }
         (None, _) => service(name, system)?,
@@ -181,7 +186,7 @@ fn one(text: &str, system: &str) -> Result<Ports, String> {
         (Ok(first @ 1..), Ok(last)) if first <= last => {
             Ok(Ports::Range { first, last, protocol: protocol.or(usual) })
         }
-        _ => Err(format!("{text}: ports are from 1 to 65535, and a range begins with its lower port")),
+        _ => Err(format!("{text}: ports are from 1 to 65535, and a range begins with its lower port").into()),
     }
 }
 
@@ -233,8 +238,10 @@ mod tests {
 
     fn read(text: &str) -> String {
         let arguments: Vec<String> = text.split('|').map(str::to_owned).collect();
-        Ports::parse(&arguments, "")
-            .map_or_else(|error| error, |all| all.iter().map(Ports::to_string).collect::<Vec<_>>().join(" "))
+        Ports::parse(&arguments, "").map_or_else(
+            |error| error.to_string(),
+            |all| all.iter().map(Ports::to_string).collect::<Vec<_>>().join(" "),
+        )
     }
 
     #[test]

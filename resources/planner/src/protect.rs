@@ -6,20 +6,21 @@ use appliance_resources::address::Family;
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
-use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::message::Flag;
 use appliance_resources::network::{HostNetwork, NoPackets};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Outgoing, SSH_PORT, Ssh};
 use appliance_resources::rule::interface;
 use appliance_resources::{
-    Action, AnyResource, FelixConfiguration, HostEndpoint, KeptProtection, Kind, Labels, Node, PolicyType,
-    ResourceKey, parse_net,
+    Action, AnyResource, FelixConfiguration, HostEndpoint, KeptProtection, Kind, Labels, Message, Node,
+    PolicyType, ResourceKey, parse_net,
 };
 use ipnet::IpNet;
 
 use crate::batch::Batch;
+use crate::facts::Facts;
 pub use crate::fleet::SshSearch;
 use crate::fleet::{self, Fleet};
 use crate::nets::{NetSet, entries};
@@ -30,7 +31,7 @@ use crate::rule::id::{Ends, RuleId};
 use crate::rule::network::usable_interfaces;
 use crate::rule::{self, protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
-use crate::text::command_line;
+use crate::text::command;
 
 /// Upper limit for the rules of `--allow`.
 const RULES_MAX: usize = 10_000;
@@ -43,8 +44,6 @@ const SSH_COMBINATIONS_MAX: usize = 100_000;
 pub struct Protect {
     /// The hosts that the request names. Empty for all members.
     pub named: BTreeSet<String>,
-    /// These members. The caller adds them before it plans.
-    pub hosts: BTreeMap<String, SshSearch>,
     pub(crate) labels: Labels,
     pub(crate) allow: Vec<Ports>,
     /// The comments of new rules, by the text of their ports.
@@ -73,38 +72,38 @@ pub(crate) struct Stored {
 }
 
 impl Protect {
-    /// Whether the caller must ask the hosts for their SSH ports.
+    /// Whether the facts must have the SSH ports of the hosts.
     pub fn searches_ssh(&self) -> bool {
         self.ssh_ports.is_empty()
     }
 
-    /// Whether the caller should ask the hosts for their networks.
+    /// Whether the facts should have the networks of the hosts.
     pub fn names_interfaces(&self) -> bool {
         self.ssh_on.iter().chain(&self.guests).any(|names| !names.is_empty())
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let stored = Stored::read(source)?;
         let mut plan = Plan::default();
-        if self.hosts.len() * self.allow.len() > RULES_MAX {
+        if facts.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
         stored.plan_shared(source, &mut plan)?;
         self.warn_of_blocked_clients(source, &mut plan)?;
-        for (host, search) in &self.hosts {
+        for (host, search) in &facts.hosts {
             self.plan_member(source, &stored, &mut plan, host, search)?;
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
                 let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
-                rule::add_unless_permanent(source, &mut plan, &id, &ends, comment, now)?;
+                rule::add_unless_permanent(source, &mut plan, &id, &ends, comment, facts.now)?;
                 protocols::explain(&id, &mut plan);
                 plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
             }
         }
 
-        let fleet = Fleet::read(source, &plan, now)?;
+        let fleet = Fleet::read(source, &plan, facts.now)?;
         let own =
-            fleet.hosts.iter().filter(|host| host.is_of_protect() && self.hosts.contains_key(&host.name));
+            fleet.hosts.iter().filter(|host| host.is_of_protect() && facts.hosts.contains_key(&host.name));
         let own: Vec<_> = own.collect();
         if !self.observe {
             fleet::warn_of_gaps(&own, &mut plan);
@@ -212,7 +211,8 @@ impl Protect {
             if ssh_on.is_empty() || *ssh_on == earlier {
                 return Ok(());
             }
-            return Err(format!("nothing was changed, because {host} does not answer, so its interfaces for --ssh-on are not known").into());
+            let why = format!("{host} does not answer, so its interfaces for --ssh-on are not known");
+            return Err(PlanError::Unsafe(why.into()));
         };
         let problem = |pattern: &String| match network.why_no_packets(pattern) {
             Some(NoPackets::Absent) => Some(format!("{host} has no interface {pattern}")),
@@ -224,10 +224,11 @@ impl Protect {
         let uplinks = Family::ALL.map(|family| network.routing.uplinks(family)).concat();
         for pattern in self.guests.iter().flatten() {
             if let Some(uplink) = uplinks.iter().find(|name| interface::matches(pattern, name)) {
-                return Err(format!(
-                    "nothing was changed, because {uplink} has the default route of {host}, so everybody would count as a guest. \
+                let why = format!(
+                    "{uplink} has the default route of {host}, so everybody would count as a guest. \
                      Give --guests only bridges that lead to nothing else"
-                ).into());
+                );
+                return Err(PlanError::Unsafe(why.into()));
             }
         }
         let mut problems = Vec::new();
@@ -239,11 +240,10 @@ impl Protect {
             }
         }
         if !problems.is_empty() && problems.len() == ssh_on.len() {
-            return Err(format!(
-                "nothing was changed, because nobody could reach SSH: {}. Give --ssh-on `any`, or one of its interfaces: {}",
-                problems.join(", and "),
-                usable_interfaces(&network)
-            ).into());
+            let why = Message::from(format!("nobody could reach SSH: {}. ", problems.join(", and ")))
+                .hint(Flag::SshOn, "Give --ssh-on `any`, or", "Admit SSH at")
+                .then(format!(" one of its interfaces: {}", usable_interfaces(&network)));
+            return Err(PlanError::Unsafe(why));
         }
         for problem in problems.into_iter().chain(self.guests.iter().flatten().filter_map(problem)) {
             plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
@@ -272,10 +272,13 @@ impl Protect {
         let blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
         let blocked = NetSet::new(blocks.iter().flat_map(entries).collect());
         for net in clients.iter().filter(|net| net.prefix_len() > 0 && blocked.overlaps(net)) {
-            let remedy = command_line(["never-block", &net.to_string()]);
+            let remedy = command(["never-block", &net.to_string()]);
             plan.warn(
                 WarningReason::Kept,
-                format!("addresses in {net} are blocked, and cannot reach SSH. To change that: {remedy}"),
+                Message::from(format!(
+                    "addresses in {net} are blocked, and cannot reach SSH. To change that: "
+                ))
+                .then(remedy),
             );
         }
         Ok(())
@@ -305,16 +308,16 @@ impl Protect {
 
     /// The ports are those that the user has named or the host has found, and that of the user's own session. An earlier port
     /// stays while it is in use, because the host may not recognize its server.
-    fn ssh(&self, host: &str, search: &SshSearch, earlier: Ssh) -> Result<Ssh, String> {
+    fn ssh(&self, host: &str, search: &SshSearch, earlier: Ssh) -> Result<Ssh, PlanError> {
         let mut ports = self.ssh_ports.clone();
         if self.searches_ssh() && !search.found.is_empty() {
             ports.extend(search.listening.iter().filter(|port| earlier.ports.contains(port)));
             ports.extend(&search.found);
         }
         if ports.is_empty() {
-            return Err(format!(
-                "nothing was changed, because {host} does not answer, so its SSH port is not known; name it with --ssh-port"
-            ));
+            let why =
+                format!("{host} does not answer, so its SSH port is not known; name it with --ssh-port");
+            return Err(PlanError::Unsafe(why.into()));
         }
         ports.extend(search.session);
         let from = match &self.ssh_from {
@@ -328,7 +331,7 @@ impl Protect {
             return Err(format!(
                 "the SSH ports of {host}, --ssh-from and --ssh-on have {combinations} combinations, and the limit is \
                  {SSH_COMBINATIONS_MAX}; use wider networks, or `allow ssh --from` for the other clients"
-            ));
+            ).into());
         }
         Ok(Ssh { ports, from, on })
     }

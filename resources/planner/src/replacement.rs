@@ -1,8 +1,5 @@
 //! `--instead-of`: removes one rule and adds another in the same change, so that no packet meets both or neither.
 
-use std::collections::BTreeSet;
-
-use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec, RuleSpec};
 
 use crate::plan::{Operation, Plan};
@@ -35,23 +32,18 @@ pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<Com
 
 /// Joins two plans for the same state. An object that both have stays as the new rule needs it.
 pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError> {
-    if !removal.steps.iter().any(|step| step.operation == Operation::Delete) {
-        return Err("nothing was changed, because the rule in --instead-of does not exist; `appliance ctl status` lists the rules".to_owned().into());
+    if !removal.changes().any(|step| step.operation == Operation::Delete) {
+        return Err("nothing was changed, because the rule in --instead-of does not exist; `appliance status` lists the rules".into());
     }
 
-    // If the new plan writes or keeps an object, its deletion is dropped. A read does not prevent the deletion.
-    let is_kept = |key: &ResourceKey| {
-        added.steps.iter().any(|step| step.key == *key && step.operation != Operation::Read)
-    };
-    let dropped =
-        BTreeSet::from_iter(removal.steps.iter().map(|step| &step.key).filter(|key| is_kept(key)).cloned());
-    removal.steps.retain(|step| !dropped.contains(&step.key));
-    added.steps.retain(|step| removal.steps.iter().all(|other| other.key != step.key));
-
-    if removal.is_change() {
-        added.results.splice(..0, removal.results);
-        removal.warnings.into_iter().for_each(|warning| added.warn(warning.reason, warning.message));
+    if removal.changes().any(|step| !added.decides(&step.key)) {
+        added.results.splice(..0, removal.results.drain(..));
+    } else {
+        removal.warnings.clear();
     }
-    added.steps.append(&mut removal.steps);
+
+    // The new rule can give the connections of the removed one the same verdict.
+    removal.stated_rules.clear();
+    added.append(removal);
     Ok(added)
 }

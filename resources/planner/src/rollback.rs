@@ -13,9 +13,10 @@ use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier::built_in_values;
 use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::protection::{self, Ssh};
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey};
 
 use crate::as_command;
+use crate::facts::{Facts, Past};
 use crate::plan::{Plan, StatedRule, Step, manifest};
 use crate::rule::id::RuleId;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
@@ -26,21 +27,18 @@ use crate::text::{NAMED_MAX, first_names};
 pub struct Rollback {
     /// The revision whose objects are restored.
     pub revision: u64,
-    /// The objects to restore.
-    pub scope: Scope,
-    /// The objects at that revision: all that [`Rollback::keys`] asks for. The caller adds them before it plans.
-    pub past: Vec<AnyResource>,
+    pub(crate) scope: Scope,
 }
 
 /// The objects of a rollback.
 #[derive(Debug)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// All policy except bans, which belong to their programs.
     All,
     /// The user has named these.
     Only(BTreeSet<ResourceKey>),
-    /// The next revision has changed these. The caller adds them, with [`Rollback::set_undone`].
-    Undo(BTreeSet<ResourceKey>),
+    /// Those that the next revision has changed.
+    Undo,
 }
 
 type Objects<'a> = BTreeMap<ResourceKey, &'a AnyResource>;
@@ -55,26 +53,29 @@ struct States<'a> {
 impl Rollback {
     /// The request to undo one revision.
     pub fn undo(revision: u64) -> Rollback {
-        Rollback {
-            revision: revision.saturating_sub(1),
-            scope: Scope::Undo(BTreeSet::new()),
-            past: Vec::new(),
-        }
+        Rollback { revision: revision.saturating_sub(1), scope: Scope::Undo }
     }
 
     /// The revision to undo, if this is an undo.
     pub fn undone(&self) -> Option<u64> {
-        matches!(self.scope, Scope::Undo(_)).then(|| self.revision + 1)
+        matches!(self.scope, Scope::Undo).then(|| self.revision + 1)
     }
 
-    /// Takes the objects that the undone revision has changed.
-    pub fn set_undone(&mut self, changed: impl Iterator<Item = ResourceKey>) {
-        self.scope = Scope::Undo(changed.filter(|key| Kind::POLICY.contains(&key.kind)).collect());
+    /// The objects to restore, or `None` for all.
+    fn chosen(&self, undone: &[ResourceKey]) -> Option<BTreeSet<ResourceKey>> {
+        match &self.scope {
+            Scope::All => None,
+            Scope::Only(keys) => Some(keys.clone()),
+            Scope::Undo => {
+                Some(undone.iter().filter(|key| Kind::POLICY.contains(&key.kind)).cloned().collect())
+            }
+        }
     }
 
     /// The objects whose past is needed, or `None` for all. The history may lack old versions of large objects.
-    pub fn keys(&self) -> Option<BTreeSet<ResourceKey>> {
-        let (Scope::Only(named) | Scope::Undo(named)) = &self.scope else { return None };
+    /// `undone` is [`Past::undone`].
+    pub fn keys(&self, undone: &[ResourceKey]) -> Option<BTreeSet<ResourceKey>> {
+        let named = self.chosen(undone)?;
         let mut keys = named.clone();
         for host in named.iter().filter_map(protection::host_of_endpoint) {
             keys.insert(protection::configuration_key(host));
@@ -83,17 +84,19 @@ impl Rollback {
         Some(keys)
     }
 
-    /// Plans the changes. `is_trial` is whether they will be tried first.
-    pub fn plan(&self, source: &dyn Source, is_trial: bool) -> Result<Plan, PlanError> {
-        let (stored, mut plan) = (self.read(source)?, Plan::default());
-        let mut states = self.states(&stored)?;
+    /// Plans the changes.
+    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+        let stored = self.read(source, &facts.past)?;
+        let mut states = self.states(&stored, &facts.past)?;
+
+        let mut plan = Plan::default();
         let later = self.keep_later_hosts(source, &mut states, &mut plan)?;
         self.keep_needed(source, &mut states, &mut plan);
         let configurations = with_ssh_ports(&later, &states);
         states.after.extend(by_key(&configurations));
         self.add_changes(&states, &mut plan);
         let count = plan.changes().count();
-        if is_trial && count > OBJECTS_MAX {
+        if facts.is_trial && count > OBJECTS_MAX {
             return Err(format!(
                 "{count} objects differ, but a trial has at most {OBJECTS_MAX}: choose objects with --only, or restore all without a \
                  trial with --now; nothing was changed"
@@ -103,7 +106,7 @@ impl Rollback {
         if !source.on_trial().is_empty() {
             plan.warn(
                 WarningReason::Kept,
-                "the changes of the open trial stay in force; to end it: appliance ctl trial abort",
+                Message::from("the changes of the open trial stay in force; to end it: ").ctl("trial abort"),
             );
         }
         Ok(plan)
@@ -111,8 +114,8 @@ impl Rollback {
 
     /// The stored objects. Network sets can be large and policies many, so they are read only if they can change. All policies are read
     /// before a change of a tier, which stays while one of them needs it.
-    fn read(&self, source: &dyn Source) -> Result<Vec<AnyResource>, PlanError> {
-        let mut keys = self.keys();
+    fn read(&self, source: &dyn Source, past: &Past) -> Result<Vec<AnyResource>, PlanError> {
+        let mut keys = self.keys(&past.undone);
         keys.iter_mut().for_each(|keys| keys.extend(protection::policies().map(|policy| policy.key())));
 
         let changes_tier = keys.iter().flatten().any(|key| key.kind == Kind::Tier);
@@ -139,13 +142,15 @@ impl Rollback {
         Ok(stored)
     }
 
-    fn states<'a>(&'a self, stored: &'a [AnyResource]) -> Result<States<'a>, String> {
-        let (mut past, mut now) = (by_key(&self.past), by_key(stored));
+    fn states<'a>(&self, stored: &'a [AnyResource], history: &'a Past) -> Result<States<'a>, String> {
+        let mut past = by_key(&history.objects);
+        let mut now = by_key(stored);
+
         // All rules for a site share its set, also later ones and those on trial. Without a rule, it has no effect.
         now.retain(|key, object| {
             !object.meta().labels.contains_key(SITES) || past.contains_key(key) || self.names(key)
         });
-        let (Scope::Only(keys) | Scope::Undo(keys)) = &self.scope else {
+        let Some(keys) = &self.chosen(&history.undone) else {
             // A set that an edit has turned into something else keeps the name of a ban.
             now.retain(|_, object| object.ban().is_none());
             past.retain(|key, _| !key.names_ban() || now.contains_key(key));
@@ -285,9 +290,7 @@ impl Rollback {
             }
         }
         for key in used {
-            if plan.steps.iter().all(|step| step.key != key) {
-                plan.depend_on(key.clone(), now.get(&key).copied());
-            }
+            plan.depend_on(key.clone(), now.get(&key).copied());
         }
     }
 }

@@ -33,7 +33,7 @@ impl SiteSet {
 
     pub(crate) fn plan(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
         let key = ResourceKey::global(Kind::GlobalNetworkSet, self.name());
-        if plan.steps.iter().any(|step| step.key == key) {
+        if plan.decides(&key) {
             return Ok(());
         }
         let (stored, hosts) = (source.get(&key)?, selected(source, &self.hosts)?);

@@ -5,23 +5,55 @@ use std::net::IpAddr;
 
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
+use appliance_resources::{
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Message, ResourceKey, Status,
+};
 use ipnet::IpNet;
 
 /// Why there is no plan.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlanError {
-    /// The command does not fit the stored objects.
-    #[error("{0}")]
-    Refused(String),
+    /// The command is wrong, or does not fit the stored objects.
+    Refused(Message),
+    /// The command could cut clients off, or open a host by accident. The text continues "nothing was changed, because".
+    Unsafe(Message),
+    /// The error belongs to the line of a rules file with this number.
+    OnLine(u64, Box<PlanError>),
     /// The [`Source`] has failed.
-    #[error("{0}")]
     Unreadable(String),
 }
 
-impl From<String> for PlanError {
-    fn from(why: String) -> PlanError {
-        PlanError::Refused(why)
+impl PlanError {
+    pub(crate) fn on_line(line: u64, error: impl Into<PlanError>) -> PlanError {
+        match error.into() {
+            error @ PlanError::Unreadable(_) => error,
+            error => PlanError::OnLine(line, Box::new(error)),
+        }
+    }
+
+    /// The error for the client. `refusal` chooses the code.
+    pub fn into_status(self, refusal: fn(Message) -> Status) -> Status {
+        match self {
+            PlanError::Refused(why) => refusal(why),
+            PlanError::Unsafe(why) => refusal(Message::from("nothing was changed, because ").then(why)),
+            PlanError::OnLine(line, error) => match *error {
+                // The author of a file could think that its earlier lines are in force.
+                PlanError::Refused(why) => refusal(why.then("; nothing was changed")).on_line(line),
+                other => other.into_status(refusal).on_line(line),
+            },
+            PlanError::Unreadable(why) => Status::internal(why),
+        }
+    }
+
+    /// The text for the user.
+    pub fn into_message(self) -> Message {
+        self.into_status(Status::bad_request).text()
+    }
+}
+
+impl<T: Into<Message>> From<T> for PlanError {
+    fn from(why: T) -> PlanError {
+        PlanError::Refused(why.into())
     }
 }
 

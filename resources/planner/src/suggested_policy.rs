@@ -2,8 +2,6 @@
 //!
 //! `--remove`, `export` and `sync` know only such rules. So the policy itself is stored only for what no command expresses.
 
-use std::collections::BTreeSet;
-
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandSpec, WarningReason};
 use appliance_resources::expiry::Time;
@@ -14,6 +12,7 @@ use appliance_resources::{
 };
 
 use crate::as_command;
+use crate::facts::Facts;
 use crate::peers::{Peers, Resolved};
 use crate::plan::Plan;
 use crate::request::{Defaults, Request};
@@ -50,10 +49,6 @@ impl Enforcement {
         let mut rest = suggested.clone();
         rest.spec.ingress = writer.write_all(&suggested.spec.ingress, PolicyType::Ingress, &mut plan)?;
         rest.spec.egress = writer.write_all(&suggested.spec.egress, PolicyType::Egress, &mut plan)?;
-
-        // The pings of both IP versions can lead to the same rule.
-        let mut keys = BTreeSet::new();
-        plan.steps.retain(|step| keys.insert(step.key.clone()));
 
         // The trial also needs room for the endpoints and the policy.
         if plan.is_change() && plan.changes().count() + endpoints.len() >= OBJECTS_MAX {
@@ -110,9 +105,9 @@ impl RuleWriter<'_> {
 
         let other = if direction == PolicyType::Egress { &rule.destination } else { &rule.source };
         let mut plan = Plan::default();
-        match rules.write(self.source, &mut plan, &[], self.now, true) {
+        match rules.write(self.source, &mut plan, &[], &Facts { is_trial: true, ..Facts::at(self.now) }) {
             Ok(ends) => Ok(names_keep_their_meaning(other, &ends.other).then_some(plan)),
-            Err(PlanError::Refused(_)) => Ok(None),
+            Err(PlanError::Refused(_) | PlanError::Unsafe(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }

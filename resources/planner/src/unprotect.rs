@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, protection};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey, protection};
 
 use crate::plan::Plan;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
-use crate::text::command_line;
+use crate::text::command;
 
 pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan, PlanError> {
     let mut plan = Plan::default();
@@ -50,7 +50,7 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
         stored.as_ref().and_then(as_endpoint).filter(|endpoint| protection::is_own_endpoint(endpoint))
     else {
         if node.is_none() {
-            return Err(format!("there is no host {host}; `appliance ctl status --all` lists them").into());
+            return Err(format!("there is no host {host}; `appliance status --all` lists them").into());
         }
         plan.depend_on(key, stored.as_ref());
         plan.report(ResultLine::new(ResultAction::Unprotect, host, false));
@@ -66,10 +66,10 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
     }
     plan.report(ResultLine::new(ResultAction::Unprotect, host, true));
     if !endpoint.spec.guest_bridges.is_empty() {
-        let protect = command_line(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);
+        let protect = command(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);
         plan.warn(
             WarningReason::Replaced,
-            format!("the next protection needs the guest bridges again: {protect}"),
+            Message::from("the next protection needs the guest bridges again: ").then(protect),
         );
     }
     if let Some(node) = &node {

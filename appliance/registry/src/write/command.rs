@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::records::OPEN_TRIAL;
 use appliance_cluster::records::feature_level::{self, BULK_WRITES};
+use appliance_planner::facts::Facts;
 use appliance_planner::plan::{Operation, Plan as Planned};
 use appliance_planner::request::Request;
-use appliance_planner::rules_file::at_line;
-use appliance_resources::expiry::Time;
 use appliance_resources::protection::endpoint_key;
-use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
+use appliance_resources::{
+    Kind, Message, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers,
+};
 use appliance_storage::{Compare, Key, Op, Revision};
 
 use super::plan::{Plan, Purpose, Refused};
@@ -30,7 +31,7 @@ const RETRIES_MAX: usize = 2;
 
 pub struct Command<'a> {
     pub request: &'a Request,
-    pub now: Time,
+    pub facts: &'a Facts,
     /// With a trial, the changes are tried instead of stored.
     pub trial: Option<&'a NewTrial>,
     /// Checks that the client may make a change itself, so that no command gives a role more rights.
@@ -110,7 +111,7 @@ impl Write<'_> {
         options: &WriteOptions,
     ) -> Result<(Plan, Planned), ApiError> {
         let source = StoreSource::new(self.registry)?;
-        let planned = command.request.plan(&source, command.now, command.trial.is_some())?;
+        let planned = command.request.plan(&source, command.facts)?;
         let changes = changes(&planned);
         // The refusal must name the highest role that the command needs.
         let of_administrators =
@@ -119,11 +120,7 @@ impl Write<'_> {
         let plan = match command.trial {
             Some(new) if !changes.is_empty() => {
                 let trial = trial::opened(new.with(&changes), &self.author)?;
-                let protects = match command.request {
-                    Request::Protect(protect) => protect.hosts.keys().cloned().collect(),
-                    Request::Sync(file) => file.hosts_in(&planned).cloned().collect(),
-                    _ => BTreeSet::new(),
-                };
+                let protects = protected_hosts(command.facts, &planned).cloned().collect();
                 let hosts = TrialHosts { absent: new.absent.clone(), protects: Some(protects) };
                 self.plan_start(&trial, &changes, &hosts, options).map(|(plan, _)| plan)
             }
@@ -141,10 +138,8 @@ impl Write<'_> {
     /// `status` names the expired trial of a protection until the next decision about its host, even one that changes no object.
     fn forget_expired_trials(&self, command: &Command<'_>, planned: &Planned, plan: &mut Plan) {
         let hosts: Vec<&String> = match command.request {
-            Request::Protect(protect) => protect.hosts.keys().collect(),
             Request::Unprotect(hosts) => hosts.iter().collect(),
-            Request::Sync(file) => file.hosts_in(planned).collect(),
-            _ => return,
+            _ => protected_hosts(command.facts, planned).collect(),
         };
         for host in hosts {
             let key = expired_protection::key(host);
@@ -157,6 +152,13 @@ impl Write<'_> {
     }
 }
 
+/// The members whose endpoints a `protect` or a `sync` writes or confirms.
+fn protected_hosts<'a>(facts: &'a Facts, planned: &'a Planned) -> impl Iterator<Item = &'a String> {
+    facts.hosts.keys().filter(|host| {
+        matches!(planned.operation(&endpoint_key(host)), Some(Operation::Put(_) | Operation::Keep(_)))
+    })
+}
+
 /// A guard names the network set that it refuses. The author of a rules file knows only its line.
 fn with_line(error: ApiError, request: &Request) -> ApiError {
     let Request::Sync(file) = request else { return error };
@@ -165,8 +167,7 @@ fn with_line(error: ApiError, request: &Request) -> ApiError {
         return error;
     };
 
-    let why = status.message.split_once(" is forbidden: ").map_or(status.message.as_str(), |(_, why)| why);
-    Status { message: at_line(line, why), ..status.clone() }.into()
+    status.clone().with_message(status.why().then("; nothing was changed")).on_line(line).into()
 }
 
 impl NewTrial {
@@ -190,7 +191,7 @@ impl NewTrial {
 
 pub(super) fn changes(planned: &Planned) -> Vec<Change> {
     let mut changes = Vec::new();
-    for step in &planned.steps {
+    for step in planned.steps() {
         match &step.operation {
             Operation::Put(object) => changes.push(Change::apply(object.clone())),
             Operation::Delete => changes.push(deletion(step.key.clone())),
@@ -207,7 +208,7 @@ fn deletion(key: ResourceKey) -> Change {
 /// Requires the state that the planner has read.
 pub(super) fn add_conditions(plan: &mut Plan, planned: &Planned, source: &StoreSource<'_>) {
     plan.compare.push(Compare::ModRevision { key: Key::from(OPEN_TRIAL), equals: source.trial_revision });
-    for step in &planned.steps {
+    for step in planned.steps() {
         let key = Key::from(step.key.path());
         plan.compare.push(Compare::ModRevision { key: key.clone(), equals: Revision(step.version) });
         plan.relies_on.push(key);
@@ -224,12 +225,15 @@ pub(super) fn describe(refused: Refused, changes: &[Change]) -> ApiError {
         Refused::Whole(error) => return error,
         Refused::Changes(errors) => errors,
     };
-    let mut message =
-        format!("nothing was changed, because {} of {} resources were refused:", errors.len(), changes.len());
+    let mut message = Message::from(format!(
+        "nothing was changed, because {} of {} resources were refused:",
+        errors.len(),
+        changes.len()
+    ));
     for (index, error) in errors.iter().take(REFUSED_OBJECTS_MAX) {
         // A trial can have Nodes after the changes of the command.
         let object = changes.get(*index).map_or(Kind::Node.to_string(), |change| change.key.to_string());
-        message += &format!("\n  {object}: {error}");
+        message = message.then(format!("\n  {object}: ")).then(error.status().text());
     }
     ApiError::new(422, Some(Reason::Invalid), message)
 }

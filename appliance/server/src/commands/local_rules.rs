@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use appliance_agent::connections::blocked;
 use appliance_agent::disarm_reporter;
+use appliance_analysis::effects::Change;
 use appliance_planner::block::Block;
-use appliance_planner::plan::Plan;
 use appliance_planner::request::Request;
-use appliance_planner::text;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::local::{LocalCommand, LocalDone};
-use appliance_resources::command::{CommandStatus, WarningReason};
+use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::{DisarmSpec, EnforcementState, Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Key};
 use tokio::task::spawn_blocking;
@@ -53,36 +52,31 @@ pub(crate) async fn run(
 ) -> Result<CommandStatus, ApiError> {
     let author = call.author()?;
     let earlier_rules = api.registry.local_rules().changes();
-    let LocalDone { mut plan, commands } = api.write(call, author.clone()).local_command(command)?;
-    if !command.duration.is_zero() {
-        for result in &mut plan.results {
-            result.local_for = Some(text::duration(command.duration.as_secs()));
-        }
-    }
+    let LocalDone { plan, commands } = api.write(call, author.clone()).local_command(command)?;
+
+    let mut status = plan.status(shows_objects);
     if !command.dry_run && !commands.is_empty() {
-        record(api, call, &author, command, &commands, &mut plan);
+        record(api, call, &author, command, &commands, &mut status);
         if !wait_until_enforced(api).await {
-            let message = "the kernel does not have this change yet; `appliance ctl status` says why, and `appliance disarm` needs no node";
-            plan.warn(WarningReason::NotEnforced, message);
+            let message = "the kernel does not have this change yet; `appliance status` says why, and `appliance disarm` needs no node";
+            status.warn([CommandWarning::new(WarningReason::NotEnforced, message)]);
         } else if let Request::Block(Block::Addresses { nets, .. }) = command.request {
             let (nets, open) = (nets.clone(), api.cluster().always_open.borrow().clone());
             if let Ok(Err(error)) = spawn_blocking(move || blocked::end_connections_of(nets, &open)).await {
-                plan.warn(
-                    WarningReason::Kept,
-                    format!("open connections can continue after the block: {error}"),
-                );
+                let message = format!("open connections can continue after the block: {error}");
+                status.warn([CommandWarning::new(WarningReason::Kept, message)]);
             }
         }
     }
 
     // A local command changes nothing in the store, so the kernel need not wait for this.
     if command.request.can_have_side_effects() {
-        let baseline = Box::pin(Baseline::read(&api.registry, earlier_rules, command.now)).await;
-        Box::pin(baseline.check(&mut plan)).await;
+        let baseline = Box::pin(Baseline::read(&api.registry, earlier_rules, command.facts.now)).await;
+        status.warn(Box::pin(baseline.warnings(Change::of_plan(&plan))).await);
     }
 
     let revision = api.registry.reader().revision().0;
-    Ok(CommandStatus { changed: Some(!commands.is_empty()), revision, ..plan.into_status(shows_objects) })
+    Ok(CommandStatus { changed: Some(!commands.is_empty()), revision, ..status })
 }
 
 /// A full disk must not prevent the change.
@@ -92,13 +86,13 @@ fn record(
     author: &Author,
     command: &LocalCommand<'_>,
     lines: &[String],
-    plan: &mut Plan,
+    status: &mut CommandStatus,
 ) {
     let is_disarmed = api.options.report.borrow().state == EnforcementState::Disarmed;
     for line in lines {
         tracing::warn!("{} ran appliance ctl {line}", author.name);
         let record = DisarmSpec {
-            time: command.now.to_string(),
+            time: command.facts.now.to_string(),
             command: format!("ctl {line}"),
             login: author.name.clone(),
             ssh: call.session().unwrap_or_default().to_owned(),
@@ -106,7 +100,8 @@ fn record(
             ..DisarmSpec::default()
         };
         if let Err(error) = disarm_reporter::append(&api.cluster().data_dir, record, is_disarmed) {
-            plan.warn(WarningReason::Other, format!("the history will lack this command: {error}"));
+            let message = format!("the history will lack this command: {error}");
+            status.warn([CommandWarning::new(WarningReason::Other, message)]);
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Runs a Command for a node that does not know this kind: plans here, and sends the objects in a transaction or a trial.
 
+use std::collections::BTreeMap;
+
+use appliance_planner::facts::Facts;
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::{Protect, SshSearch};
-use appliance_planner::request::{Defaults, Request};
+use appliance_planner::request::{Defaults, Need, Request};
 use appliance_planner::source::Source;
-use appliance_resources::command::{CommandSpec, CommandStatus, WarningReason};
+use appliance_resources::command::{CommandSpec, CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, parse_duration};
 use serde_json::json;
@@ -31,19 +34,30 @@ pub(super) async fn run(
 ) -> Result<CommandStatus, ClientError> {
     let now = spec.now.as_ref().and_then(|now| now.parse().ok()).unwrap_or_default();
     let host = if client.is_local() { client.node() } else { None };
-    let mut request = Request::parse(spec, Defaults { host, now }).map_err(CommandError::from)?;
+    let request = Request::parse(spec, Defaults { host, now })
+        .map_err(|error| ClientError::Local(error.into_message()))?;
+    let too_old = || CommandError::from("the node is too old for this command; upgrade all members").into();
     if spec.local || request.needs_node() {
-        return Err(CommandError::from("the node is too old for this command; upgrade all members").into());
+        return Err(too_old());
     }
-    match &mut request {
-        Request::Protect(protect) => add_hosts(client, protect, host).await?,
-        Request::Rollback(rollback) => remote_source::read_past(client, rollback).await?,
-        _ => {}
-    }
+
     let trial = spec.trial.as_deref().and_then(parse_duration);
+    let mut facts = Facts { is_trial: trial.is_some(), ..Facts::at(now) };
+    for need in request.needs() {
+        match need {
+            Need::Hosts(protect) => facts.hosts = ask_hosts(client, protect, host).await?,
+            Need::Past(rollback) => facts.past = remote_source::read_past(client, rollback).await?,
+            // These facts only lead to warnings.
+            Need::OwnHost | Need::LocalRules => {}
+            Need::Members(_) | Need::UsedPorts(_) | Need::Download(_) | Need::FirstDownload(..) => {
+                return Err(too_old());
+            }
+        }
+    }
+
     let read = || {
         RemoteSource::calculate(client, |source| {
-            let plan = request.plan(source, now, trial.is_some())?;
+            let plan = request.plan(source, &facts)?;
             if !is_dry_run {
                 check_open_trial(&plan, source)?;
             }
@@ -59,25 +73,25 @@ pub(super) async fn run(
         return Ok(CommandStatus {
             revision: started.revision,
             trial: Some(started.name),
-            ..plan.into_status(spec.show_objects)
+            ..plan.status(spec.show_objects)
         });
     }
     let mut attempts = 1;
     loop {
         let changes = changes(&plan);
         let parts = parts(&changes);
+        let mut status = plan.status(spec.show_objects);
         if parts.len() > 1 {
-            plan.warn(
-                WarningReason::Other,
-                format!("this cluster needs {} revisions for a list of this size", parts.len()),
-            );
+            let message = format!("this cluster needs {} revisions for a list of this size", parts.len());
+            status.warn([CommandWarning::new(WarningReason::Other, message)]);
         }
+
         let error = match commit(client, &parts, is_dry_run).await {
-            Ok(revision) => return Ok(CommandStatus { revision, ..plan.into_status(spec.show_objects) }),
+            Ok(revision) => return Ok(CommandStatus { revision, ..status }),
             Err(error) => error,
         };
         match read().await {
-            Ok(next) if next.steps != plan.steps && attempts < ATTEMPTS_MAX => plan = next,
+            Ok(next) if next.steps() != plan.steps() && attempts < ATTEMPTS_MAX => plan = next,
             _ => return Err(error.into()),
         }
         attempts += 1;
@@ -87,7 +101,7 @@ pub(super) async fn run(
 /// The node checks only the objects that a transaction has.
 fn check_open_trial(plan: &Plan, source: &dyn Source) -> Result<(), String> {
     let mut unchanged =
-        plan.steps.iter().filter(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
+        plan.steps().iter().filter(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
     match unchanged.find(|step| source.on_trial().contains_key(&step.key)) {
         Some(step) => Err(format!(
             "nothing was changed, because {} is part of the open trial; confirm or abort that first",
@@ -97,9 +111,15 @@ fn check_open_trial(plan: &Plan, source: &dyn Source) -> Result<(), String> {
     }
 }
 
-async fn add_hosts(client: &Client, protect: &mut Protect, own: Option<&str>) -> Result<(), CommandError> {
+async fn ask_hosts(
+    client: &Client,
+    protect: &Protect,
+    own: Option<&str>,
+) -> Result<BTreeMap<String, SshSearch>, CommandError> {
     let question =
         json!({"hosts": protect.named, "all": protect.named.is_empty(), "ssh": protect.searches_ssh()});
+
+    let mut hosts = BTreeMap::new();
     for host in status::ask(client, question).await?.hosts {
         let services = host.exposure.services.iter().filter(|service| service.protocol == TCP);
         let session = if own == Some(&host.name) { client.ssh_session() } else { None };
@@ -109,9 +129,9 @@ async fn add_hosts(client: &Client, protect: &mut Protect, own: Option<&str>) ->
             listening: services.map(|service| service.port).collect(),
             session: session.map(|session| session.local.port()),
         };
-        protect.hosts.insert(host.name, search);
+        hosts.insert(host.name, search);
     }
-    Ok(())
+    Ok(hosts)
 }
 
 /// The changes of a plan. Each requires the version that was read.

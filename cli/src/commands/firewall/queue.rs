@@ -1,6 +1,7 @@
 //! The flag `--queue` of `block` and `unblock`.
 
 use appliance_planner::request::{Defaults, Request};
+use appliance_planner::source::PlanError;
 use appliance_resources::command::{BlockSpec, CommandSpec};
 
 use super::send::Command;
@@ -19,7 +20,8 @@ pub(super) async fn add(
         return command.run(env, flags).await;
     };
     // The node could report a mistake only in its log.
-    Request::parse(&command.spec, Defaults { host: None, now: env.now.into() })?;
+    Request::parse(&command.spec, Defaults { host: None, now: env.now.into() })
+        .map_err(PlanError::into_message)?;
     let session = command.client.session().map(str::to_owned);
     let tun_ports = command.client.tun_ports().map(str::to_owned);
     for spec in one_for_each_address(command.spec) {

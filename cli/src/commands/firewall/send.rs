@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, PATH, RuleSpec, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{Kind, ResourceKey, yaml};
+use appliance_resources::{Kind, Message, ResourceKey, yaml};
 use serde_json::json;
 
 use super::older_node;
@@ -21,7 +21,6 @@ use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::{ClientError, plain_refusal};
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::impact::{self, Terms};
 use crate::response::decode;
 use crate::views::change::Made;
 use crate::{object, output, views};
@@ -237,16 +236,14 @@ pub(crate) async fn print_impact(
     client: &Client,
     changes: Vec<Change>,
 ) -> Result<(), CommandError> {
-    let mut response = client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes)})).await?;
+    let response = client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes)})).await?;
     let impact = decode(&response["status"])?;
-    client.outcome().record().impact = Some(response["status"].take());
 
     match env.console.screen() {
-        Some(screen) => {
-            env.console.show(views::change::sections(screen, &impact::render(&impact, Terms::Commands)))
-        }
-        None => env.console.out(&impact::render(&impact, Terms::Calico)),
+        Some(screen) => env.console.show(views::impact::render(screen, &impact)),
+        None => env.console.out(&output::impact::render(&impact)),
     }
+    client.outcome().record().impact = Some(impact);
     Ok(())
 }
 
@@ -332,8 +329,8 @@ pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
 /// Scripts rely on the exit status of `unblock` to know that an address is free.
 fn check_unblocked(status: &CommandStatus) -> Result<(), CommandError> {
     let remaining = status.warnings.iter().filter(|warning| warning.reason == WarningReason::StillBlocked);
-    let remaining: Vec<&str> = remaining.map(|warning| warning.message.as_str()).collect();
-    if remaining.is_empty() { Ok(()) } else { Err(remaining.join("\n").into()) }
+    let remaining = Message::join(remaining.map(|warning| warning.text()), "\n");
+    if remaining.is_empty() { Ok(()) } else { Err(remaining.into()) }
 }
 
 /// With `-o`, standard output has only the objects.
@@ -343,6 +340,9 @@ pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &Command
         (None, true) => Made::DryRun,
         (None, false) => Made::Stored,
     };
+    if flags.impact {
+        env.console.outcome().note_preview(&views::change::preview(status, env.now.into()).join("\n"));
+    }
     if let (Some(screen), None) = (env.console.screen(), flags.output) {
         return env.console.show(views::change::results(screen, status, made, env.now.into()));
     }

@@ -29,7 +29,7 @@ use crate::plan::manifest;
 use crate::rule::id::RuleId;
 use crate::rule::periods::Periods;
 use crate::source::{as_configuration, as_endpoint};
-use crate::text::{command_line, slug};
+use crate::text::{quoted_words, slug};
 
 /// The label by which policies select an endpoint from YAML. Its value is the name of the endpoint.
 const ENDPOINT: &str = "appliance/endpoint";
@@ -120,11 +120,12 @@ impl SingleHost<'_> {
         }
 
         let pairs = Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}")));
-        let command = command_line(
+        let command = quoted_words(
             ["label", "node", self.new_name].into_iter().chain(pairs.iter().map(String::as_str)),
         );
-        let description =
-            format!("the labels, which can open ports on other hosts; if you want that, run `{command}`");
+        let description = format!(
+            "the labels, which can open ports on other hosts; if you want that, run `appliance {command}`"
+        );
         Some(LeftBehind { key: None, description })
     }
 
@@ -237,8 +238,10 @@ impl Obstacle {
             // Without these networks, the next download of a list could lock the operator out.
             (AnyResource::SafetySettings(settings), _) if !settings.spec.never_block.is_empty() => {
                 let nets = settings.spec.never_block.iter().map(String::as_str);
-                let command = command_line(["never-block"].into_iter().chain(nets));
-                format!("{name}; to keep its networks out of the blocks of all hosts, run `{command}`")
+                let command = quoted_words(["never-block"].into_iter().chain(nets));
+                format!(
+                    "{name}; to keep its networks out of the blocks of all hosts, run `appliance {command}`"
+                )
             }
             (_, Obstacle::NoEffect) => format!("{name}, which decides about no packet of this host"),
             (_, Obstacle::NotLimitable) => format!("{name}, which cannot be limited to one host"),

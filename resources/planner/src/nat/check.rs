@@ -13,16 +13,17 @@ use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, IPV6_FOR
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{SSH_PORT, Scope};
 use appliance_resources::rule::interface;
-use appliance_resources::{Kind, Selector};
+use appliance_resources::{Kind, Message, Selector};
 
+use super::docker;
 use super::rule::{NatRule, ports_text};
-use super::{HostFacts, docker};
+use crate::facts::Facts;
 use crate::fleet::{Fleet, Host};
 use crate::nets::NetSet;
-use crate::plan::{Operation, Plan, Step};
+use crate::plan::Plan;
 use crate::rule::warnings::warn_of_blocks;
 use crate::source::{PlanError, in_force};
-use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::text::{NAMED_MAX, command, first_names};
 
 /// The rules of a command that are compared with the networks of the hosts, and the hosts. The refusals apply to all.
 const COMPARED_MAX: usize = 16;
@@ -39,14 +40,17 @@ struct Check<'a> {
 pub(super) fn compare(
     rules: &[NatRule],
     fleet: &Fleet<'_>,
-    facts: &HostFacts,
+    facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), PlanError> {
     let Some(first) = rules.first() else { return Ok(()) };
     let hosts = hosts(first, fleet)?;
     if let ([], Some(labels)) = (&hosts[..], first.at.values().first()) {
-        let label = command_line(["label", "HOST"].into_iter().chain(labels.split(',')));
-        plan.warn(WarningReason::NoMatch, format!("no host has {labels} yet; to label one: {label}"));
+        let label = command(["label", "HOST"].into_iter().chain(labels.split(',')));
+        plan.warn(
+            WarningReason::NoMatch,
+            Message::from(format!("no host has {labels} yet; to label one: ")).then(label),
+        );
     }
 
     // A rule for everybody is not meant for blocked addresses.
@@ -59,7 +63,7 @@ pub(super) fn compare(
 
     let compared = &rules[..rules.len().min(COMPARED_MAX)];
     for host in hosts.iter().take(COMPARED_MAX) {
-        let own = facts.own.as_deref().filter(|own| own.name == host.name);
+        let own = facts.own_host.as_deref().filter(|own| own.name == host.name);
         let network = match own {
             Some(own) => Some(Cow::Borrowed(&own.network)),
             None => fleet.source.network(&host.name)?.map(Cow::Owned),
@@ -90,7 +94,7 @@ pub(super) fn hosts<'a>(rule: &NatRule, fleet: &'a Fleet<'_>) -> Result<Vec<&'a 
     let all = || fleet.hosts.iter().filter(|host| host.is_of_protect());
     if let Some(name) = rule.at.names.iter().find(|name| all().all(|host| host.name != **name)) {
         return Err(format!(
-            "--at {name:?} is no host of this cluster; `appliance ctl status --all` lists the hosts"
+            "--at {name:?} is no host of this cluster; `appliance status --all` lists the hosts"
         )
         .into());
     }
@@ -103,14 +107,15 @@ pub(super) fn refuse_lock_out(
     forward: &PortForward,
     hosts: &[&Host],
     has_later_hosts: bool,
-    facts: &HostFacts,
-) -> Result<(), String> {
+    facts: &Facts,
+) -> Result<(), PlanError> {
     let refuse = |port: u16, owner: String| {
-        Err(format!(
-            "nothing was changed, because the forward of {} would take the port {port} from {owner}. Forward other ports, such as 2222/tcp \
+        let why = format!(
+            "the forward of {} would take the port {port} from {owner}. Forward other ports, such as 2222/tcp \
              for the SSH server of a guest",
             ports_text(forward)
-        ))
+        );
+        Err(PlanError::Unsafe(why.into()))
     };
     let taken = |ports: &BTreeSet<u16>| ports.iter().copied().find(|port| forward.has_port(TCP, *port));
 
@@ -126,8 +131,8 @@ pub(super) fn refuse_lock_out(
 }
 
 /// The stored ports of a host that is not protected are only a guess, so what the host has found replaces them.
-fn ssh_ports(host: &Host, facts: &HostFacts) -> BTreeSet<u16> {
-    let search = facts.ssh.get(&host.name);
+fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
+    let search = facts.forwarding_hosts.get(&host.name);
     let mut ports = BTreeSet::from_iter(
         search.iter().flat_map(|search| search.found.iter().copied().chain(search.session)),
     );
@@ -172,13 +177,12 @@ fn warn_of_other_forwards(
     plan: &mut Plan,
 ) -> Result<(), PlanError> {
     for object in in_force(fleet.source, Kind::NatPolicy, "")? {
-        let is_in_plan = |step: &Step| step.key == object.key() && step.operation != Operation::Read;
         let Some(other) = NatRule::of(&object).filter(|other| other.nat.is_in_force(fleet.now)) else {
             continue;
         };
         let has_host =
             other.selector().parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
-        if !has_host || plan.steps.iter().any(is_in_plan) {
+        if !has_host || plan.decides(&object.key()) {
             continue;
         }
 
@@ -351,9 +355,9 @@ impl Check<'_> {
         if !self.network.other_firewalls.is_empty() {
             let names = first_names(&self.network.other_firewalls, NAMED_MAX);
             let message = format!(
-                "another firewall on {host} can still drop these connections: {names}. To switch it off, run there: appliance ctl import --steps"
+                "another firewall on {host} can still drop these connections: {names}. To switch it off, run there: "
             );
-            self.plan.warn(WarningReason::OtherFirewall, message);
+            self.plan.warn(WarningReason::OtherFirewall, Message::from(message).ctl("import --steps"));
         }
         if !self.nat.needs_forwarding(Family::V4) {
             return;

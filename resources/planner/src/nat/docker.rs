@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::nat::{Nat, NatAction, PortForward};
 use appliance_resources::network::HostNetwork;
@@ -29,20 +30,25 @@ pub(super) fn advice<'a>(
     rules: impl Iterator<Item = &'a Nat>,
     host: &str,
     network: &HostNetwork,
-) -> Option<String> {
+) -> Option<Message> {
     let commands = Vec::from_iter(rules.flat_map(|nat| commands(nat, network)).take(COMMANDS_MAX + 1));
     let problem = format!("Docker on {host} drops the forwarded packets that are not for its containers");
 
     match commands.len() {
         0 => None,
-        1..=COMMANDS_MAX => Some(format!(
-            "{problem}. These commands let only the connections of this rule pass; when the rule ends, repeat them with -D instead of -A. \
-             Run there, also after each boot: {}",
-            commands.join("; ")
-        )),
-        _ => Some(format!(
-            "{problem}. To get the commands that let these connections pass, name fewer ports and interfaces at a time"
-        )),
+        1..=COMMANDS_MAX => {
+            let advice = format!(
+                "{problem}. These commands let only the connections of this rule pass; when the rule ends, repeat them with -D \
+                 instead of -A. Run there, also after each boot: "
+            );
+            Some(Message::from(advice).shell(commands.join("; ")))
+        }
+        _ => {
+            let advice = format!(
+                "{problem}. To get the commands that let these connections pass, name fewer ports and interfaces at a time"
+            );
+            Some(advice.into())
+        }
     }
 }
 

@@ -8,8 +8,6 @@ mod docker;
 pub(crate) mod parse;
 pub(crate) mod rule;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
@@ -17,9 +15,9 @@ use appliance_resources::nat::admission;
 use appliance_resources::packet::TCP;
 
 use self::rule::NatRule;
-use crate::fleet::{Fleet, SshSearch};
+use crate::facts::Facts;
+use crate::fleet::Fleet;
 use crate::plan::{Plan, StatedRule};
-use crate::rule::network::OwnHost;
 use crate::source::{PlanError, Source};
 
 /// A request to add or remove port forwards, or masquerading.
@@ -31,19 +29,8 @@ pub struct NatRules {
     pub(crate) comment: Option<String>,
 }
 
-/// What the node knows about the hosts, and the store does not. The caller adds it before it plans.
-#[derive(Debug, Default)]
-pub struct HostFacts {
-    /// The host of the node.
-    pub own: Option<Box<OwnHost>>,
-    /// The SSH ports of some hosts.
-    pub ssh: BTreeMap<String, SshSearch>,
-    /// The API port and the peer port.
-    pub cluster_ports: BTreeSet<u16>,
-}
-
 impl NatRules {
-    /// Whether the caller should ask this host for its SSH ports. Only the plan knows the labels, so a rule with labels asks all hosts.
+    /// Whether the facts should have the SSH ports of this host. Only the plan knows the labels, so a rule with labels asks all hosts.
     pub fn needs_ssh_ports_of(&self, host: &str) -> bool {
         let has_tcp =
             |rule: &&NatRule| rule.nat.forward().is_some_and(|forward| forward.protocols.contains(&TCP));
@@ -56,12 +43,12 @@ impl NatRules {
         self.rules.first()?.nat.end
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, facts: &HostFacts, now: Time) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let mut plan = Plan::default();
         self.write(source, &mut plan)?;
 
         if !self.removes {
-            let fleet = Fleet::read(source, &plan, now)?;
+            let fleet = Fleet::read(source, &plan, facts.now)?;
             self.refuse_lock_out(&fleet, facts)?;
             self.compare(&fleet, facts, &mut plan)?;
         }
@@ -77,15 +64,11 @@ impl NatRules {
                 add(source, plan, rule, self.comment.as_deref())?;
             }
         }
-
-        // The rules for both IP versions replace the same earlier ones.
-        let mut keys = BTreeSet::new();
-        plan.steps.retain(|step| keys.insert(step.key.clone()));
         Ok(())
     }
 
     /// Refuses unknown hosts, and a forward that would take the port of SSH or of the cluster.
-    pub(crate) fn refuse_lock_out(&self, fleet: &Fleet<'_>, facts: &HostFacts) -> Result<(), PlanError> {
+    pub(crate) fn refuse_lock_out(&self, fleet: &Fleet<'_>, facts: &Facts) -> Result<(), PlanError> {
         let Some(first) = self.rules.first() else { return Ok(()) };
         let hosts = check::hosts(first, fleet)?;
 
@@ -96,12 +79,7 @@ impl NatRules {
     }
 
     /// Says what else the hosts need for these rules.
-    pub(crate) fn compare(
-        &self,
-        fleet: &Fleet<'_>,
-        facts: &HostFacts,
-        plan: &mut Plan,
-    ) -> Result<(), PlanError> {
+    pub(crate) fn compare(&self, fleet: &Fleet<'_>, facts: &Facts, plan: &mut Plan) -> Result<(), PlanError> {
         check::compare(&self.rules, fleet, facts, plan)
     }
 }

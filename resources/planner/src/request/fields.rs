@@ -1,6 +1,6 @@
 //! Parses the fields of each command, and fills in the values that the command omits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use appliance_resources::command::{
     BatchSpec, BlockSpec, CommandSpec, NatSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec,
@@ -13,7 +13,7 @@ use appliance_resources::{Action, Kind, PolicyType};
 use super::values::{
     check_comment, check_count, items, list_name, peers, port_comments, ports, single_blocks,
 };
-use super::{Defaults, FOR_SECONDS_MAX, NO_LIMIT, Request};
+use super::{FOR_SECONDS_MAX, NO_LIMIT, Request};
 use crate::batch::Batch;
 use crate::block::{self, Block, Unblock};
 use crate::list::{self, List, Purpose};
@@ -26,13 +26,19 @@ use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
-use crate::rules_file::{RulesFile, at_line};
+use crate::rules_file::RulesFile;
+use crate::source::PlanError;
 use crate::{interfaces, sites};
 
-/// Why a command must name its hosts.
-const NO_SOCKET: &str = "this command does not use the socket of a host";
+/// Parses the fields that have defaults.
+#[derive(Clone, Copy)]
+pub(super) struct Parser<'a> {
+    /// The host that a command means if it names none, or why it must name one.
+    pub(super) host: Result<&'a str, &'static str>,
+    pub(super) now: Time,
+}
 
-impl Defaults<'_> {
+impl Parser<'_> {
     pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Request, String> {
         if spec.all && spec.hosts.is_some() {
             return Err("all and hosts exclude each other".to_owned());
@@ -45,11 +51,10 @@ impl Defaults<'_> {
         if ssh_from.as_ref().is_some_and(|from| {
             !from.names.is_empty() || !from.labels.is_empty() || !from.sites.is_empty() || from.all
         }) {
-            return Err("--ssh-from takes only addresses and networks. To admit hosts too: appliance ctl allow ssh --from WHO".to_owned());
+            return Err("--ssh-from takes only addresses and networks. To admit hosts too: `appliance allow ssh --from WHO`".to_owned());
         }
         Ok(Request::Protect(Protect {
             named: if spec.all { BTreeSet::new() } else { self.hosts(spec.hosts.as_deref())? },
-            hosts: BTreeMap::new(),
             labels: spec.labels.clone(),
             allow: ports(&spec.allow)?,
             port_comments: port_comments(&spec.port_comments)?,
@@ -67,28 +72,46 @@ impl Defaults<'_> {
     }
 
     fn batch(self, spec: &BatchSpec) -> Result<Batch, String> {
-        let mut batch = Batch::new(spec)?;
+        let mut lists = Vec::new();
+        for list in &spec.lists {
+            let name = list::parse_name(&list.name).map_err(|why| format!("list {why}"))?;
+            lists.push(List::parse(name, &list.addresses)?);
+        }
+        let to = Peers::parse("--to", std::slice::from_ref(&spec.to))?;
+
+        let mut rules = Vec::new();
+        let mut blocks = Vec::new();
         let allows = spec.allow.iter().map(|rule| self.rules(Action::Allow, rule));
         let denies = spec.deny.iter().map(|rule| self.rules(Action::Deny, rule));
         for request in spec.block.iter().map(|block| self.block(block)).chain(denies).chain(allows) {
-            let mut request = request?;
+            let request = request?;
             let needs_download = request.list_to_download().is_some();
             match request {
-                Request::Rules(rules) if rules.list.is_none() && !rules.removes => batch.rules.push(*rules),
-                Request::Block(block) if !needs_download => batch.blocks.push(block),
+                Request::Rules(new) if new.list.is_none() && !new.removes => rules.push(*new),
+                Request::Block(block) if !needs_download => blocks.push(block),
                 _ => return Err("with excludes remove and download, and in rules addresses".to_owned()),
             }
         }
+
         let forwards = spec.port_forward.iter().map(|nat| self.port_forwards(nat));
-        batch.nat = forwards
+        let nat: Vec<NatRules> = forwards
             .chain(spec.masquerade.iter().map(|nat| self.masquerade(nat)))
             .collect::<Result<_, _>>()?;
-        if batch.nat.iter().any(|nat| nat.removes) {
+        if nat.iter().any(|nat| nat.removes) {
             return Err("with excludes remove".to_owned());
         }
 
-        check_count("with", batch.rules.iter().map(|rules| rules.ports.len().max(1)).sum())?;
-        Ok(batch)
+        check_count("with", rules.iter().map(|rules| rules.ports.len().max(1)).sum())?;
+        Ok(Batch {
+            to,
+            lists,
+            rules,
+            blocks,
+            nat,
+            ingress: spec.ingress.clone(),
+            egress: spec.egress.clone(),
+            forwarded: spec.forwarded.clone(),
+        })
     }
 
     pub(super) fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
@@ -125,8 +148,6 @@ impl Defaults<'_> {
             end,
             list,
             replaced: Vec::new(),
-            own_host: None,
-            with_local_rules: Default::default(),
             removes: spec.remove,
             comment: spec.comment.clone(),
             port_comments: port_comments(&spec.port_comments)?,
@@ -242,7 +263,7 @@ impl Defaults<'_> {
     }
 
     fn this_host(self, remedy: &str) -> Result<String, String> {
-        self.host.map(str::to_owned).ok_or_else(|| format!("{NO_SOCKET}, so {remedy}"))
+        self.host.map(str::to_owned).map_err(|why| format!("{why}, so {remedy}"))
     }
 
     /// The end of something that lasts for some seconds, as a multiple of `step` seconds.
@@ -288,16 +309,16 @@ fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String>
     }
 }
 
-pub(super) fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
+pub(super) fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, PlanError> {
     let mut file = RulesFile::new(spec)?;
     for line in &spec.lines {
-        add_line(&mut file, line, now).map_err(|why| at_line(line.number, &why))?;
+        add_line(&mut file, line, now).map_err(|why| PlanError::on_line(line.number, why))?;
     }
     file.check_size()?;
     Ok(Request::Sync(Box::new(file)))
 }
 
-fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), String> {
+fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), PlanError> {
     let SyncLine { number: line, protect, unprotect, allow, deny, port_forward, masquerade, block } =
         spec.clone();
     let spec = CommandSpec {
@@ -310,22 +331,21 @@ fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), Stri
         block,
         ..CommandSpec::default()
     };
-    let request = Request::parse(&spec, Defaults { host: None, now })
-        .map_err(|why| why.replace(NO_SOCKET, "a line must mean the same on every host"))?;
+    let request =
+        Request::for_cluster(&spec, Parser { host: Err("a line must mean the same on every host"), now })?;
     if request.end().is_some() {
-        return Err("a file has only what is permanent; run a command with --for by itself".to_owned());
+        return Err("a file has only what is permanent; run a command with --for by itself".into());
     }
+
     match request {
-        Request::Protect(protect) if protect.batch.is_none() => file.add_protection(line, protect),
-        Request::Unprotect(hosts) => {
-            file.add_unprotected(line, hosts);
-            Ok(())
-        }
-        Request::Rules(rules) => file.add_rules(line, *rules),
-        Request::Nat(rules, _) => file.add_nat(line, rules),
-        Request::Block(block) => file.add_block(line, block),
-        _ => Err("a file has no such command".to_owned()),
+        Request::Protect(protect) if protect.batch.is_none() => file.add_protection(line, protect)?,
+        Request::Unprotect(hosts) => file.add_unprotected(line, hosts),
+        Request::Rules(rules) => file.add_rules(line, *rules)?,
+        Request::Nat(rules) => file.add_nat(line, rules)?,
+        Request::Block(block) => file.add_block(line, block)?,
+        _ => return Err("a file has no such command".into()),
     }
+    Ok(())
 }
 
 pub(super) fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
@@ -363,7 +383,7 @@ pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
     }
     let scope = match (spec.only.is_some(), spec.undo) {
         _ if revision == 0 => {
-            return Err("revisions begin at 1; `appliance ctl history` lists them".to_owned());
+            return Err("revisions begin at 1; `appliance history` lists them".to_owned());
         }
         (true, true) => return Err("only and undo exclude each other".to_owned()),
         (true, false) if keys.is_empty() => {
@@ -373,5 +393,5 @@ pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
         (false, true) => return Ok(Request::Rollback(Rollback::undo(revision))),
         (false, false) => Scope::All,
     };
-    Ok(Request::Rollback(Rollback { revision, scope, past: Vec::new() }))
+    Ok(Request::Rollback(Rollback { revision, scope }))
 }

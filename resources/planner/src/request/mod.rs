@@ -1,20 +1,25 @@
 //! A command with typed values. Each error that needs no stored object is found while it is parsed.
 //!
-//! `fields` parses the fields of each command, and `values` the values that several commands share.
+//! `fields` parses the fields of each command, and `values` the values that several commands share. `need` has the facts that a command
+//! can ask for.
 
 mod fields;
+mod need;
 mod values;
 
 use std::collections::BTreeSet;
 
 use appliance_resources::Action;
+use appliance_resources::Message;
 use appliance_resources::command::CommandSpec;
 use appliance_resources::expiry::Time;
 
-use self::fields::{parse_never_block, parse_refresh, parse_rollback, parse_sync, parse_unblock};
+use self::fields::{Parser, parse_never_block, parse_refresh, parse_rollback, parse_sync, parse_unblock};
+pub use self::need::Need;
 use crate::block::{Block, Unblock};
+use crate::facts::Facts;
 use crate::list::List;
-use crate::nat::{HostFacts, NatRules};
+use crate::nat::NatRules;
 use crate::never_block::NeverBlock;
 use crate::plan::Plan;
 use crate::protect::Protect;
@@ -24,7 +29,7 @@ use crate::rule::id::RuleId;
 pub use crate::rule_command::NO_LIMIT;
 use crate::rules_file::{RulesFile, export};
 use crate::source::{PlanError, Source};
-use crate::{as_command, list_source, local, replacement, unprotect};
+use crate::{as_command, list_source, local, replacement, text, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
@@ -38,8 +43,8 @@ pub enum Request {
     Unprotect(BTreeSet<String>),
     /// `allow` or `deny`.
     Rules(Box<Rules>),
-    /// `port-forward` or `masquerade`. The caller adds the facts.
-    Nat(NatRules, HostFacts),
+    /// `port-forward` or `masquerade`.
+    Nat(NatRules),
     /// One of these two, together with the removal of another such rule.
     Replacement {
         /// The removal.
@@ -74,28 +79,26 @@ pub struct Defaults<'a> {
 
 impl Request {
     /// Parses a command.
-    pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+    pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, PlanError> {
+        let host = defaults.host.ok_or("this command does not use the socket of a host");
+        let parser = Parser { host, now: defaults.now };
+
         if !spec.local || spec.instead_of.is_some() {
-            return Request::for_cluster(spec, defaults)?.instead_of(spec, defaults);
+            return Request::for_cluster(spec, parser)?.instead_of(spec, parser);
         }
-        let mut request = Request::for_cluster(&local::without_time(spec)?, defaults)?;
+        let mut request = Request::for_cluster(&local::without_time(spec)?, parser)?;
         if let Request::Rules(rules) = &mut request {
             local::restrict(&mut rules.common, defaults.host)?;
         }
         Ok(request)
     }
 
-    /// The command without the removal that `insteadOf` adds to it.
-    pub fn main_part(&mut self) -> &mut Request {
-        if let Request::Replacement { added, .. } = self { added } else { self }
-    }
-
-    fn instead_of(mut self, spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+    fn instead_of(mut self, spec: &CommandSpec, parser: Parser<'_>) -> Result<Request, PlanError> {
         let Some(replaced) = &spec.instead_of else { return Ok(self) };
         let removal = replacement::removal(spec, replaced)?;
 
-        let removed =
-            Request::for_cluster(&removal, defaults).map_err(|why| format!("--instead-of: {why}"))?;
+        let removed = Request::for_cluster(&removal, parser)
+            .map_err(|why| Message::from("--instead-of: ").then(why.into_message()))?;
         if let (Request::Rules(added), Request::Rules(removed)) = (&mut self, &removed) {
             added.replaced = removed.ids()?.iter().map(RuleId::key).collect();
         }
@@ -103,7 +106,7 @@ impl Request {
     }
 
     /// Whether only a node of this version can run the command.
-    pub fn needs_node(&mut self) -> bool {
+    pub fn needs_node(&self) -> bool {
         match self {
             Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
                 true
@@ -114,7 +117,7 @@ impl Request {
         }
     }
 
-    fn for_cluster(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+    fn for_cluster(spec: &CommandSpec, parser: Parser<'_>) -> Result<Request, PlanError> {
         let CommandSpec {
             protect,
             unprotect,
@@ -132,30 +135,28 @@ impl Request {
             ..
         } = spec;
         let requests = [
-            protect.as_ref().map(|spec| defaults.protect(spec)),
-            unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
-            allow.as_ref().map(|spec| defaults.rules(Action::Allow, spec)),
-            deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
-            port_forward
-                .as_ref()
-                .map(|spec| Ok(Request::Nat(defaults.port_forwards(spec)?, HostFacts::default()))),
-            masquerade
-                .as_ref()
-                .map(|spec| Ok(Request::Nat(defaults.masquerade(spec)?, HostFacts::default()))),
-            block.as_ref().map(|spec| defaults.block(spec)),
+            protect.as_ref().map(|spec| parser.protect(spec)),
+            unprotect.as_ref().map(|spec| parser.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
+            allow.as_ref().map(|spec| parser.rules(Action::Allow, spec)),
+            deny.as_ref().map(|spec| parser.rules(Action::Deny, spec)),
+            port_forward.as_ref().map(|spec| parser.port_forwards(spec).map(Request::Nat)),
+            masquerade.as_ref().map(|spec| parser.masquerade(spec).map(Request::Nat)),
+            block.as_ref().map(|spec| parser.block(spec)),
             unblock.as_ref().map(parse_unblock),
             never_block.as_ref().map(parse_never_block),
             refresh.as_ref().map(parse_refresh),
             rollback.as_ref().map(parse_rollback),
             export.then_some(Ok(Request::Export)),
-            sync.as_ref().map(|spec| parse_sync(spec, defaults.now)),
         ];
-        let mut requests = requests.into_iter().flatten();
+        let sync = sync.as_ref().map(|spec| parse_sync(spec, parser.now));
+
+        let mut requests =
+            requests.into_iter().flatten().map(|request| request.map_err(PlanError::from)).chain(sync);
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(
                 "spec must have exactly one of protect, unprotect, allow, deny, portForward, masquerade, block, unblock, neverBlock, refresh, rollback, export and sync"
-                    .to_owned(),
+                    .into(),
             ),
         }
     }
@@ -182,7 +183,7 @@ impl Request {
     pub fn end(&self) -> Option<Time> {
         match self {
             Request::Rules(rules) => rules.end,
-            Request::Nat(rules, _) => rules.end(),
+            Request::Nat(rules) => rules.end(),
             Request::Replacement { added, .. } => added.end(),
             Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
             Request::Protect(_)
@@ -196,44 +197,76 @@ impl Request {
         }
     }
 
-    /// The list whose content the caller must download before it plans.
-    pub fn list_to_download(&mut self) -> Option<&mut List> {
-        let list = match self.main_part() {
-            Request::Rules(rules) => rules.list.as_mut(),
-            Request::Block(Block::List { list, .. }) | Request::Refresh(list) => Some(list),
-            _ => None,
-        };
-        list.filter(|list| list.origin.spec().is_some())
+    /// The facts that [`Request::plan`] needs, in the order in which they should be gathered.
+    pub fn needs(&self) -> Vec<Need<'_>> {
+        let mut needs = Vec::new();
+        match self {
+            Request::Replacement { added, .. } => return added.needs(),
+            Request::Protect(protect) => needs.push(Need::Hosts(protect)),
+            Request::Rules(rules) if rules.common.is_local => needs.push(Need::OwnHost),
+            Request::Rules(_) => needs.extend([Need::OwnHost, Need::LocalRules]),
+            Request::Nat(rules) => needs.push(Need::UsedPorts(vec![rules])),
+            Request::Rollback(rollback) => needs.push(Need::Past(rollback)),
+            Request::Sync(file) => {
+                needs.push(Need::Members(file));
+                if file.nat().next().is_some() {
+                    needs.push(Need::UsedPorts(file.nat().collect()));
+                }
+                needs.extend(file.lists_with_urls().map(|(line, list)| Need::FirstDownload(line, list)));
+            }
+            Request::Unprotect(_)
+            | Request::Block(_)
+            | Request::Unblock(_)
+            | Request::NeverBlock(_)
+            | Request::Refresh(_)
+            | Request::Export => {}
+        }
+
+        needs.extend(self.list_to_download().map(Need::Download));
+        needs
     }
 
-    /// Plans the command. `is_trial` is whether the changes will be tried first.
-    pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
-        let mut plan = self.plan_objects(source, now, is_trial)?;
+    fn list_to_download(&self) -> Option<&List> {
+        let list = match self {
+            Request::Refresh(list) => return Some(list),
+            Request::Rules(rules) => rules.list.as_ref(),
+            Request::Block(Block::List { list, .. }) => Some(list),
+            _ => None,
+        };
+        list.filter(|list| list.new_source().is_some())
+    }
+
+    /// Plans the command.
+    pub fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
+        let mut plan = self.plan_objects(source, facts)?;
+        for result in &mut plan.results {
+            result.local_for = facts.local_for.map(|duration| text::duration(duration.as_secs()));
+        }
+
         // `sync` compares whole lines of a rules file, so it has its own.
         if plan.difference.is_empty() {
-            plan.difference = as_command::difference(&plan, now);
+            plan.difference = as_command::difference(&plan, facts.now);
         }
         Ok(plan)
     }
 
-    fn plan_objects(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+    fn plan_objects(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         match self {
             Request::Export => export::plan(source),
-            Request::Sync(file) => file.plan(source, now, is_trial),
-            Request::Protect(protect) => protect.plan(source, now),
+            Request::Sync(file) => file.plan(source, facts),
+            Request::Protect(protect) => protect.plan(source, facts),
             Request::Unprotect(hosts) => unprotect::plan(hosts, source),
-            Request::Rules(rules) => rules.plan(source, now, is_trial),
-            Request::Nat(rules, facts) => rules.plan(source, facts, now),
-            Request::Replacement { removed, added } => replacement::plan(
-                removed.plan_objects(source, now, is_trial)?,
-                added.plan_objects(source, now, is_trial)?,
-            ),
-            Request::Block(block) => block.plan(source, now),
-            Request::Unblock(unblock) => unblock.plan(source, now),
-            Request::NeverBlock(never) => never.plan(source, is_trial),
-            Request::Refresh(list) => list.refresh(source),
+            Request::Rules(rules) => rules.plan(source, facts),
+            Request::Nat(rules) => rules.plan(source, facts),
+            Request::Replacement { removed, added } => {
+                replacement::plan(removed.plan_objects(source, facts)?, added.plan_objects(source, facts)?)
+            }
+            Request::Block(block) => block.plan(source, facts),
+            Request::Unblock(unblock) => unblock.plan(source, facts.now),
+            Request::NeverBlock(never) => never.plan(source, facts.is_trial),
+            Request::Refresh(list) => list.refresh(source, facts),
             Request::Rollback(rollback) => {
-                let mut plan = rollback.plan(source, is_trial)?;
+                let mut plan = rollback.plan(source, facts)?;
                 list_source::warn_of_restored(source, &mut plan)?;
                 Ok(plan)
             }

@@ -23,7 +23,7 @@ pub(super) fn peers(flag: &str, values: Option<&[String]>) -> Result<Option<Peer
 
 pub(super) fn ports(values: &[String]) -> Result<Vec<Ports>, String> {
     check_count("ports", items(values))?;
-    Ports::parse(values, "")
+    Ports::parse(values, "").map_err(|why| why.to_string())
 }
 
 pub(super) fn check_comment(comment: Option<&str>) -> Result<(), String> {

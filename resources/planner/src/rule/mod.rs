@@ -1,17 +1,17 @@
 //! `allow` and `deny`.
 //!
 //! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says at which hosts and
-//! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. [`network`] compares it with the networks of
+//! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. `network` compares it with the networks of
 //! its hosts. Whether another rule wins is a question for the evaluator, so a plan only lists its [`StatedRule`]s.
 
 pub mod id;
-pub mod network;
+pub(crate) mod network;
 pub mod periods;
 pub(crate) mod protocols;
 pub(crate) mod ssh;
 pub(crate) mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
@@ -21,21 +21,22 @@ use appliance_resources::protection::{
 };
 use appliance_resources::rule::domain;
 use appliance_resources::{
-    Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
-    TierSpec,
+    Action, AnyResource, GlobalNetworkPolicy, Kind, Message, ObjectMeta, PolicyType, ResourceKey, Tier,
+    TierAction, TierSpec,
 };
 
 use self::id::{Ends, RuleId};
-use self::network::{NetworkCheck, OwnHost};
+use self::network::NetworkCheck;
 use self::periods::{Periods, RuleOption};
 use self::warnings::Check;
+use crate::facts::Facts;
 use crate::fleet::Fleet;
 use crate::list::{List, Purpose};
 use crate::peers::{Resolved, Unknown};
 use crate::plan::{Plan, StatedRule, metadata};
 use crate::ports::Ports;
 use crate::source::{PlanError, Source};
-use crate::text::{NAMED_MAX, first_names};
+use crate::text::{NAMED_MAX, first_names, quoted_words};
 
 /// A local rule must be able to correct any rule of the cluster.
 const LOCAL_TIER_ORDER: f64 = -1_000_000.0;
@@ -62,10 +63,6 @@ pub struct Rules {
     pub(crate) port_comments: BTreeMap<String, String>,
     /// The rules in `--instead-of`. One that the command adds again keeps neither its option nor its end.
     pub(crate) replaced: Vec<ResourceKey>,
-    /// The caller can add this before it plans.
-    pub own_host: Option<Box<OwnHost>>,
-    /// The hosts that have local rules, which are not in the store. The caller adds them.
-    pub with_local_rules: BTreeSet<String>,
 }
 
 /// What a command asks of a rule.
@@ -95,18 +92,16 @@ impl Rules {
             comment: None,
             port_comments: BTreeMap::new(),
             replaced: Vec::new(),
-            own_host: None,
-            with_local_rules: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let mut plan = Plan::default();
         let new_lists = Vec::from_iter(self.list.iter().map(|list| list.name.as_str()));
-        let ends = self.write(source, &mut plan, &new_lists, now, is_trial)?;
+        let ends = self.write(source, &mut plan, &new_lists, facts)?;
 
         self.state(&ends, &mut plan)?;
-        self.compare(&Fleet::read(source, &plan, now)?, &ends, &mut plan)?;
+        self.compare(&Fleet::read(source, &plan, facts.now)?, facts, &ends, &mut plan)?;
         Ok(plan)
     }
 
@@ -124,7 +119,13 @@ impl Rules {
     }
 
     /// Warns of the hosts, blocks and networks that change the effect.
-    pub(crate) fn compare(&self, fleet: &Fleet<'_>, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+    pub(crate) fn compare(
+        &self,
+        fleet: &Fleet<'_>,
+        facts: &Facts,
+        ends: &Ends,
+        plan: &mut Plan,
+    ) -> Result<(), PlanError> {
         let ids = self.ids()?;
         if let Some(check) = Check::new(fleet, &ids, ends)? {
             if self.removes {
@@ -132,10 +133,10 @@ impl Rules {
             } else {
                 check.added(self.option, plan)?;
             }
-            check.local_rules(&self.with_local_rules, plan);
+            check.local_rules(&facts.with_local_rules, plan);
         }
         if !self.removes {
-            NetworkCheck::new(fleet, self.own_host.as_deref(), &ids, ends, self.option_flags(fleet.now))?
+            NetworkCheck::new(fleet, facts.own_host.as_deref(), &ids, ends, self.option_flags(fleet.now))?
                 .run(plan);
         }
         Ok(())
@@ -147,8 +148,7 @@ impl Rules {
         source: &dyn Source,
         plan: &mut Plan,
         new_lists: &[&str],
-        now: Time,
-        is_trial: bool,
+        facts: &Facts,
     ) -> Result<Ends, PlanError> {
         // The rule for a deleted host or list can still be removed.
         let (own, other) = if self.removes {
@@ -167,7 +167,7 @@ impl Rules {
         if self.removes {
             self.ids()?.iter().try_for_each(|id| remove(source, plan, id))?;
         } else {
-            self.prepare(source, plan, &ends, is_trial)?;
+            self.prepare(source, plan, &ends, facts)?;
             for id in self.ids()? {
                 let wanted = Wanted {
                     option: self.option,
@@ -176,7 +176,7 @@ impl Rules {
                     comment: self.comment.as_deref(),
                     default_comment: self.port_comments.get(&id.ports.to_string()).map(String::as_str),
                 };
-                add(source, plan, &id, &ends, wanted, now)?;
+                add(source, plan, &id, &ends, wanted, facts.now)?;
             }
             self.explain_names(&ends, plan);
         }
@@ -236,7 +236,7 @@ impl Rules {
         source: &dyn Source,
         plan: &mut Plan,
         ends: &Ends,
-        is_trial: bool,
+        facts: &Facts,
     ) -> Result<(), PlanError> {
         let is_forwarded = self.common.forward.is_some();
         if (is_forwarded || !self.common.on.is_empty())
@@ -246,16 +246,14 @@ impl Rules {
         }
         let has_addresses = !ends.own.nets.is_empty() || !ends.own.lists.is_empty();
         if is_forwarded && has_addresses {
-            return Err("--at takes only hosts, labels and `all`; name the servers with --to"
-                .to_owned()
-                .into());
+            return Err("--at takes only hosts, labels and `all`; name the servers with --to".into());
         }
         if !ends.own.selectors.is_empty() && has_addresses {
             let flag = if self.common.direction == PolicyType::Ingress { "--to" } else { "--from" };
             return Err(format!("{flag} has hosts and addresses; use one command for each").into());
         }
         if let Some(list) = &self.list {
-            list.replace(source, plan, Purpose::Rules)?;
+            list.replace(source, facts, plan, Purpose::Rules)?;
             if self.end.is_some() && plan.changes().any(|step| step.version != 0) {
                 plan.warn(
                     WarningReason::Replaced,
@@ -283,7 +281,7 @@ impl Rules {
             );
             plan.warn(WarningReason::OpensMore, message);
         }
-        if !is_forwarded && !is_trial && !self.common.own.labels.is_empty() {
+        if !is_forwarded && !facts.is_trial && !self.common.own.labels.is_empty() {
             refuse_closing(source, ends)?;
         }
         Ok(())
@@ -350,7 +348,7 @@ fn add(
         plan.warn(
             WarningReason::Replaced,
             format!(
-                "the rule `{command}` {cause}, and this command replaces it; `appliance ctl history` has the old version"
+                "the rule `{command}` {cause}, and this command replaces it; `appliance history` has the old version"
             ),
         );
     }
@@ -382,7 +380,8 @@ fn add(
     {
         plan.warn(
             WarningReason::Kept,
-            format!("the rule keeps its option; to remove that: {}", id.command_line(flag)),
+            Message::from("the rule keeps its option; to remove that: ")
+                .ctl(format!("{} {flag}", quoted_words(id.arguments()))),
         );
     }
     Ok(())
@@ -469,8 +468,9 @@ fn refuse_closing(source: &dyn Source, ends: &Ends) -> Result<(), PlanError> {
     if closed.is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "nothing was changed, because a policy for these labels would close what the profiles of {closed} allow. Add the rule to a \
+    let why = format!(
+        "a policy for these labels would close what the profiles of {closed} allow. Add the rule to a \
          profile, or try the change with --confirm 60s"
-    ).into())
+    );
+    Err(PlanError::Unsafe(why.into()))
 }

@@ -11,30 +11,20 @@ use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface;
-use appliance_resources::{Action, Kind, PolicyType, ProtocolName};
+use appliance_resources::{Action, Kind, Message, PolicyType, ProtocolName};
 use ipnet::IpNet;
 
 use super::id::{Ends, Forward, RuleId};
+use crate::facts::OwnHost;
 use crate::fleet::Fleet;
 use crate::peers::Peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
-use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::text::{NAMED_MAX, command, first_names};
 
 /// Upper limit for the addresses of a command that are compared with each host, and for its ports.
 const COMPARED_MAX: usize = 64;
-
-/// What the node that plans knows about its own host. This is more than the store has, and newer.
-#[derive(Debug)]
-pub struct OwnHost {
-    /// The name of the node.
-    pub name: String,
-    /// Its network now.
-    pub network: HostNetwork,
-    /// The protocols and ports on which it listens. They matter only beside published ports.
-    pub listening: BTreeSet<(u8, u16)>,
-}
 
 /// The rules of one command, and the hosts that enforce them.
 pub(super) struct NetworkCheck<'a> {
@@ -93,11 +83,11 @@ impl<'a> NetworkCheck<'a> {
             .filter(|host| id.action == Action::Allow && !host.network.other_firewalls.is_empty())
         {
             let message = format!(
-                "another firewall on {} can still drop these connections: {}. To switch it off, run there: appliance ctl import --steps",
+                "another firewall on {} can still drop these connections: {}. To switch it off, run there: ",
                 host.name,
                 first_names(&host.network.other_firewalls, NAMED_MAX)
             );
-            plan.warn(WarningReason::OtherFirewall, message);
+            plan.warn(WarningReason::OtherFirewall, Message::from(message).ctl("import --steps"));
         }
         let learns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
         for host in self.hosts.iter().filter(|host| learns && host.network.lacks_queue) {
@@ -187,9 +177,10 @@ impl<'a> NetworkCheck<'a> {
                 name.clone_into(named);
             }
             let (hosts, command) = (first_names(hosts, NAMED_MAX), self.for_all_ports(&better));
-            let message = format!(
-                "{pattern} {relation} {name} on {hosts}, so the rule matches nothing there; use: {command}"
-            );
+            let message = Message::from(format!(
+                "{pattern} {relation} {name} on {hosts}, so the rule matches nothing there; use: "
+            ))
+            .then(command);
             plan.warn(WarningReason::NoMatch, message);
         }
         if let Some(first) = lacking.first() {
@@ -227,7 +218,10 @@ impl<'a> NetworkCheck<'a> {
         }
 
         let setting = family.select("net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding");
-        plan.warn(WarningReason::NoMatch, format!("{message}To switch forwarding on: sysctl {setting}=1"));
+        plan.warn(
+            WarningReason::NoMatch,
+            Message::from(message + "To switch forwarding on: ").shell(format!("sysctl {setting}=1")),
+        );
     }
 
     /// A host does not forward its own connections. Another host of the rule may forward them.
@@ -256,10 +250,11 @@ impl<'a> NetworkCheck<'a> {
             return;
         };
         let command = self.for_all_ports(&better);
-        let message = format!(
-            "{} does not forward its own connections, so the rule matches nothing for {}; use: {command}",
+        let message = Message::from(format!(
+            "{} does not forward its own connections, so the rule matches nothing for {}; use: ",
             host.name, better.own
-        );
+        ))
+        .then(command);
         plan.warn(WarningReason::NoMatch, message);
     }
 
@@ -281,10 +276,11 @@ impl<'a> NetworkCheck<'a> {
             let has_guests = host.scope.as_ref().is_some_and(|scope| scope.bridge(interface).is_some());
             if has_guests && net.prefix_len() < net.max_prefix_len() {
                 let command = self.for_all_ports(&forwarded(id, addresses([net]), host.name));
-                let message = format!(
-                    "of {text}, the rule matches only the address of {} itself; for its guests: {command}",
+                let message = Message::from(format!(
+                    "of {text}, the rule matches only the address of {} itself; for its guests: ",
                     host.name
-                );
+                ))
+                .then(command);
                 plan.warn(WarningReason::NoMatch, message);
             } else {
                 self.other_interfaces(id, net, host, interface, plan);
@@ -300,18 +296,20 @@ impl<'a> NetworkCheck<'a> {
         }
         let advice = if let Some(router) = nearest.or_else(|| routers().next()) {
             let command = self.for_all_ports(&forwarded(id, addresses([net]), router.name));
-            format!("for the connections that {} forwards: {command}", router.name)
+            Message::from(format!("for the connections that {} forwards: ", router.name)).then(command)
         } else {
             let (direction, words) = match id.direction {
                 PolicyType::Ingress => (PolicyType::Egress, "to"),
                 PolicyType::Egress => (PolicyType::Ingress, "from"),
             };
             let better = RuleId { direction, own: id.other.clone(), other: addresses([net]), ..id.clone() };
-            format!("for a host's connections {words} that address: {}", self.for_all_ports(&better))
+            Message::from(format!("for a host's connections {words} that address: "))
+                .then(self.for_all_ports(&better))
         };
-        let message = format!(
-            "no host is known to have the address {text}, so the rule matches nothing for it; {advice}"
-        );
+        let message = Message::from(format!(
+            "no host is known to have the address {text}, so the rule matches nothing for it; "
+        ))
+        .then(advice);
         plan.warn(WarningReason::NoMatch, message);
     }
 
@@ -330,17 +328,16 @@ impl<'a> NetworkCheck<'a> {
         if !others.is_empty() {
             let better = RuleId { on: vec![interface.to_owned()], own: addresses([net]), ..id.clone() };
             let message = format!(
-                "clients on {others} of {} can reach {} too; for {interface} alone, take this rule back with --remove, and use: {}",
+                "clients on {others} of {} can reach {} too; for {interface} alone, take this rule back with --remove, and use: ",
                 host.name,
-                net_text(&net),
-                self.for_all_ports(&better)
+                net_text(&net)
             );
-            plan.warn(WarningReason::OpensMore, message);
+            plan.warn(WarningReason::OpensMore, Message::from(message).then(self.for_all_ports(&better)));
         }
     }
 
     /// The rules of a host do not apply to a port that it publishes at an address that it does not have.
-    fn load_balancer(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+    fn load_balancer(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = &self.ends.own.nets;
         if named.is_empty()
             && (id.ports == Ports::Any || (id.action == Action::Allow && host.serves(id.ports)))
@@ -357,17 +354,17 @@ impl<'a> NetworkCheck<'a> {
             ports: port(first.protocol, first.target_port),
             ..forwarded(id, host.targets(&first), host.name)
         };
-        Some(format!(
-            "{} forwards {} at {}, which is not its own address, so the rule does not apply there; use: {}",
+        let problem = format!(
+            "{} forwards {} at {}, which is not its own address, so the rule does not apply there; use: ",
             host.name,
             port(first.protocol, first.port),
-            net_text(&first.at?),
-            self.command(better.arguments())
-        ))
+            net_text(&first.at?)
+        );
+        Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
     /// A protected host decides before the translation.
-    fn port_of_container(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+    fn port_of_container(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let named = &self.ends.own.nets;
         let is_named =
             named.is_empty() || named.iter().take(COMPARED_MAX).any(|net| host.has_address_in(*net));
@@ -379,18 +376,15 @@ impl<'a> NetworkCheck<'a> {
         };
         let first = host.network.published().find(is_meant)?;
         let better = RuleId { ports: port(first.protocol, first.port), ..id.clone() };
-        Some(format!(
-            "the rule does not apply to port {} of {}, which {} publishes as {}; for that one: {}",
-            first.target_port,
-            first.target?,
-            host.name,
-            better.ports,
-            self.command(better.arguments())
-        ))
+        let problem = format!(
+            "the rule does not apply to port {} of {}, which {} publishes as {}; for that one: ",
+            first.target_port, first.target?, host.name, better.ports
+        );
+        Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
     /// A rule for forwarded connections sees their address and port after the translation.
-    fn before_translation(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+    fn before_translation(&self, id: &RuleId, host: &Host<'_>) -> Option<Message> {
         let forward = id.forward.as_ref()?;
         let named = &self.ends.forwarded_to.nets;
         let has_target = |one: &Published| {
@@ -412,26 +406,26 @@ impl<'a> NetworkCheck<'a> {
         } else {
             RuleId { ports: port(first.protocol, first.port), forward: None, ..id.clone() }
         };
-        Some(format!(
-            "{} translates {} to port {} of {} before this rule applies, so it misses those connections; for them: {}",
+        let problem = format!(
+            "{} translates {} to port {} of {} before this rule applies, so it misses those connections; for them: ",
             host.name,
             port(first.protocol, first.port),
             first.target_port,
-            first.target?,
-            self.command(better.arguments())
-        ))
+            first.target?
+        );
+        Some(Message::from(problem).then(self.command(better.arguments())))
     }
 
     /// The command for a rule with all ports of this one.
-    fn for_all_ports(&self, id: &RuleId) -> String {
+    fn for_all_ports(&self, id: &RuleId) -> Message {
         let mut arguments = id.arguments();
         arguments.splice(1..2, self.ids.iter().map(|id| id.ports.to_string()));
         self.command(arguments)
     }
 
-    fn command(&self, mut arguments: Vec<String>) -> String {
+    fn command(&self, mut arguments: Vec<String>) -> Message {
         arguments.extend_from_slice(&self.options);
-        command_line(arguments)
+        command(arguments)
     }
 }
 

@@ -2,12 +2,12 @@
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::packet::IGMP;
-use appliance_resources::{Action, ProtocolName};
+use appliance_resources::{Action, Message, ProtocolName};
 
 use super::id::RuleId;
 use crate::plan::Plan;
 use crate::ports::Ports;
-use crate::text::command_line;
+use crate::text::command;
 
 const FTP_PORT: u16 = 21;
 
@@ -16,12 +16,10 @@ const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protoco
 
 pub(crate) fn explain(id: &RuleId, plan: &mut Plan) {
     if id.action == Action::Allow && id.ports.is_only_tcp_port(FTP_PORT) {
-        let example = command_line(RuleId { ports: PASSIVE_PORTS, ..id.clone() }.arguments());
-        let message = format!(
-            "FTP sends listings and files through passive ports, which this rule does not open. Set their range in the server, and \
-             allow it too, for example: {example}"
-        );
-        plan.warn(WarningReason::Kept, message);
+        let example = command(RuleId { ports: PASSIVE_PORTS, ..id.clone() }.arguments());
+        let advice = "FTP sends listings and files through passive ports, which this rule does not open. Set their range in the \
+                      server, and allow it too, for example: ";
+        plan.warn(WarningReason::Kept, Message::from(advice).then(example));
     }
     if id.action != Action::Deny || id.forward.is_some() {
         return;

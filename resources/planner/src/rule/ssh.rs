@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use appliance_resources::command::WarningReason;
 use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::interface;
-use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
+use appliance_resources::{Action, Message, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
 
 use super::id::RuleId;
 use crate::fleet::{Fleet, Host};
 use crate::plan::Plan;
 use crate::source::PlanError;
-use crate::text::{NAMED_MAX, first_names};
+use crate::text::{NAMED_MAX, command, first_names};
 
 /// Checks an incoming Allow.
 pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mut Plan) {
@@ -94,10 +94,12 @@ pub(crate) fn check_earlier_rules(
             (elsewhere, "at other interfaces in spite of --ssh-on"),
         ] {
             if !hosts.is_empty() {
-                let (hosts, remove) = (first_names(hosts, NAMED_MAX), id.command_line("--remove"));
+                let hosts = first_names(hosts, NAMED_MAX);
+                let remove = command(id.arguments()).shell(" --remove");
                 plan.warn(
                     WarningReason::Overridden,
-                    format!("the rule {name} opens SSH of {hosts} {how}; to take it back: {remove}"),
+                    Message::from(format!("the rule {name} opens SSH of {hosts} {how}; to take it back: "))
+                        .then(remove),
                 );
             }
         }

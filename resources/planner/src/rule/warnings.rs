@@ -7,7 +7,7 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::protection;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::domain;
-use appliance_resources::{Action, AnyResource, Kind, PolicyType, Selector};
+use appliance_resources::{Action, AnyResource, Kind, Message, PolicyType, Selector};
 
 use super::id::{Ends, RuleId};
 use super::periods::RuleOption;
@@ -18,7 +18,7 @@ use crate::nets::{NetSet, entries};
 use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
-use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::text::{NAMED_MAX, command, first_names};
 use crate::{peers, sites};
 
 /// The rules of one command, which differ only in their ports.
@@ -158,11 +158,12 @@ impl<'a> Check<'a> {
         };
         let open: BTreeSet<&String> = self.hosts.iter().filter(forwards_all).map(|host| &host.name).collect();
         if let Some(first) = open.first() {
-            let (hosts, protect) =
-                (first_names(&open, NAMED_MAX), command_line(["protect", first, "--forward", "closed"]));
+            let hosts = first_names(&open, NAMED_MAX);
+            let protect = command(["protect", first, "--forward", "closed"]);
             plan.warn(
                 WarningReason::AlwaysOpen,
-                format!("forwarding is open on {hosts}, so {consequence} until: {protect}"),
+                Message::from(format!("forwarding is open on {hosts}, so {consequence} until: "))
+                    .then(protect),
             );
         }
     }
@@ -181,10 +182,11 @@ impl<'a> Check<'a> {
             named.extend(open.iter().map(|host| &host.name).filter(|name| !matched.contains(name)).cloned());
             let labels = peers::together(labels);
             if matched.is_empty() && self.fleet.source.list(Kind::WorkloadEndpoint, &labels)?.is_empty() {
-                let protect = command_line(["protect", "HOST", "--label", &labels]);
+                let protect = command(["protect", "HOST", "--label", &labels]);
                 plan.warn(
                     WarningReason::NoMatch,
-                    format!("no protected host has {labels} yet; to label one: {protect}"),
+                    Message::from(format!("no protected host has {labels} yet; to label one: "))
+                        .then(protect),
                 );
             }
         }
@@ -203,10 +205,11 @@ impl<'a> Check<'a> {
         let open = self.fleet.hosts.iter().filter(|host| host.is_open && named.contains(&host.name));
         let open: BTreeSet<&String> = open.map(|host| &host.name).collect();
         if let Some(first) = open.first() {
-            let (hosts, protect) = (fleet::subject(&open), command_line(["protect", first]));
+            let hosts = fleet::subject(&open);
+            let protect = command(["protect", first]);
             plan.warn(
                 WarningReason::NotEnforced,
-                format!("{hosts} not protected, so {consequence} until: {protect}"),
+                Message::from(format!("{hosts} not protected, so {consequence} until: ")).then(protect),
             );
         }
     }
@@ -216,7 +219,7 @@ impl<'a> Check<'a> {
         let names = first_names(names, NAMED_MAX);
         if !names.is_empty() {
             let message = format!(
-                "the local rules of {names} come first until they end; `appliance ctl status HOST` shows them"
+                "the local rules of {names} come first until they end; `appliance status HOST` shows them"
             );
             plan.warn(WarningReason::Overridden, message);
         }

@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::SyncSpec;
-use appliance_resources::protection::endpoint_key;
-use appliance_resources::{ListSourceSpec, ResourceKey};
 use ipnet::IpNet;
 
 use crate::block::{self, Block};
 use crate::list::{List, Purpose};
 use crate::list_source::part_prefix;
-use crate::nat::{HostFacts, NatRules};
-use crate::plan::{Operation, Plan};
-use crate::protect::{Protect, SshSearch, open_to_all};
+use crate::nat::NatRules;
+use crate::protect::{Protect, open_to_all};
 use crate::rule::Rules;
 
 /// Upper limit for the rules and blocks of a file. One revision has room for these and for the objects of the hosts.
@@ -28,15 +25,9 @@ pub struct RulesFile {
     pub(super) nat: Vec<Numbered<NatRules>>,
     pub(super) blocks: BTreeMap<IpNet, u64>,
     pub(super) lists: BTreeMap<String, Numbered<NewList>>,
-    /// The lists that the caller has not downloaded, because they follow their URLs already.
-    pub(super) unchanged_lists: BTreeSet<String>,
     pub(super) agreed: Option<BTreeSet<String>>,
-    /// All members. The caller adds them, and asks those that [need it](RulesFile::protects) for their SSH ports.
-    pub members: BTreeMap<String, SshSearch>,
-    /// Whether the caller should look for connections to SSH that the change denies.
+    /// Whether the node should look for connections to SSH that the change denies.
     pub checks_ssh: bool,
-    /// The caller adds them if the file [has NAT](RulesFile::nat).
-    pub facts: HostFacts,
 }
 
 #[derive(Debug)]
@@ -79,7 +70,7 @@ impl RulesFile {
     }
 
     /// The lines with `port-forward` and `masquerade`.
-    pub fn nat(&self) -> impl Iterator<Item = &NatRules> {
+    pub(crate) fn nat(&self) -> impl Iterator<Item = &NatRules> {
         self.nat.iter().map(|line| &line.value)
     }
 
@@ -89,30 +80,10 @@ impl RulesFile {
         named.any(|named| named.is_empty() || named.contains(host))
     }
 
-    /// The members whose endpoints a plan of this file writes or confirms.
-    pub fn hosts_in<'a>(&'a self, plan: &Plan) -> impl Iterator<Item = &'a String> + use<'a> {
-        let kept =
-            plan.steps.iter().filter(|step| matches!(step.operation, Operation::Put(_) | Operation::Keep(_)));
-        let keys: BTreeSet<ResourceKey> = kept.map(|step| step.key.clone()).collect();
-        self.members.keys().filter(move |host| keys.contains(&endpoint_key(host)))
-    }
-
-    /// The lists that the caller must download before it plans, with their lines. `stored` returns the source that a list has now.
-    pub fn lists_to_download(
-        &mut self,
-        stored: impl Fn(&str) -> Option<ListSourceSpec>,
-    ) -> Vec<(u64, &mut List)> {
-        let mut lists = Vec::new();
-        for (name, Numbered { line, value }) in &mut self.lists {
-            let Some(wanted) = value.list.origin.spec() else { continue };
-            if stored(name).is_some_and(|stored| has_same_source(&stored, wanted)) {
-                self.unchanged_lists.insert(name.clone());
-            } else {
-                value.list.origin.forget_stored_period();
-                lists.push((*line, &mut value.list));
-            }
-        }
-        lists
+    /// The lists that have URLs, with their lines.
+    pub(crate) fn lists_with_urls(&self) -> impl Iterator<Item = (u64, &List)> {
+        let lists = self.lists.values().map(|Numbered { line, value }| (*line, &value.list));
+        lists.filter(|(_, list)| list.new_source().is_some())
     }
 
     pub(crate) fn add_unprotected(&mut self, line: u64, hosts: BTreeSet<String>) {
@@ -170,15 +141,14 @@ impl RulesFile {
         Ok(())
     }
 
-    fn add_list(&mut self, line: u64, list: List, purpose: Purpose) -> Result<(), String> {
+    fn add_list(&mut self, line: u64, mut list: List, purpose: Purpose) -> Result<(), String> {
+        list.origin.forget_stored_period();
+
         let Some(Numbered { line: first, value: earlier }) = self.lists.get(&list.name) else {
             self.lists.insert(list.name.clone(), Numbered { line, value: NewList { list, purpose } });
             return Ok(());
         };
-        if earlier.purpose == purpose
-            && earlier.list.nets == list.nets
-            && earlier.list.origin.spec() == list.origin.spec()
-        {
+        if earlier.purpose == purpose && earlier.list.origin == list.origin {
             return Ok(());
         }
         Err(format!(
@@ -191,16 +161,4 @@ impl RulesFile {
 /// The error for a file beyond [`ENTRIES_MAX`].
 pub fn too_many_entries() -> String {
     format!("the file has more than {ENTRIES_MAX} rules and blocks; use lists, labels or ranges")
-}
-
-/// An error with the number of its line.
-pub fn at_line(line: u64, why: &str) -> String {
-    format!("line {line}: {why}")
-}
-
-/// A command never takes `--public-only` away from the same URLs, because a Deny rule may rely on it.
-fn has_same_source(stored: &ListSourceSpec, wanted: &ListSourceSpec) -> bool {
-    (&stored.urls, stored.period(), stored.block) == (&wanted.urls, wanted.period(), wanted.block)
-        && stored.skip_bad_lines == wanted.skip_bad_lines
-        && (stored.public_only || stored.block || !wanted.public_only)
 }

@@ -2,19 +2,20 @@
 //!
 //! The store does not record whether a list has come from a line or from a command, so each `sync` names all of them.
 
+use appliance_resources::Message;
 use std::collections::BTreeSet;
 
 use super::file::RulesFile;
 use super::state::State;
 use crate::peers::list_name;
 use crate::rule::id::uses_list;
-use crate::text::{command_line, first_names};
+use crate::text::{command, first_names};
 
 /// Lists that one warning names.
 const LISTS_MAX: usize = 20;
 
 /// `after` is the state after the plan.
-pub(super) fn warnings(file: &RulesFile, after: &State<'_>) -> Vec<String> {
+pub(super) fn warnings(file: &RulesFile, after: &State<'_>) -> Vec<Message> {
     let in_rules = lists_in_rules(after);
     let mut blocked = Vec::new();
     let mut used = Vec::new();
@@ -35,16 +36,19 @@ pub(super) fn warnings(file: &RulesFile, after: &State<'_>) -> Vec<String> {
     let mut messages = Vec::new();
     if let Some(first) = blocked.first().copied() {
         let names = first_names(&blocked, LISTS_MAX);
-        let unblock = command_line(["unblock", "--list", first]);
-        messages.push(format!(
-            "these lists have no line, and stay blocked: {names}. To end such a block: {unblock}"
-        ));
+        let unblock = command(["unblock", "--list", first]);
+        messages.push(
+            Message::from(format!(
+                "these lists have no line, and stay blocked: {names}. To end such a block: "
+            ))
+            .then(unblock),
+        );
     }
     if !used.is_empty() {
         let names = first_names(&used, LISTS_MAX);
         messages.push(format!(
             "these lists have no line with -f or --url, so rules go on using their stored content: {names}"
-        ));
+        ).into());
     }
     messages
 }

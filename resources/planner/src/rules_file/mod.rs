@@ -10,4 +10,4 @@ mod kept_lists;
 mod state;
 mod sync;
 
-pub use self::file::{ENTRIES_MAX, RulesFile, at_line, too_many_entries};
+pub use self::file::{ENTRIES_MAX, RulesFile, too_many_entries};

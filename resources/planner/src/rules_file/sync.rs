@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine, Sign};
-use appliance_resources::expiry::Time;
 use appliance_resources::nat::admission;
-use appliance_resources::protection::{self, COMMENT, Ssh};
-use appliance_resources::{AnyResource, ResourceKey};
+use appliance_resources::protection::{COMMENT, Ssh};
+use appliance_resources::{AnyResource, Message, ResourceKey};
 use ipnet::IpNet;
 
-use super::file::{NewList, Numbered, RulesFile, at_line};
+use super::file::{NewList, Numbered, RulesFile};
 use super::kept_lists;
 use super::state::{Objects, PermanentRule, Protection, State};
 use crate::as_command::Settings;
+use crate::facts::Facts;
 use crate::fleet::{self, Fleet};
 use crate::list::{self, Purpose};
 use crate::nat::NatRules;
 use crate::never_block::warn_of_ssh_clients;
 use crate::peers::{Meaning, as_domain, blocked_list, list_name};
-use crate::plan::{Operation, Plan, StatedRule};
+use crate::plan::{Plan, StatedRule};
 use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::periods::{Periods, RuleOption};
@@ -42,8 +42,7 @@ struct Planner<'a> {
     source: &'a dyn Source,
     objects: &'a Objects,
     state: &'a State<'a>,
-    now: Time,
-    is_trial: bool,
+    facts: &'a Facts,
     plan: Plan,
     /// The lists whose content changes, and the rules whose names change their meaning, for the difference.
     new_contents: Vec<String>,
@@ -59,7 +58,7 @@ struct Wanted<'a> {
 }
 
 impl RulesFile {
-    pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self, source: &dyn Source, facts: &Facts) -> Result<Plan, PlanError> {
         let (objects, unchanged) = (Objects::read(source)?, Plan::default());
         let state = &objects.state(&unchanged);
         let mut planner = Planner {
@@ -67,8 +66,7 @@ impl RulesFile {
             source,
             objects: &objects,
             state,
-            now,
-            is_trial,
+            facts,
             plan: Plan::default(),
             new_contents: Vec::new(),
             lines_of_changed_lists: BTreeSet::new(),
@@ -80,7 +78,7 @@ impl RulesFile {
         let nat = planner.plan_nat()?;
         planner.plan_blocks()?;
         planner.remove_lists()?;
-        planner.remove_repeated_steps();
+        planner.plan.sort_changes_first();
         planner.warn_of_effects(&hosts, &rules, &nat)?;
         planner.finish()
     }
@@ -91,13 +89,14 @@ impl<'a> Planner<'a> {
     fn plan_hosts(&mut self) -> Result<BTreeSet<&'a String>, PlanError> {
         let (stored, mut lines, mut changed) = (Stored::read(self.source)?, BTreeMap::new(), BTreeSet::new());
         let mut note_line = |host: &'a String, line: u64| match lines.insert(host, line) {
-            Some(first) => {
-                Err(at_line(line, &format!("line {first} is about {host} too; write one line for each host")))
-            }
+            Some(first) => Err(PlanError::on_line(
+                line,
+                format!("line {first} is about {host} too; write one line for each host"),
+            )),
             None => Ok(()),
         };
         for Numbered { line, value: protect } in &self.file.protections {
-            let all = protect.named.is_empty().then(|| self.file.members.keys());
+            let all = protect.named.is_empty().then(|| self.facts.hosts.keys());
             let mut has_changed = false;
             for host in protect.named.iter().chain(all.into_iter().flatten()) {
                 note_line(host, *line)?;
@@ -120,17 +119,13 @@ impl<'a> Planner<'a> {
                 if self.state.hosts.contains_key(host.as_str()) {
                     opened.insert(host.clone());
                 } else if !self.state.nodes.contains(host.as_str()) {
-                    return Err(at_line(*line, &no_member(host)).into());
+                    return Err(PlanError::on_line(*line, no_member(host)));
                 }
             }
         }
         if !opened.is_empty() {
-            let mut planned = unprotect::plan(&opened, self.source)?;
-            if !changed.is_empty() {
-                let shared = protection::policies().map(|policy| policy.key());
-                planned.steps.retain(|step| !shared.contains(&step.key));
-            }
-            self.plan.append(planned);
+            // If another host needs the shared policies, the plan has them already, and that step wins over their deletion.
+            self.plan.append(unprotect::plan(&opened, self.source)?);
         }
         Ok(changed)
     }
@@ -141,7 +136,7 @@ impl<'a> Planner<'a> {
         if earlier.is_some_and(|earlier| *earlier == protection_of(protect, &earlier.ssh)) {
             return Ok(false);
         }
-        let mut search = self.file.members.get(host).ok_or_else(|| no_member(host))?.clone();
+        let mut search = self.facts.hosts.get(host).ok_or_else(|| no_member(host))?.clone();
         if let Some(earlier) = earlier {
             search.found = Vec::from_iter(earlier.ssh.ports.clone());
         }
@@ -154,12 +149,13 @@ impl<'a> Planner<'a> {
     }
 
     fn plan_lists(&mut self) -> Result<(), PlanError> {
-        for (name, Numbered { line, value: NewList { list, purpose } }) in &self.file.lists {
-            if self.file.unchanged_lists.contains(name) {
+        for Numbered { line, value: NewList { list, purpose } } in self.file.lists.values() {
+            // A list that follows its URLs already is not downloaded.
+            if list.nets(self.facts).is_none() {
                 continue;
             }
             let mut planned = Plan::default();
-            on_line(*line, list.replace(self.source, &mut planned, *purpose))?;
+            on_line(*line, list.replace(self.source, self.facts, &mut planned, *purpose))?;
             if planned.is_change() {
                 self.lines_of_changed_lists.insert(*line);
                 self.new_contents.extend(planned.results.iter().map(ToString::to_string));
@@ -177,13 +173,13 @@ impl<'a> Planner<'a> {
             let option = rules.option.unwrap_or(RuleOption::Plain);
             let wanted = Wanted { option, comment: rules.comment.as_deref().unwrap_or_default() };
             let mut new = Vec::new();
-            for id in rules.ids().map_err(|why| at_line(*line, &why))? {
+            for id in rules.ids().map_err(|why| PlanError::on_line(*line, why))? {
                 let key = id.key();
                 match named.insert(key.name.clone(), Numbered { line: *line, value: wanted }) {
                     Some(first) if first.value != wanted => {
                         let why =
                             format!("line {} has the same rule with another option or comment", first.line);
-                        return Err(at_line(*line, &why).into());
+                        return Err(PlanError::on_line(*line, why));
                     }
                     Some(_) => {}
                     None if self.stored_rule(&key) != Some(wanted) => new.push(id),
@@ -202,7 +198,7 @@ impl<'a> Planner<'a> {
             let ends = on_line(*line, rules.common.ends(&|name| self.meaning(name)))?;
             // This reads all endpoints, and depends neither on the ports nor on the addresses of the other end.
             if prepared.insert(rules.common.without_ports_and_addresses().command()) {
-                on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.is_trial))?;
+                on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.facts))?;
             }
             for id in &new {
                 on_line(*line, self.put_rule(id, &ends, wanted))?;
@@ -259,7 +255,7 @@ impl<'a> Planner<'a> {
                 self.plan.warn(WarningReason::Replaced, message);
             }
         }
-        periods.remove_ended(self.now);
+        periods.remove_ended(self.facts.now);
         periods.set_permanent(Some(wanted.option));
         self.plan.put(rule::policy(id, ends, &periods, Some(wanted.comment), stored)?, stored);
         Ok(())
@@ -268,7 +264,7 @@ impl<'a> Planner<'a> {
     /// The periods with an end stay. The removal is not stated, because the file names all rules that remain.
     fn remove_rule(&mut self, PermanentRule { id, policy, .. }: &PermanentRule<'_>) -> Result<(), PlanError> {
         let mut periods = Periods::of(policy);
-        periods.remove_ended(self.now);
+        periods.remove_ended(self.facts.now);
         periods.set_permanent(None);
         if periods.end().is_none() {
             self.plan.delete(policy);
@@ -297,7 +293,7 @@ impl<'a> Planner<'a> {
                         "line {} has the same ports and clients with another target or comment",
                         first.line
                     );
-                    return Err(at_line(*line, &why).into());
+                    return Err(PlanError::on_line(*line, why));
                 }
                 if planned.put(object.clone(), stored) {
                     planned.stated_rules.extend(
@@ -357,14 +353,6 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Rules share their tiers and sites, and hosts their settings.
-    fn remove_repeated_steps(&mut self) {
-        let steps = &mut self.plan.steps;
-        steps.sort_by_key(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
-        let mut keys = BTreeSet::new();
-        steps.retain(|step| keys.insert(step.key.clone()));
-    }
-
     fn warn_of_effects(
         &mut self,
         hosts: &BTreeSet<&String>,
@@ -374,19 +362,19 @@ impl<'a> Planner<'a> {
         if !self.plan.is_change() {
             return Ok(());
         }
-        let fleet = Fleet::read(self.source, &self.plan, self.now)?;
+        let fleet = Fleet::read(self.source, &self.plan, self.facts.now)?;
         let changed = fleet.hosts.iter().filter(|host| host.is_of_protect() && hosts.contains(&host.name));
         let changed: Vec<_> = changed.collect();
         ssh::check_earlier_rules(&fleet, &changed, &mut self.plan)?;
         let enforcing: Vec<_> = fleet.hosts.iter().filter(|host| !host.is_open).collect();
         fleet::warn_of_gaps(&enforcing, &mut self.plan);
         for (rules, ends) in rules.iter().take(COMPARED_MAX) {
-            rules.compare(&fleet, ends, &mut self.plan)?;
+            rules.compare(&fleet, self.facts, ends, &mut self.plan)?;
         }
         for (position, Numbered { line, value }) in nat.iter().enumerate() {
-            on_line(*line, value.refuse_lock_out(&fleet, &self.file.facts))?;
+            on_line(*line, value.refuse_lock_out(&fleet, self.facts))?;
             if position < COMPARED_MAX {
-                value.compare(&fleet, &self.file.facts, &mut self.plan)?;
+                value.compare(&fleet, self.facts, &mut self.plan)?;
             }
         }
         if rules.len() > COMPARED_MAX {
@@ -402,7 +390,7 @@ impl<'a> Planner<'a> {
     fn finish(mut self) -> Result<Plan, PlanError> {
         let after = self.objects.state(&self.plan);
         let mut difference = difference(self.state, &after);
-        let mut left_alone = left_alone(&after);
+        let mut left_alone = Vec::from_iter(left_alone(&after).into_iter().map(Message::from));
         left_alone.extend(kept_lists::warnings(self.file, &after));
         // A download can have another content each time, and its URL is in a line of its own.
         if let Some(agreed) = &self.file.agreed
@@ -477,12 +465,9 @@ fn left_alone(state: &State<'_>) -> Vec<String> {
 }
 
 fn no_member(host: &str) -> String {
-    format!("no member has the name {host}; `appliance ctl status --all` lists them")
+    format!("no member has the name {host}; `appliance status --all` lists them")
 }
 
 fn on_line<T>(line: u64, result: Result<T, PlanError>) -> Result<T, PlanError> {
-    result.map_err(|error| match error {
-        PlanError::Refused(why) => PlanError::Refused(at_line(line, &why)),
-        unreadable @ PlanError::Unreadable(_) => unreadable,
-    })
+    result.map_err(|error| PlanError::on_line(line, error))
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use appliance_planner::facts::OwnHost;
 use appliance_planner::protect::SshSearch;
-use appliance_planner::rule::network::OwnHost;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
@@ -60,7 +60,7 @@ impl Host {
         }
     }
 
-    /// What the node of this host adds to a rule that arrives at its socket.
+    /// What the node of this host knows about it.
     pub(crate) fn as_own_host(&self, name: &str) -> Option<Box<OwnHost>> {
         let listening = self.ssh.iter().chain(&self.listening).map(|port| (TCP, *port)).collect();
         Some(Box::new(OwnHost { name: name.to_owned(), network: self.network.clone()?, listening }))

@@ -1,6 +1,7 @@
 //! Prints plans and objects in a few lines each.
 
 use appliance_planner::plan::{Operation, Plan};
+use appliance_resources::command::CommandStatus;
 use appliance_resources::protection::COMMAND;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{AnyResource, PolicyType, ResourceKey, Rule, labels};
@@ -12,14 +13,13 @@ use crate::cluster::Objects;
 const ITEMS_MAX: usize = 12;
 
 /// What a command tells the user.
-pub(crate) fn statements(plan: &Plan) -> Vec<String> {
-    let results = plan.results.iter().map(ToString::to_string);
-    let messages = results.chain(plan.exported.clone()).map(|message| format!("> {message}"));
-    let warnings = plan
+pub(crate) fn statements(status: &CommandStatus) -> Vec<String> {
+    let messages = status.messages.iter().map(|message| format!("> {message}"));
+    let warnings = status
         .warnings
         .iter()
         .map(|warning| format!("warning {}: {}", warning.reason.as_str(), warning.message));
-    let difference = plan.difference.iter().map(|line| format!("diff {line}"));
+    let difference = status.difference.iter().map(|line| format!("diff {line}"));
     messages.chain(warnings).chain(difference).collect()
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn statements(plan: &Plan) -> Vec<String> {
 pub(crate) fn steps(plan: &Plan, stored: &Objects) -> Vec<String> {
     let mut lines = Vec::new();
     let mut conditions = Vec::new();
-    for step in &plan.steps {
+    for step in plan.steps() {
         match &step.operation {
             Operation::Put(object) => lines.extend(change(&step.key, stored.get(&step.key), Some(object))),
             Operation::Delete => lines.extend(change(&step.key, stored.get(&step.key), None)),

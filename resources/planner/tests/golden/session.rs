@@ -1,20 +1,19 @@
-//! The steps of a case. This file has the role of the node: it completes a request, plans it, and stores the plan.
+//! The steps of a case. This file has the role of the node: it gathers the facts for a request, plans it, and stores the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::effects;
 use appliance_planner::as_command::{self, Change, Line};
+use appliance_planner::facts::{Download, Facts, Past};
 use appliance_planner::list::List;
-use appliance_planner::list_source::{self, Origin};
-use appliance_planner::nat::HostFacts;
 use appliance_planner::nets::NetSet;
 use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::{self, SshSearch};
-use appliance_planner::request::{Defaults, Request};
+use appliance_planner::request::{Defaults, Need, Request};
 use appliance_planner::rollback::Rollback;
 use appliance_planner::rule::periods;
-use appliance_planner::{list_file, sites};
+use appliance_planner::{list_file, list_source, local, sites};
 use appliance_resources::command::{Command, CommandSpec};
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ListSourceSpec, Node, ObjectMeta, ResourceKey, yaml};
@@ -101,11 +100,18 @@ impl Case {
             cluster.objects.extend(self.local.clone());
         }
 
-        let mut plan = self.plan(&spec, &cluster)?;
-        self.check_effects(&spec, &cluster, &mut plan)?;
+        let plan = self.plan(&spec, &cluster)?;
+        let mut status = plan.status(false);
+        if self.parse(&spec)?.can_have_side_effects() {
+            status.warn(effects::warnings(
+                &cluster.tracer(self.now),
+                effects::Change::of_plan(&plan),
+                &|| true,
+            ));
+        }
 
         let changes = checked_changes(&plan, &cluster.objects)?;
-        let mut output = [print::statements(&plan), print::steps(&plan, &cluster.objects)].concat();
+        let mut output = [print::statements(&status), print::steps(&plan, &cluster.objects)].concat();
 
         if spec.export {
             self.exported = plan.exported.join("\n");
@@ -122,61 +128,46 @@ impl Case {
     }
 
     fn plan(&self, spec: &CommandSpec, cluster: &Cluster) -> Result<Plan, String> {
-        let mut request = self.parse(spec)?;
-        self.complete(&mut request, spec.local);
-        request.plan(cluster, self.now, spec.trial.is_some()).map_err(|error| error.to_string())
+        let request = self.parse(spec)?;
+        request
+            .plan(cluster, &self.gather(spec, request.needs()))
+            .map_err(|error| error.into_message().to_string())
     }
 
     fn parse(&self, spec: &CommandSpec) -> Result<Request, String> {
         Request::parse(spec, Defaults { host: self.socket.as_deref(), now: self.now })
+            .map_err(|error| error.into_message().to_string())
     }
 
-    /// Adds the warnings of the evaluator.
-    fn check_effects(&self, spec: &CommandSpec, cluster: &Cluster, plan: &mut Plan) -> Result<(), String> {
-        if self.parse(spec)?.can_have_side_effects() {
-            for warning in
-                effects::warnings(&cluster.tracer(self.now), effects::Change::of_plan(plan), &|| true)
-            {
-                plan.warn(warning.reason, warning.message);
-            }
-        }
-        Ok(())
-    }
+    fn gather(&self, spec: &CommandSpec, needs: Vec<Need<'_>>) -> Facts {
+        let own_host = || self.socket.as_ref().and_then(|name| Host::named(name).as_own_host(name));
 
-    fn facts_for_nat(&self) -> HostFacts {
-        let own = self.socket.as_ref().and_then(|name| Host::named(name).as_own_host(name));
-
-        HostFacts { own, ssh: self.ssh_searches(), cluster_ports: [2380, 6443].into() }
-    }
-
-    /// Adds what the planner cannot read from its source.
-    fn complete(&self, request: &mut Request, is_local: bool) {
-        match request.main_part() {
-            Request::Protect(protect) => {
-                protect.hosts = self.ssh_searches();
-                protect.hosts.retain(|name, _| protect.named.is_empty() || protect.named.contains(name));
-            }
-            Request::Rules(rules) => {
-                rules.own_host = self.socket.as_ref().and_then(|name| Host::named(name).as_own_host(name));
-                if !is_local && !self.local.is_empty() {
-                    rules.with_local_rules.extend(self.socket.clone());
+        let mut facts =
+            Facts { is_trial: spec.trial.is_some(), local_for: local::duration(spec), ..Facts::at(self.now) };
+        for need in needs {
+            match need {
+                Need::Hosts(protect) => {
+                    facts.hosts = self.ssh_searches();
+                    facts.hosts.retain(|name, _| protect.named.is_empty() || protect.named.contains(name));
+                }
+                Need::Members(_) => facts.hosts = self.ssh_searches(),
+                Need::OwnHost => facts.own_host = own_host(),
+                Need::LocalRules if self.local.is_empty() => {}
+                Need::LocalRules => facts.with_local_rules.extend(self.socket.clone()),
+                Need::UsedPorts(_) => {
+                    facts.own_host = own_host();
+                    facts.forwarding_hosts = self.ssh_searches();
+                    facts.cluster_ports = [2380, 6443].into();
+                }
+                Need::Past(rollback) => facts.past = self.read_past(rollback),
+                Need::FirstDownload(_, list)
+                    if self.list_source(&list.name).is_some_and(|stored| list.follows(&stored)) => {}
+                Need::Download(list) | Need::FirstDownload(_, list) => {
+                    facts.downloads.insert(list.name.clone(), self.download(list));
                 }
             }
-            Request::Nat(_, facts) => *facts = self.facts_for_nat(),
-            Request::Sync(file) => {
-                file.facts = self.facts_for_nat();
-                file.members = self.ssh_searches();
-                for (_, list) in file.lists_to_download(|name| self.list_source(name)) {
-                    self.download(list);
-                }
-            }
-            Request::Rollback(rollback) => self.read_past(rollback),
-            _ => {}
         }
-
-        if let Some(list) = request.list_to_download() {
-            self.download(list);
-        }
+        facts
     }
 
     fn ssh_searches(&self) -> BTreeMap<String, SshSearch> {
@@ -196,35 +187,35 @@ impl Case {
     }
 
     /// Without a stored source, `refresh` gets no addresses, as if the source was deleted during the download.
-    fn download(&self, list: &mut List) {
-        if let Origin::Refresh(spec) = &mut list.origin {
-            *spec = self.list_source(&list.name).unwrap_or_default();
-        }
+    fn download(&self, list: &List) -> Download {
+        let spec = list.new_source().cloned().or(self.list_source(&list.name)).unwrap_or_default();
 
-        for url in &list.origin.spec().unwrap().urls {
+        let mut nets = BTreeSet::new();
+        for url in &spec.urls {
             let file = self.downloads.get(url).unwrap_or_else(|| panic!("no step serves {url}"));
-            list.nets.extend(
+            nets.extend(
                 list_file::parse(file.as_bytes(), DOWNLOAD_BYTES_MAX, list_file::BadLines::Refuse)
                     .unwrap()
                     .nets,
             );
         }
-        list.nets.sort_unstable();
-        list.nets.dedup();
+        Download { spec, nets: Vec::from_iter(nets) }
     }
 
-    fn read_past(&self, rollback: &mut Rollback) {
+    fn read_past(&self, rollback: &Rollback) -> Past {
+        let mut past = Past::default();
         if let Some(undone) = rollback.undone() {
-            rollback.set_undone(self.cluster.changed_by(undone).into_iter());
+            past.undone.extend(self.cluster.changed_by(undone));
         }
 
-        let keys = rollback.keys();
+        let keys = rollback.keys(&past.undone);
         for (key, object) in &self.cluster.history[rollback.revision as usize] {
             let is_wanted = keys.as_ref().map_or(object.ban().is_none(), |keys| keys.contains(key));
             if is_wanted && Kind::POLICY.contains(&key.kind) {
-                rollback.past.extend(self.corrected(object.clone()));
+                past.objects.extend(self.corrected(object.clone()));
             }
         }
+        past
     }
 
     /// An object with the present addresses of its sites, and without the networks that are never blocked.
@@ -343,9 +334,10 @@ impl Case {
         } else {
             protect::add_ssh_ports(&self.cluster, host, &ports, PORTS_MAX)
         };
-        let plan = plan.map_err(|error| error.to_string())?;
+        let plan = plan.map_err(|error| error.into_message().to_string())?;
 
-        let mut output = [print::statements(&plan), print::steps(&plan, &self.cluster.objects)].concat();
+        let mut output =
+            [print::statements(&plan.status(false)), print::steps(&plan, &self.cluster.objects)].concat();
         output.extend(self.store(checked_changes(&plan, &self.cluster.objects)?));
         Ok(output)
     }
@@ -397,7 +389,7 @@ fn decode(spec: &Value) -> Result<CommandSpec, String> {
 fn checked_changes(plan: &Plan, stored: &Objects) -> Result<Changes, String> {
     let mut keys = BTreeSet::new();
     let mut changes = Changes::new();
-    for step in &plan.steps {
+    for step in plan.steps() {
         let key = &step.key;
         let version = stored.get(key).and_then(|object| object.meta().resource_version.as_deref());
         assert_eq!(

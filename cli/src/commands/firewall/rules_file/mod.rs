@@ -10,6 +10,7 @@ use super::protect::read_consent;
 use super::send::{self, Command};
 use crate::args::rules_file::SyncFile;
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::printable;
 use crate::views::{self, page::Page};
@@ -27,7 +28,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let is_trial = args.change.trial.confirm.is_some();
     let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
     let mut command = Command::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
-    let planned = command.preview().await.map_err(|error| with_file(&name, &error.to_string()))?.clone();
+    let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
     let is_change = planned.changed == Some(true);
     if args.change.output.is_some() {
         env.console.err(&text(&planned.difference));
@@ -75,14 +76,13 @@ fn narrows_ssh(status: &CommandStatus) -> bool {
 }
 
 /// The node knows the number of a line, but not the file.
-fn with_file(name: &str, error: &str) -> String {
-    match error.split_once("line ").and_then(|(before, rest)| Some((before, rest.split_once(": ")?))) {
-        Some(("", (number, why))) if why.contains("nothing was changed") => {
-            format!("{name}, line {number}: {why}")
-        }
-        Some(("", (number, why))) => format!("{name}, line {number}: {why}; nothing was changed"),
-        _ => error.to_owned(),
+fn with_file(name: &str, error: ClientError) -> CommandError {
+    if let ClientError::Api(api) = &error
+        && api.line.is_some()
+    {
+        return CommandError::from(error).context(format!("{name}, "));
     }
+    error.into()
 }
 
 fn text(lines: &[String]) -> String {

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use appliance_planner::nets::NETS_MAX;
-use appliance_planner::rules_file::{ENTRIES_MAX, at_line, too_many_entries};
+use appliance_planner::rules_file::{ENTRIES_MAX, too_many_entries};
 use appliance_resources::command::{SyncLine, UnprotectSpec};
-use appliance_resources::{Action, text};
+use appliance_resources::{Action, Message, text};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches};
 
@@ -55,6 +55,7 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
     let mut addresses = 0;
     for Line { number, words, hint } in words::split(&text) {
+        let place = format!("{name}, line {number}");
         let too_much = if lines.len() + errors.len() == COMMANDS_MAX {
             Some(too_many_entries())
         } else if words.as_ref().is_ok_and(|words| words.len() > COMMANDS_MAX) {
@@ -64,11 +65,10 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
                 .then(|| format!("the lists of the file have more than {ADDRESSES_MAX} networks"))
         };
         if let Some(why) = too_much {
-            errors.insert(0, format!("{name}, {}\n", at_line(number, &why)));
+            errors.insert(0, Message::from(format!("{place}: {why}\n")));
             break;
         }
 
-        let place = format!("{name}, line {number}");
         match words.map_err(CommandError::from).and_then(|words| parser.line(&words, &place, env)) {
             Ok(line) => {
                 addresses += count_addresses(&line);
@@ -76,14 +76,14 @@ pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<Sy
             }
             Err(why) => {
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-                errors.push(format!("{name}, {}{hint}\n", at_line(number, &why.to_string())));
+                errors.push(why.context(format!("{place}: ")).then(hint).then("\n").message);
             }
         }
     }
     if !errors.is_empty() {
         let more = errors.drain(ERRORS_MAX.min(errors.len())..).count();
         let more = if more == 0 { String::new() } else { format!("{more} more lines have errors; ") };
-        return Err(format!("{}{more}nothing was changed", errors.concat()).into());
+        return Err(Message::join(errors, "").then(more).then("nothing was changed").into());
     }
     if lines.is_empty() {
         return Err(
@@ -190,7 +190,7 @@ fn check_flags(change: &ChangeFlags, others: &[(&str, bool)]) -> Result<(), Stri
 
 fn describe(error: &clap::Error, words: &[String]) -> String {
     if words.first().is_some_and(|first| first.ends_with(':') || first == "---") {
-        return "this looks like YAML, which is for `appliance ctl apply`".to_owned();
+        return "this looks like YAML, which is for `appliance apply`".to_owned();
     }
     if words.iter().any(|word| word == "--reason") {
         return "--reason is for the whole file, so give it to sync; a rule can have a --comment".to_owned();

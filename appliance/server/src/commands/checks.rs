@@ -1,0 +1,116 @@
+//! The node's own warnings about a planned command. They need its clock, its state or the evaluator, which the planner lacks.
+
+use appliance_analysis::effects::Change;
+use appliance_planner::plan::Plan;
+use appliance_planner::request::Request;
+use appliance_registry::error::ApiError;
+use appliance_registry::warnings;
+use appliance_registry::write::command::{Command, Done};
+use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::expiry::Time;
+use appliance_resources::name_list::first_names;
+use appliance_resources::{Kind, Message};
+
+use crate::api::Api;
+use crate::call::Call;
+use crate::queries::effects::Baseline;
+use crate::queries::{self, ssh_access};
+
+/// Hosts that the warning about SSH names.
+const NARROWED_HOSTS_MAX: usize = 10;
+
+/// `baseline` has the policy before the write, if the command can have side effects.
+pub(super) async fn run(
+    api: &Api,
+    call: &Call<'_>,
+    command: &Command<'_>,
+    done: &Done,
+    baseline: Option<Baseline>,
+    is_dry_run: bool,
+) -> Result<Vec<CommandWarning>, ApiError> {
+    let Some(plan) = &done.plan else { return Ok(Vec::new()) };
+
+    let mut found = with_reason(WarningReason::TestFails, call.warnings.take());
+    if command.request.end().is_some_and(|end| end <= call.now.into()) {
+        let message = format!(
+            "the end of this command has passed already: it counts from {}, but the clock of {} shows {}",
+            command.facts.now,
+            api.options.node_name,
+            Time::from(call.now)
+        );
+        found.push(CommandWarning::new(WarningReason::NotEnforced, message));
+    }
+
+    if let Some(baseline) = baseline {
+        found.extend(Box::pin(baseline.warnings(Change::of_plan(plan))).await);
+    }
+    if api.keeps_last_rules() {
+        let message = Message::from(&api.options.node_name)
+.then(" keeps its last rules. It enforces this command when the cluster closes at least as much as they do, or after: ")
+.ctl("cluster resume");
+        found.push(CommandWarning::new(WarningReason::NotEnforced, message));
+    }
+
+    if plan.is_change() {
+        found.extend(of_objects(api, call, command.request, plan, done));
+    }
+    if is_dry_run && matches!(command.request, Request::Sync(file) if file.checks_ssh) {
+        found.extend(Box::pin(of_narrowed_ssh(api, command, plan)).await?);
+    }
+    Ok(found)
+}
+
+/// Those warnings of a transaction that the planner does not have: all for the objects of users, which a rollback writes, and those
+/// about failsafe ports for `protect`.
+fn of_objects(
+    api: &Api,
+    call: &Call<'_>,
+    request: &Request,
+    plan: &Plan,
+    done: &Done,
+) -> Vec<CommandWarning> {
+    let reader = api.registry.reader();
+    let kept = &api.for_warnings;
+    let of_written = |reason, is_checked: fn(Kind) -> bool| {
+        let keys = plan.changes().map(|step| &step.key);
+        let keys = Vec::from_iter(keys.filter(|key| is_checked(key.kind)).cloned());
+        with_reason(reason, warnings::after_write(reader, kept, &done.unstored, &keys, &api.ssh_ports(call)))
+    };
+
+    match request {
+        Request::Protect(_) => of_written(WarningReason::ClosesMore, |kind| kind == Kind::FelixConfiguration),
+        Request::Rollback(_) => {
+            let opened = warnings::unprotected::after_write(reader, kept, done.revision, &done.unstored);
+            [with_reason(WarningReason::OpensMore, opened), of_written(WarningReason::Other, |_| true)]
+                .concat()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Compares the verdicts before and after a plan. A block closes SSH on purpose, so the planner decides about those.
+async fn of_narrowed_ssh(
+    api: &Api,
+    command: &Command<'_>,
+    plan: &Plan,
+) -> Result<Option<CommandWarning>, ApiError> {
+    let changes = Change::of_plan(plan).into_objects();
+    if changes.is_empty() {
+        return Ok(None);
+    }
+
+    let members = command.facts.hosts.clone();
+    let stored = api.registry.policy().await?;
+    let hosts = queries::calculate(move |may_continue| {
+        let after = stored.tracer.with_changes(changes);
+        ssh_access::narrowed_hosts(&stored.tracer, &after, members, may_continue)
+    });
+
+    let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);
+    let message = format!("fewer clients can reach SSH on {hosts} after this change");
+    Ok((!hosts.is_empty()).then(|| CommandWarning::new(WarningReason::NarrowsSsh, message)))
+}
+
+fn with_reason(reason: WarningReason, messages: Vec<impl Into<Message>>) -> Vec<CommandWarning> {
+    messages.into_iter().map(|message| CommandWarning::new(reason, message)).collect()
+}

@@ -1,0 +1,147 @@
+//! Gathers the facts that the planner cannot read from the store: from the hosts, from the history and from the URLs of lists.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::{listeners, own_network};
+use appliance_lists::refresh::Refresh;
+use appliance_lists::state::Followed;
+use appliance_planner::facts::{Facts, OwnHost};
+use appliance_planner::list::List;
+use appliance_planner::nat::NatRules;
+use appliance_planner::protect::{Protect, SshSearch};
+use appliance_planner::request::Need;
+use appliance_planner::rules_file::RulesFile;
+use appliance_registry::error::ApiError;
+use appliance_registry::planner_source;
+use appliance_registry::policy_cache::prepared;
+use appliance_resources::Kind;
+use appliance_resources::expiry::EARLIEST;
+use appliance_resources::protection::endpoint_key;
+use appliance_storage::Key;
+
+use super::{local_rules, ssh_search};
+use crate::api::Api;
+use crate::call::Call;
+use crate::queries::exposure;
+use crate::request::{Scope, Verb};
+use crate::verbs::transaction;
+
+type Hosts = BTreeMap<String, SshSearch>;
+
+/// Adds the answers to the `facts` that the client has sent. Also returns the downloads, which must get the result of the write.
+pub(super) async fn gather<'a>(
+    api: &'a Api,
+    call: &Call<'_>,
+    needs: Vec<Need<'_>>,
+    mut facts: Facts,
+    is_dry_run: bool,
+) -> Result<(Facts, Vec<Refresh<'a>>), ApiError> {
+    let mut refreshes = Vec::new();
+    for need in needs {
+        match need {
+            Need::Hosts(protect) => facts.hosts = named_hosts(api, call, protect).await?,
+            Need::Members(file) => facts.hosts = members(api, call, file).await?,
+            Need::OwnHost => facts.own_host = describe_own_host(api, false).await,
+            Need::LocalRules => facts.with_local_rules = local_rules::hosts_with_rules(api).await?,
+            Need::UsedPorts(rules) => {
+                facts.forwarding_hosts = forwarding_hosts(api, call, &rules).await?;
+                facts.cluster_ports = api.cluster().always_open.borrow().inbound.clone();
+                facts.own_host = describe_own_host(api, true).await;
+            }
+            Need::Past(rollback) => facts.past = planner_source::read_past(&api.registry, rollback).await?,
+            Need::Download(list) => refreshes.push(download(api, call, list, &mut facts, is_dry_run).await?),
+            Need::FirstDownload(line, list) => {
+                let stored = Followed::read(api.registry.reader(), &list.name)?;
+                if !stored.is_some_and(|stored| list.follows(&stored.spec)) {
+                    let refresh = download(api, call, list, &mut facts, is_dry_run).await;
+                    refreshes.push(refresh.map_err(|error| error.into_status().on_line(line))?);
+                }
+            }
+        }
+    }
+
+    ssh_search::add_session(api, call, &mut facts.hosts);
+    ssh_search::add_session(api, call, &mut facts.forwarding_hosts);
+    Ok((facts, refreshes))
+}
+
+/// Finds the members to protect, and asks them for their SSH ports.
+async fn named_hosts(api: &Api, call: &Call<'_>, protect: &Protect) -> Result<Hosts, ApiError> {
+    let members = exposure::members(api, &protect.named, protect.named.is_empty())?;
+    let names = BTreeSet::from_iter(members.into_iter().map(|member| member.name));
+
+    if protect.searches_ssh() || protect.names_interfaces() {
+        return ssh_search::ask(api, call, names, protect.searches_ssh()).await;
+    }
+    Ok(names.into_iter().map(|name| (name, SshSearch::default())).collect())
+}
+
+/// Only the hosts that get their first protection are asked, so a host that is switched off does not stop the command.
+async fn members(api: &Api, call: &Call<'_>, file: &RulesFile) -> Result<Hosts, ApiError> {
+    let mut members = Hosts::new();
+    let mut new = BTreeSet::new();
+    for member in exposure::members(api, &BTreeSet::new(), true)? {
+        let is_protected = api.registry.reader().contains(&Key::from(endpoint_key(&member.name).path()));
+        if !is_protected && file.protects(&member.name) {
+            new.insert(member.name.clone());
+        }
+        members.insert(member.name, SshSearch::default());
+    }
+
+    if !new.is_empty() {
+        members.extend(ssh_search::ask(api, call, new, true).await?);
+    }
+    Ok(members)
+}
+
+/// A script can add an interface or a container just before a rule, and the store does not have that yet.
+async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHost>> {
+    let name = api.options.node_name.clone();
+    let reader = api.registry.reader().clone();
+
+    let read = move || {
+        let network = own_network::read(&reader, &name).ok()?.summary();
+        let listening = if needs_listeners || !network.nat.is_empty() {
+            listeners::ports().ok()?
+        } else {
+            BTreeSet::new()
+        };
+        Some(Box::new(OwnHost { name, network, listening }))
+    };
+    tokio::task::spawn_blocking(read).await.ok()?
+}
+
+/// Asks the hosts for their SSH ports, which no forward may take. A viewer, who can only compare a file, gets the stored ports.
+async fn forwarding_hosts(api: &Api, call: &Call<'_>, rules: &[&NatRules]) -> Result<Hosts, ApiError> {
+    let members = api.cluster().records.members_local()?;
+    let mut hosts = BTreeSet::from_iter(members.into_iter().map(|member| member.name));
+    hosts.retain(|host| rules.iter().any(|rules| rules.needs_ssh_ports_of(host)));
+
+    if hosts.is_empty() || transaction::authorise(call).is_err() {
+        return Ok(Hosts::new());
+    }
+    ssh_search::ask(api, call, hosts, true).await
+}
+
+/// Checks the role first, because even a dry run makes the node send requests.
+async fn download<'a>(
+    api: &'a Api,
+    call: &Call<'_>,
+    list: &List,
+    facts: &mut Facts,
+    is_dry_run: bool,
+) -> Result<Refresh<'a>, ApiError> {
+    let kind = if list.new_source().is_some() { Kind::ListSource } else { Kind::GlobalNetworkSet };
+    call.authorise(Verb::Update, &Scope { kind, namespace: None, name: None })?;
+
+    let mut now = prepared::now(api.registry.reader());
+    if call.now < EARLIEST {
+        now = now.max(facts.now);
+    }
+
+    let is_stored = !facts.is_trial && !is_dry_run;
+    // This is rare, and must not make the future of each request larger.
+    let (refresh, download) = Box::pin(Refresh::begin(api.cluster(), list, now, is_stored)).await?;
+    facts.downloads.insert(list.name.clone(), download);
+    Ok(refresh)
+}

@@ -1,0 +1,72 @@
+//! What the planner must know besides the stored objects. `Request::needs` says which of it a command uses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use appliance_resources::expiry::Time;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::{AnyResource, ListSourceSpec, ResourceKey};
+use ipnet::IpNet;
+
+use crate::fleet::SshSearch;
+
+/// The facts for one command. They stay the same when a concurrent write makes the node plan again.
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The time of the command.
+    pub now: Time,
+    /// Whether the changes will be tried first.
+    pub is_trial: bool,
+    /// How long the node keeps the objects of a command with `--local`.
+    pub local_for: Option<Duration>,
+    /// The members that `protect` names, or for `sync` all members.
+    pub hosts: BTreeMap<String, SshSearch>,
+    /// The host of the node.
+    pub own_host: Option<Box<OwnHost>>,
+    /// The hosts that have local rules.
+    pub with_local_rules: BTreeSet<String>,
+    /// The SSH servers of the hosts that get a port forward.
+    pub forwarding_hosts: BTreeMap<String, SshSearch>,
+    /// The API port and the peer port.
+    pub cluster_ports: BTreeSet<u16>,
+    /// The history for a rollback.
+    pub past: Past,
+    /// The downloads, by the name of their list.
+    pub downloads: BTreeMap<String, Download>,
+}
+
+/// What the node that plans knows about its own host. This is more than the store has, and newer.
+#[derive(Debug)]
+pub struct OwnHost {
+    /// The name of the node.
+    pub name: String,
+    /// Its network now.
+    pub network: HostNetwork,
+    /// The protocols and ports on which it listens. They matter only beside published ports.
+    pub listening: BTreeSet<(u8, u16)>,
+}
+
+/// What a rollback needs from the history.
+#[derive(Debug, Default)]
+pub struct Past {
+    /// For an undo: the objects that the undone revision has changed.
+    pub undone: Vec<ResourceKey>,
+    /// The objects that `Rollback::keys` asks for, as they were at the revision to restore.
+    pub objects: Vec<AnyResource>,
+}
+
+/// The content of the URLs of a list.
+#[derive(Debug)]
+pub struct Download {
+    /// The settings with which the files were read.
+    pub spec: ListSourceSpec,
+    /// Sorted, without repetitions, and not empty.
+    pub nets: Vec<IpNet>,
+}
+
+impl Facts {
+    /// The facts for a command that needs only the time.
+    pub fn at(now: Time) -> Facts {
+        Facts { now, ..Facts::default() }
+    }
+}
