@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 
-use appliance_resources::{AnyResource, DecodeError, Kind, Status, Unknown};
+use appliance_resources::{AnyResource, DecodeError, FailureCause, Kind, Status, Unknown};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
@@ -371,6 +371,11 @@ fn admit(body: Value) -> Result<Value, Refusal> {
         Ok(resource) => resource,
         Err(DecodeError::Invalid { kind, name, errors }) => {
             return Err(Status::invalid(kind, &name, &errors).into());
+        }
+        Err(DecodeError::UnknownFields { fields, .. }) => {
+            return Err(Status::bad_field(&fields[0], "unknown")
+                .with_cause(FailureCause::UnknownField)
+                .into());
         }
         Err(error) => return Err(Status::bad_request(error.to_string()).into()),
     };

@@ -12,11 +12,16 @@ const QUESTION: &str = "Keep this change? [y/N] ";
 const HINT: &str = "To keep the change, run `appliance ctl trial confirm t-1` after a new login.\n";
 const WAITING: &str = "Waiting for the confirmation. Press Enter to end the trial. ";
 
+/// The response to a dry run with these effects.
+fn transaction(effects: &[&str]) -> serde_json::Value {
+    let results = effects.iter().map(|effect| json!({"kind": "HostEndpoint", "name": "e", "result": effect}));
+    json!({"kind": "Transaction", "apiVersion": "appliance/v1", "metadata": {}, "results": Vec::from_iter(results)})
+}
+
 /// A node that enforces the next trial, and a manifest.
 fn node() -> (TestNode, String) {
     let node = TestNode::new();
-    let effect = json!({"metadata": {}, "results": [{"result": "created"}]});
-    node.answers(DRY_RUN, 200, effect);
+    node.answers(DRY_RUN, 200, transaction(&["created"]));
     node.answers("GET /cluster/status", 200, json!({"node": "1", "members": [{"id": "1", "name": "n1"}]}));
     node.answers(WHO_AM_I, 201, json!({"status": {"userInfo": {"username": "root"}}}));
     let report = json!({"metadata": {"name": "n1"}, "status": {"state": "Enforcing",
@@ -57,7 +62,7 @@ fn answer_decides_about_the_change() {
 /// A node that says of each change that it cuts off the operator, and has another effect.
 fn node_with_findings() -> (TestNode, String) {
     let (node, file) = node();
-    node.api.state().findings = json!({"warnings": [
+    node.api.state().findings = json!({"closedLogins": [], "warnings": [
         {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]});
     (node, file)
 }
@@ -191,7 +196,7 @@ fn start_without_an_answer_may_have_begun_the_trial() {
 #[test]
 fn unchanged_node_in_the_file_is_no_part_of_the_trial() {
     let (node, _) = node();
-    let effects = json!({"metadata": {}, "results": [{"result": "unchanged"}, {"result": "created"}]});
+    let effects = transaction(&["unchanged", "created"]);
     node.api.state().cluster.insert(DRY_RUN.to_string(), vec![(200, effects)]);
     let manifest =
         format!("apiVersion: projectcalico.org/v3\nkind: Node\nmetadata: {{name: n1}}\n---\n{HEP1}");
