@@ -47,10 +47,7 @@ impl RejectedJoin {
         });
         assert!(joiner.contains(&format!("node {name} at {from}")), "{joiner}");
         assert!(words.iter().all(|word| reason.contains(word)), "{words:?} is not in the reason: {reason}");
-        assert!(
-            joiner_log.contains(&reason.replace("appliance ctl ", "appliance ")),
-            "the member logged {reason:?}, and {name} logged {joiner_log}"
-        );
+        assert!(joiner_log.contains(reason), "the member logged {reason:?}, and {name} logged {joiner_log}");
     }
 }
 
