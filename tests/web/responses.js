@@ -38,6 +38,36 @@ const TYPES = [
  * @type {[type: string, file: string, struct: string, fields: string][]}
  */
 const RARE = [
+  ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Answer', 'choices remarks'],
+  ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Choice', 'from to via interface verdict'],
+  ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Remark', 'kind text'],
+  ['Block', 'resources/analysis/src/exposure/host.rs', 'Block', 'host'],
+  ['BlockedAddress', 'resources/protocol/src/queries/exposure.rs', 'AddressStatus', 'notes'],
+  ['Cause', 'resources/analysis/src/blocked_address.rs', 'Cause', 'list owner host expires'],
+  ['Decision', 'resources/analysis/src/traffic/flow.rs', 'Description', 'command'],
+  ['EndpointReport', 'resources/src/kinds/node_report.rs', 'EndpointReport', 'reason unlistedPolicies profiles'],
+  ['Exposures', 'resources/protocol/src/queries/exposure.rs', 'ExposureStatus', 'neverBlocked'],
+  ['Failsafe', 'resources/analysis/src/exposure/rules.rs', 'FailsafePort', 'net interface isAbsent openedBy'],
+  ['Flow', 'resources/analysis/src/traffic/flow.rs', 'Flow', 'allowedNow'],
+  ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'ForwardedPath', 'from to isOpen partly'],
+  ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'Forwarding', 'paths'],
+  ['HostExposure', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'namedBehindNat otherFirewalls'],
+  ['HostExposure', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'natAddresses relay expiredTrial'],
+  ['HostState', 'resources/src/host/state.rs', 'Gap', 'name'],
+  ['HostState', 'resources/src/host/state.rs', 'HostState', 'policyMayBeOld'],
+  ['Impact', 'resources/analysis/src/policy_tests/outcome.rs', 'CaseReport', 'test case'],
+  ['Impact', 'resources/protocol/src/queries/impact.rs', 'Example', 'from to yours'],
+  ['Impact', 'resources/protocol/src/queries/impact.rs', 'NodeConnections', 'count examples'],
+  ['Impact', 'resources/protocol/src/queries/impact.rs', 'UnknownNode', 'node'],
+  ['ListedRule', 'resources/analysis/src/exposure/rules.rs', 'RuleExposure', 'isHidden isBypassed absentInterfaces'],
+  ['Nat', 'resources/analysis/src/exposure/host.rs', 'ListedNat', 'rule expires lacksIpv6Forwarding'],
+  ['Opening', 'resources/analysis/src/exposure/service.rs', 'Opening', 'onlyBroadcasts closedForNewClients'],
+  ['Ports', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'nat protocols'],
+  ['Ports', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'followedNames'],
+  ['Report', 'resources/src/kinds/node_report.rs', 'DriftReport', 'lastRepair lastChange'],
+  ['Report', 'resources/src/kinds/node_report.rs', 'NodeReportStatus', 'message drift'],
+  ['Revision', 'resources/src/kinds/revision.rs', 'RevisionSpec', 'person action'],
+  ['Service', 'resources/analysis/src/exposure/service.rs', 'Service', 'publishedAs forwardedAt redirectedTo isOpenByGap cannotSend'],
 ];
 
 /** @param {import('playwright-core').Page} page */

@@ -1,8 +1,8 @@
 //! The commands behind the buttons of the page.
 //!
 //! Each command is a `ctl` process of its own. So it has the checks of the terminal, and a confirmation has a new connection. The page
-//! sends the words of a command, and only those in [`COMMANDS`] and [`FLAGS`] pass. Text that a user has typed follows the `=` of
-//! its flag or the word `--`, so `ctl` never reads it as a flag.
+//! sends a rule as data, which [`rules`] checks. For any other command it sends words, and only those in [`COMMANDS`] and [`FLAGS`]
+//! pass. Text that a user has typed follows the `=` of its flag or the word `--`, so `ctl` never reads it as a flag.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,19 +16,16 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::changes::is_name;
+use super::rules;
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::commands::cluster::token::join_command;
 use crate::error::ClientError;
-use crate::views::change::as_preview;
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 
-/// The commands of the page, each with the flags with which it makes its change at once and asks nothing.
-const COMMANDS: [(&str, &[&str]); 11] = [
-    ("allow", &[]),
-    ("deny", &[]),
-    ("port-forward", &[]),
-    ("masquerade", &[]),
+/// The commands besides those for rules, each with the flags with which it makes its change at once and asks nothing.
+const COMMANDS: [(&str, &[&str]); 7] = [
     ("block", &[]),
     ("unblock", &[]),
     ("label", &[]),
@@ -39,15 +36,11 @@ const COMMANDS: [(&str, &[&str]); 11] = [
 ];
 
 /// None of these names a file, a URL or another cluster, and none skips a check.
-const FLAGS: &str = "--from= --to= --on= --out-on= --at= --for= --comment= --limit= --instead-of= --reason= --list= --label= --allow= \
-    --ssh-from= --out --forward --reject --masquerade --remove --observe --restricted";
+const FLAGS: &str = "--for= --reason= --list= --label= --allow= --ssh-from= --remove --observe --restricted";
 
 /// The warnings of a change that can lock somebody out.
 const RISKS: [WarningReason; 3] =
     [WarningReason::CutsOffOperator, WarningReason::NarrowsSsh, WarningReason::NotChecked];
-
-/// In the output of `--impact`, the messages of the command end here.
-const START_OF_IMPACT: &str = "Endpoints with other verdicts";
 
 /// Runs `ctl` with the connection of the page.
 pub(super) struct Actions {
@@ -66,11 +59,21 @@ impl Actions {
         let name = || body["name"].as_str().filter(|name| is_name(name));
 
         let result = match action {
-            "preview" => self.preview(&command(body)?).await,
-            "run" => self.run(&command(body)?, body["trial"] == true).await,
-            "token" => self.text(&[&["token", "create", "--uses=1"], &words(body)?[..]].concat(), "").await,
-            "keep" => self.text(&["trial", "confirm", name()?], "").await,
-            "revert" => self.text(&["trial", "abort", name()?], "").await,
+            "words" | "preview" | "run" => {
+                let words = match arguments(&body["command"]) {
+                    Ok(words) => words,
+                    Err(error) => return Some(Ok(json!({"error": error}))),
+                };
+                let words = Vec::from_iter(words.iter().map(String::as_str));
+                match action {
+                    "words" => Ok(json!({"words": words})),
+                    "preview" => self.preview(&words).await,
+                    _ => self.run(&words, body["trial"] == true).await,
+                }
+            }
+            "token" => self.token(&words(body)?).await,
+            "keep" => self.json(&["trial", "confirm", name()?], &[], "").await,
+            "revert" => self.json(&["trial", "abort", name()?], &[], "").await,
             "enforce" => return self.enforce(client, name()?, body["namespace"].as_str()).await,
             _ => return None,
         };
@@ -79,12 +82,7 @@ impl Actions {
 
     /// What `--impact --json` prints, with the reasons for a trial in `needsTrial`.
     async fn preview(&self, command: &[&str]) -> io::Result<Value> {
-        let mut result = self.json(command, &["--impact"]).await?;
-        let output = result["output"].as_str().unwrap_or_default();
-        let messages = output.split(START_OF_IMPACT).next().unwrap_or_default().lines();
-        let messages = Vec::from_iter(messages.map(|line| as_preview(line.trim_end_matches(" (dry run)"))));
-
-        result["output"] = messages.join("\n").into();
+        let mut result = self.json(command, &["--impact"], "").await?;
         result["needsTrial"] = reasons_for_trial(&result).into();
         Ok(result)
     }
@@ -94,14 +92,14 @@ impl Actions {
         let (_, direct) = COMMANDS.into_iter().find(|(name, _)| *name == command[0]).unwrap_or_default();
         let yes: &[&str] = if command[0] == "protect" { &["--yes"] } else { &[] };
         if on_trial {
-            return self.json(command, &[yes, &ON_TRIAL].concat()).await;
+            return self.json(command, &[yes, &ON_TRIAL].concat(), "").await;
         }
 
         let preview = self.preview(command).await?;
         if !preview["error"].is_null() || preview["needsTrial"] != json!([]) {
             return Ok(preview);
         }
-        self.json(command, &[yes, direct].concat()).await
+        self.json(command, &[yes, direct].concat(), "").await
     }
 
     async fn enforce(
@@ -120,29 +118,28 @@ impl Actions {
             };
 
         let reason = format!("enforce the staged policy {name}");
-        let arguments = [&["apply", "-f", "-", "--reason", &reason][..], &ON_TRIAL].concat();
+        let arguments = ["apply", "-f", "-", "--reason", &reason];
         Some(
-            self.text(&arguments, &staged.as_enforced()?.to_value().to_string())
+            self.json(&arguments, &ON_TRIAL, &staged.as_enforced()?.to_value().to_string())
                 .await
                 .map_err(ClientError::Output),
         )
     }
 
     /// A mistake in the arguments ends `ctl` before it prints JSON.
-    async fn json(&self, command: &[&str], flags: &[&str]) -> io::Result<Value> {
+    async fn json(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Value> {
         let (start, operands) = split_operands(command);
-        let output = self.ctl(&[start, flags, &["--json"], operands].concat(), "").await?;
+        let output = self.ctl(&[start, flags, &["--json"], operands].concat(), input).await?;
 
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!({"error": text(&output.stderr)})))
     }
 
-    async fn text(&self, arguments: &[&str], input: &str) -> io::Result<Value> {
-        let output = self.ctl(arguments, input).await?;
+    async fn token(&self, flags: &[&str]) -> io::Result<Value> {
+        let output = self.ctl(&[&["token", "create", "--uses=1", "-o", "json"], flags].concat(), "").await?;
 
-        Ok(if output.status.success() {
-            json!({"output": text(&output.stdout)})
-        } else {
-            json!({"error": text(&output.stderr)})
+        Ok(match serde_json::from_slice(&output.stdout) {
+            Ok(token) => json!({"joinCommand": join_command(&token)}),
+            Err(_) => json!({"error": text(&output.stderr)}),
         })
     }
 
@@ -157,6 +154,16 @@ impl Actions {
         }
         process.wait_with_output().await
     }
+}
+
+/// The arguments of `ctl` for a rule, or for the words of another command.
+fn arguments(request: &Value) -> Result<Vec<String>, String> {
+    if request.get("rule").is_some() {
+        return rules::arguments(request);
+    }
+
+    let words = command(request).ok_or("the page has no such command")?;
+    Ok(words.into_iter().map(str::to_owned).collect())
 }
 
 /// The words of a request, if they begin with one of the [`COMMANDS`].
@@ -219,7 +226,7 @@ mod tests {
     #[test]
     fn page_can_run_only_its_own_commands() {
         for line in
-            ["allow 80/tcp --from=role=web --comment=-f", "label db1 role --remove", "undo 7", "allow -- -f"]
+            ["protect db1 --label=role=web --reason=-f", "label db1 role --remove", "undo 7", "block -- -f"]
         {
             assert!(passes(line), "{line}");
         }
@@ -227,14 +234,15 @@ mod tests {
             "",
             "delete node db1",
             "label gnp mine role=db",
-            "allow 80 -f /etc/shadow --list=x",
+            "allow 80",
+            "block -f /etc/shadow --list=x",
             "block --list=x --url=https://example.org",
-            "allow 80 --server=x",
-            "allow 80 --skip-tests=x",
-            "allow 80 --comment",
+            "undo 7 --server=x",
+            "undo 7 --skip-tests=x",
+            "undo 7 --reason",
             "label gnp mine --remove role",
             "protect --now",
-            "allow -f x -- 80",
+            "block -f x -- 192.0.2.1",
             "label -- gnp mine role=db",
         ] {
             assert!(!passes(line), "{line}");

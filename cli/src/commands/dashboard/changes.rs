@@ -1,15 +1,17 @@
 //! The difference of a revision or a trial.
 
 use appliance_planner::as_command::{self, Line};
+use appliance_planner::facts::Facts;
 use appliance_planner::plan::{Operation, Step};
 use appliance_planner::rollback::Rollback;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, yaml};
 use serde_json::{Value, json};
+use similar::{ChangeTag, TextDiff};
 
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::diff::unified_diff;
+use crate::commands::diff::DIFF_TIMEOUT;
 use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -43,9 +45,7 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<Value, Clien
                 .map(|object| yaml::write(&without_version(object::without_server_fields(object))))
                 .unwrap_or_default()
         });
-        let text = unified_diff("", "", &before, &after).unwrap_or_default();
-        // The first lines name the files.
-        let lines: Vec<&str> = text.lines().skip(3).collect();
+        let lines = changed_lines(&before, &after);
         json!({"object": key.to_string(), "lines": lines[..lines.len().min(LINES_MAX)], "moreLines": lines.len().saturating_sub(LINES_MAX)})
     };
     let impact = match name.parse() {
@@ -61,29 +61,56 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<Value, Clien
         }
     }
     let shown: Vec<Value> = changes.iter().take(OBJECTS_MAX).map(difference).collect();
-    Ok(
-        json!({"commands": commands(&changes), "differences": shown, "moreObjects": changes.len() - shown.len(), "impact": {"objects": objects, "delete": delete}}),
-    )
+    Ok(json!({
+        "commands": as_command::commands(with_commands(&changes), time::OffsetDateTime::now_utc().into()),
+        "needsManifest": as_command::needs_manifest(with_commands(&changes)),
+        "differences": shown,
+        "moreObjects": changes.len() - shown.len(),
+        "impact": {"objects": objects, "delete": delete},
+    }))
 }
 
-fn commands(changes: &[Changed]) -> Vec<String> {
+/// The lines that differ, with their neighbours.
+fn changed_lines(before: &str, after: &str) -> Vec<Value> {
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before, after);
+
+    let mut lines = Vec::new();
+    for hunk in diff.unified_diff().iter_hunks() {
+        if !lines.is_empty() {
+            lines.push(json!({"kind": "Omitted", "text": "…"}));
+        }
+        for change in hunk.iter_changes() {
+            let kind = match change.tag() {
+                ChangeTag::Equal => "Equal",
+                ChangeTag::Delete => "Removed",
+                ChangeTag::Insert => "Added",
+            };
+            lines.push(json!({"kind": kind, "text": change.value().trim_end_matches('\n')}));
+        }
+    }
+    lines
+}
+
+/// The object of a trial only carries other changes.
+fn with_commands(changes: &[Changed]) -> Vec<as_command::Change> {
     let line =
         |object: &Option<Value>| Line::of(&AnyResource::from_value(object.clone()?, Unknown::Keep).ok()?);
-    let changes = changes.iter().map(|Changed { key, before, after }| as_command::Change {
+    let changes = changes.iter().filter(|change| change.key.kind != Kind::Trial);
+    let changes = changes.map(|Changed { key, before, after }| as_command::Change {
         key: key.clone(),
         existed: before.is_some(),
         exists: after.is_some(),
         before: line(before),
         after: line(after),
     });
-    as_command::commands(changes.collect(), time::OffsetDateTime::now_utc().into())
+    changes.collect()
 }
 
 /// What the undo of a revision would write, and with `None` delete. It is planned here, because a viewer can make no dry run.
 async fn undoing(client: &Client, revision: u64) -> Result<Vec<(ResourceKey, Option<Value>)>, CommandError> {
-    let mut rollback = Rollback::undo(revision);
-    remote_source::read_past(client, &mut rollback).await?;
-    let plan = RemoteSource::calculate(client, |source| rollback.plan(source, false)).await?;
+    let rollback = Rollback::undo(revision);
+    let facts = Facts { past: remote_source::read_past(client, &rollback).await?, ..Facts::default() };
+    let plan = RemoteSource::calculate(client, |source| rollback.plan(source, &facts)).await?;
     let change = |step: &Step| match &step.operation {
         Operation::Put(object) => (step.key.clone(), Some(object.to_value())),
         _ => (step.key.clone(), None),

@@ -5,7 +5,9 @@
 
 mod actions;
 mod changes;
+mod older_node;
 mod requests;
+mod rules;
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;

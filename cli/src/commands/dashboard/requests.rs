@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::actions::Actions;
-use super::changes;
+use super::{changes, older_node, rules};
 use crate::client::Client;
 use crate::enforcement::host_states;
 use crate::error::ClientError;
@@ -45,12 +45,13 @@ const READS: [&str; 6] = [
 ];
 
 /// The queries that it sends. None of them changes anything.
-const QUERIES: [&str; 6] = [
+const QUERIES: [&str; 7] = [
     "/apis/appliance/v1/exposures",
     "/apis/appliance/v1/impacts",
     "/apis/appliance/v1/ruleusages",
     "/apis/appliance/v1/traces",
     "/apis/appliance/v1/traffics",
+    "/apis/appliance/v1/traffics?advice=true",
     "/apis/authentication.k8s.io/v1/selfsubjectreviews",
 ];
 
@@ -117,16 +118,14 @@ impl Server {
         }
         // The time that a comparison of hashes takes says nothing about the secret.
         if request.headers().get(SECRET).map(Sha256::digest) != Some(Sha256::digest(&self.secret)) {
-            return error(
-                StatusCode::FORBIDDEN,
-                "open the address that `appliance ctl dashboard` has printed",
-            );
+            return error(StatusCode::FORBIDDEN, "open the address that `appliance dashboard` has printed");
         }
         match timeout(TIME_LIMIT, self.forward(request)).await {
             Ok(Some(Ok(answer))) => response(StatusCode::OK, "application/json", answer.to_string().into()),
-            Ok(Some(Err(ClientError::Api(refusal)))) => {
-                error(StatusCode::from_u16(refusal.code).unwrap_or(StatusCode::BAD_GATEWAY), &refusal.message)
-            }
+            Ok(Some(Err(ClientError::Api(refusal)))) => error(
+                StatusCode::from_u16(refusal.code).unwrap_or(StatusCode::BAD_GATEWAY),
+                &refusal.message.for_people(),
+            ),
             Ok(Some(Err(other))) => error(StatusCode::BAD_GATEWAY, &other.to_string()),
             Ok(None) => error(StatusCode::NOT_FOUND, "the page has no such request"),
             Err(_) => error(StatusCode::GATEWAY_TIMEOUT, "the node does not answer"),
@@ -160,8 +159,19 @@ impl Server {
         let body: Value = serde_json::from_slice(&body.to_bytes()).ok()?;
         match path.strip_prefix("/actions/") {
             Some(action) => self.actions.act(&self.client, action, &body).await,
-            None => Some(self.client.create(Some(path).filter(|path| QUERIES.contains(path))?, &body).await),
+            None if QUERIES.contains(&whole) => Some(self.query(whole, &body).await),
+            None => None,
         }
+    }
+
+    /// The response stays JSON, so that the page also gets the fields of a newer node.
+    async fn query(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
+        let mut response = self.client.create(path, body).await?;
+        if let Some(status) = response.get_mut("status") {
+            older_node::add_rules(status);
+            rules::add_titles(status);
+        }
+        Ok(response)
     }
 
     /// The status of the cluster. It has the states of the hosts also if the nodes are older.

@@ -22,7 +22,7 @@ use crate::peers::{Meaning, Meanings, Peers, Resolved, list_name, list_selector,
 use crate::ports::Ports;
 use crate::rule_command::{RuleCommand, joined_field, list_field};
 use crate::source::PlanError;
-use crate::text::{command_line, slug};
+use crate::text::slug;
 
 /// The flags with values in the annotation of a stored rule, in the order of [`RuleCommand::to_words`].
 const FLAGS: [&str; 5] = ["--on", "--out-on", "--from", "--to", "--at"];
@@ -146,11 +146,6 @@ impl RuleId {
                 None => Resolved::default(),
             },
         })
-    }
-
-    /// The command with one more flag, for pasting.
-    pub fn command_line(&self, flag: &str) -> String {
-        command_line(self.arguments().iter().map(String::as_str).chain([flag]))
     }
 
     /// The canonical command, without the options. Stored names contain its hash, so it must never change.
