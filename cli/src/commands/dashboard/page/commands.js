@@ -91,7 +91,11 @@ export const problem = message => h('p.problem', { role: 'alert' }, icon('deny')
 
 /** @param {string[]} reasons */
 const trialNote = reasons =>
-  h('.callout', h('p', `This change needs a trial, because ${reasons.join(', and ')}. It reverts after ten minutes unless you keep it.`), !state.facts.confirmsTrials && confirmation(''));
+  h(
+    '.callout',
+    h('p', `This change needs a trial, because ${reasons.join(', and ')}. It reverts after ten minutes unless you keep it.`),
+    !state.facts.confirmsTrials && confirmation(''),
+  );
 
 /**
  * @param {TypedProposal} proposal

@@ -67,13 +67,21 @@ export function decisionText({ tier, policy, rule, check, command, why }) {
 }
 
 /** What the tiers that commands write to are called. Any other tier is from YAML, and keeps its name. */
-const TIERS_OF_COMMANDS = new Map([['ctl-local', 'Local rules'], ['ctl-deny', 'Rules that deny'], ['ctl-forward', 'Rules for forwarding'], ['default', 'Rules']]);
+const TIERS_OF_COMMANDS = new Map([
+  ['ctl-local', 'Local rules'],
+  ['ctl-deny', 'Rules that deny'],
+  ['ctl-forward', 'Rules for forwarding'],
+  ['default', 'Rules'],
+]);
 
 /** @param {string} tier */
 export const tierText = tier => TIERS_OF_COMMANDS.get(tier) ?? `Tier ${tier}`;
 
 /** The policies that all protected hosts share. */
-const DEFAULTS = new Map([['protected-ping', 'default: ping'], ['protected-outgoing', 'default: outgoing']]);
+const DEFAULTS = new Map([
+  ['protected-ping', 'default: ping'],
+  ['protected-outgoing', 'default: outgoing'],
+]);
 
 /** @param {string} policy */
 export const isDefault = policy => DEFAULTS.has(policy);
@@ -104,7 +112,7 @@ export const who = ({ author, person }) => (person && person !== author ? `${per
  * One argument of a command that the user can paste into a shell. A link to the page can contain any text.
  * @param {string} text
  */
-export const shellWord = (text) => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+export const shellWord = text => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /**
  * A command of the page as one would type it. The page joins each flag and its value with `=`, and puts the operands after `--`.
@@ -121,7 +129,12 @@ export function commandLine([command, ...words]) {
 }
 
 /** @type {[seconds: string, label: string][]} The hosts keep their flows for an hour. */
-export const PERIODS = [['300', '5 minutes'], ['900', '15 minutes'], ['1800', '30 minutes'], ['3600', 'hour']];
+export const PERIODS = [
+  ['300', '5 minutes'],
+  ['900', '15 minutes'],
+  ['1800', '30 minutes'],
+  ['3600', 'hour'],
+];
 
 /** @param {string} seconds */
 export const periodText = seconds => `the last ${new Map(PERIODS).get(seconds)}`;

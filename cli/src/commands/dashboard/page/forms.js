@@ -30,7 +30,15 @@ export function field(values, name, label, { hint, choices, required } = {}) {
   const list = choices && `choices-${name}`;
   const input = h('input.mono', { name, value: values[name] ?? '', placeholder: hint, list, required, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
 
-  return [h('label', label, input), choices && h('datalist', { id: list }, choices.map(value => h('option', { value })))];
+  return [
+    h('label', label, input),
+    choices &&
+      h(
+        'datalist',
+        { id: list },
+        choices.map(value => h('option', { value })),
+      ),
+  ];
 }
 
 /** @type {(values: Values, name: string, label: string) => Content} */
@@ -38,14 +46,28 @@ export const checkbox = (values, name, label) => h('label.check', h('input', { t
 
 /** @type {(values: Values, name: string, label: string, choices: [value: string, label: string][]) => Content} */
 export const menu = (values, name, label, choices) =>
-  h('label', label, h('select', { name }, choices.map(([value, text]) => h('option', { value, selected: value === values[name] }, text))));
+  h(
+    'label',
+    label,
+    h(
+      'select',
+      { name },
+      choices.map(([value, text]) => h('option', { value, selected: value === values[name] }, text)),
+    ),
+  );
 
 /**
  * The values in a field with a list. Blanks separate them, unless they stand beside a comma. A field with only blanks hides its hint, so
  * it does not count as omitted: it has one empty value, which the command refuses.
  * @param {string} [text]
  */
-export const listValues = text => (text ? text.trim().replace(/\s*,\s*/g, ',').split(/\s+/) : []);
+export const listValues = text =>
+  text
+    ? text
+        .trim()
+        .replace(/\s*,\s*/g, ',')
+        .split(/\s+/)
+    : [];
 
 /** @type {(values: Values, name: string) => string[]} */
 export const listFlags = (values, name) => listValues(values[name]).map(value => `--${name}=${value}`);

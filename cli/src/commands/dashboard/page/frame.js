@@ -84,7 +84,10 @@ async function readUser() {
 
 async function readEndpoints() {
   /** @type {[{items: Endpoint[]}, {items: Node[]}]} */
-  const [{ items }, nodes] = await Promise.all([request('/apis/projectcalico.org/v3/hostendpoints?resourceVersion=0'), request('/apis/projectcalico.org/v3/nodes?resourceVersion=0')]);
+  const [{ items }, nodes] = await Promise.all([
+    request('/apis/projectcalico.org/v3/hostendpoints?resourceVersion=0'),
+    request('/apis/projectcalico.org/v3/nodes?resourceVersion=0'),
+  ]);
   state.endpoints = new Map();
   items.forEach(endpoint => state.endpoints.set(endpoint.spec.node, [...(state.endpoints.get(endpoint.spec.node) ?? []), endpoint]));
 
@@ -220,7 +223,12 @@ export async function runAction(action, target) {
  * A page behind an SSH tunnel is older than each trial that it starts, so it cannot prove that a login still works.
  * @param {string} name Empty for a trial that has not begun.
  */
-export const confirmation = name => h('p.remedy', 'This page cannot keep the change, because only a new login proves that you are not locked out. Log in again over SSH, and run:', code(`sudo appliance trial confirm ${name}`.trim()));
+export const confirmation = name =>
+  h(
+    'p.remedy',
+    'This page cannot keep the change, because only a new login proves that you are not locked out. Log in again over SSH, and run:',
+    code(`sudo appliance trial confirm ${name}`.trim()),
+  );
 
 /** @returns {Content} */
 function fault() {
@@ -258,14 +266,20 @@ function trialNotice({ name, author, reason }, left) {
 /** @param {string} name */
 function askToKeep(name) {
   const text = h('p', 'The change is then stored, and does not end by itself. “Review” shows what it denies.');
-  showDialog(`Keep ${name}?`, text, button('Keep', () => runAction('keep', { name })));
+  showDialog(
+    `Keep ${name}?`,
+    text,
+    button('Keep', () => runAction('keep', { name })),
+  );
 }
 
 function savedNotice() {
   const { saved } = state;
   const dismiss = button('Dismiss', () => ((state.saved = undefined), drawFrame()));
 
-  return saved && h('section.note.saved', { 'aria-label': 'Last change' }, icon('ok'), h('p', 'Saved: ', code(saved.command)), h('.acts', writingButton('Undo', saved.undo), dismiss));
+  return (
+    saved && h('section.note.saved', { 'aria-label': 'Last change' }, icon('ok'), h('p', 'Saved: ', code(saved.command)), h('.acts', writingButton('Undo', saved.undo), dismiss))
+  );
 }
 
 /** Draws the notices and the bottom line. It runs each second, so a page that has stopped does not look healthy. */
@@ -285,6 +299,9 @@ export function drawFrame() {
   byId('who').textContent = user.name && `${user.name}, ${user.role}`;
   const live = [isOld() ? 'last answer' : 'live', time(state.answered)];
   const parts = [['voting hosts', voters().short], ['change', String(cluster.revision ?? 0)], live];
-  update(byId('live'), parts.map(([name, value]) => h('span', `${name} `, h('b', value))));
+  update(
+    byId('live'),
+    parts.map(([name, value]) => h('span', `${name} `, h('b', value))),
+  );
   document.querySelector('.top')?.setAttribute('data-live', live.join(' '));
 }

@@ -8,10 +8,19 @@ import { checkbox, field, hostChoices, listValues, menu, showForm } from './form
 import { state } from './frame.js';
 
 /** @type {[string, string][]} */
-const KINDS = [['allow', 'Allow'], ['deny', 'Deny'], ['portForward', 'Forward a port'], ['masquerade', 'Masquerade']];
+const KINDS = [
+  ['allow', 'Allow'],
+  ['deny', 'Deny'],
+  ['portForward', 'Forward a port'],
+  ['masquerade', 'Masquerade'],
+];
 
 /** @type {[string, string][]} */
-const DIRECTIONS = [['', 'incoming'], ['out', 'outgoing'], ['forward', 'forwarded']];
+const DIRECTIONS = [
+  ['', 'incoming'],
+  ['out', 'outgoing'],
+  ['forward', 'forwarded'],
+];
 
 /** @type {Record<string, 'ports' | 'list' | 'text' | 'switch' | 'direction'>} The fields of a rule, each with its kind of input. */
 const FIELDS = {

@@ -30,7 +30,11 @@ export async function blocksView(searched = '') {
 
   const rows = blocks.slice(offset, offset + PAGE).map(blockRow);
   const content = [
-    h('.title', h('h1', { tabindex: -1 }, 'Blocks'), writingButton('Block an address…', () => blockAddress(searched))),
+    h(
+      '.title',
+      h('h1', { tabindex: -1 }, 'Blocks'),
+      writingButton('Block an address…', () => blockAddress(searched)),
+    ),
     h('p.dim', 'A block drops all packets from an address, also those for SSH. It applies on all hosts, unless it names one.'),
     searchForm(searched),
     h(
@@ -72,7 +76,12 @@ async function explain(searched) {
   const title = [icon(answer.blocked ? 'deny' : 'ok'), ` ${answer.address} is ${answer.blocked ? 'blocked' : 'not blocked'}`];
   const isBlockedEverywhere = answer.blocked && answer.blocks.some(cause => !cause.host);
   const block = !isBlockedEverywhere && writingButton('Block…', () => blockAddress(answer.address), answer.address);
-  return sheet(title, block, answer.blocks.length > 0 && table('.dense', 'Causes', ['Why', 'Ends', ''], answer.blocks.map(causeRow)), answer.notes?.map(note => h('p.dim', note)));
+  return sheet(
+    title,
+    block,
+    answer.blocks.length > 0 && table('.dense', 'Causes', ['Why', 'Ends', ''], answer.blocks.map(causeRow)),
+    answer.notes?.map(note => h('p.dim', note)),
+  );
 }
 
 /** @param {Cause} cause */

@@ -53,9 +53,15 @@ export async function changes(id) {
     h('h2', 'History, newest first'),
     search('Command, author or reason', searched, text => ((searched = text), (older.length = 0), state.refresh())),
     history.items.length === 0 && h('p.dim', 'No change fits.'),
-    history.items.map(revision => item(revision.metadata.name, [code(summary(revision)), h('span.clamp', revision.spec.reason)], null, who(revision.spec), time(new Date(revision.spec.time)))),
+    history.items.map(revision =>
+      item(revision.metadata.name, [code(summary(revision)), h('span.clamp', revision.spec.reason)], null, who(revision.spec), time(new Date(revision.spec.time))),
+    ),
     (next || older.length > 0) &&
-      h('.pages', button('Newer', () => (older.pop(), state.refresh()), older.length === 0), button('Older', () => (older.push(next ?? ''), state.refresh()), !next)),
+      h(
+        '.pages',
+        button('Newer', () => (older.pop(), state.refresh()), older.length === 0),
+        button('Older', () => (older.push(next ?? ''), state.refresh()), !next),
+      ),
   );
   const detail = h(id ? 'section' : 'section.only-wide', h('a.back', { href: '#changes' }, '← Changes'), current && (await describe(current, id ? 'h1.big' : 'h2.big')));
   const command = trial && current === trial.name ? 'trial status' : 'history';
@@ -89,10 +95,16 @@ async function describe(id, heading) {
     h(heading, { tabindex: -1 }, title),
     h('p.dim', `${label(id)}, ${origin}`),
     reason && h('p.lead', reason),
-    commands.length > 1 && h('ul.diff', commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command))),
+    commands.length > 1 &&
+      h(
+        'ul.diff',
+        commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command)),
+      ),
     impact && [
       h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
-      impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, { verb: trial ? 'stops' : 'would stop', stopped: stopped instanceof Error ? undefined : stopped?.flows }),
+      impact instanceof Error
+        ? h('p.dim.remedy', impact.message)
+        : effects(impact, { verb: trial ? 'stops' : 'would stop', stopped: stopped instanceof Error ? undefined : stopped?.flows }),
     ],
     hasManifest ? differences : h('details.objects', h('summary', 'Details in YAML'), differences),
     revision &&

@@ -61,7 +61,11 @@ export async function hostsView(name) {
   askForPorts(shown);
   const content = [
     h('.title', h('h1', { tabindex: -1 }, 'Hosts'), writingButton('Add a host…', addHost)),
-    h('.tools', search('Name, address, label or state', list.text, text => change({ text })), h('span.dim', `${found.length} of ${many(all.length, 'host')}`)),
+    h(
+      '.tools',
+      search('Name, address, label or state', list.text, text => change({ text })),
+      h('span.dim', `${found.length} of ${many(all.length, 'host')}`),
+    ),
     h('.sheet', hostTable(shown)),
     pages(list.offset, PAGE, found.length, offset => change({ offset })),
   ];
@@ -72,7 +76,10 @@ export async function hostsView(name) {
 function fits(host) {
   const text = [host.name, host.text, addressOf(host), host.version, ...labelsOf(host)].join(' ').toLowerCase();
 
-  return list.text.toLowerCase().split(/\s+/).every(word => text.includes(word));
+  return list.text
+    .toLowerCase()
+    .split(/\s+/)
+    .every(word => text.includes(word));
 }
 
 /** @param {Host[]} found */
@@ -98,7 +105,8 @@ async function askForPorts(shown) {
   const answer = await orError(query('exposures', { hosts: names }));
   if (answer instanceof Error || ports.key !== key) return;
 
-  const open = (/** @type {Exposures['hosts'][number]} */ { services, clusterPorts }) => new Set(services.filter(service => service.isOpen && !clusterPorts.includes(service.port)).map(portText));
+  const open = (/** @type {Exposures['hosts'][number]} */ { services, clusterPorts }) =>
+    new Set(services.filter(service => service.isOpen && !clusterPorts.includes(service.port)).map(portText));
   ports.byHost = new Map(answer.hosts.filter(host => host.answered).map(host => [host.name, some([...open(host)]) || 'none']));
   state.refresh();
 }
@@ -164,7 +172,10 @@ function label({ name }) {
 
   showForm({
     title,
-    fields: values => [present.size > 0 && h('ul.form', [...present].map(item)), field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true })],
+    fields: values => [
+      present.size > 0 && h('ul.form', [...present].map(item)),
+      field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true }),
+    ],
     command: ({ label = '' }) => ({ words: ['label', '--', name, label.trim()].filter(Boolean) }),
     undo: ({ label }) => restore(label.trim().split('=')[0]),
   });

@@ -38,7 +38,16 @@ export async function policies(linked = '') {
     h(
       '.tools',
       search('Port, host, label or comment', text, value => change({ text: value })),
-      segments('Show', show, [['', 'All'], ['unused', 'Unused'], ['staged', `Staged ${usage.staged}`]], value => change({ show: value })),
+      segments(
+        'Show',
+        show,
+        [
+          ['', 'All'],
+          ['unused', 'Unused'],
+          ['staged', `Staged ${usage.staged}`],
+        ],
+        value => change({ show: value }),
+      ),
       h('label.check', tiersBox, 'Show tiers and policy names'),
     ),
     h(
@@ -92,7 +101,10 @@ function lastUse({ rules, silentHosts }) {
 function inTiers(listed, tiers) {
   const names = [...new Set(listed.map(policy => policy.tier))];
 
-  return h('ol.path', names.map(name => station('', 'pass', tierHeading(name, tiers), h('ol', listed.filter(policy => policy.tier === name).map(item)))));
+  return h(
+    'ol.path',
+    names.map(name => station('', 'pass', tierHeading(name, tiers), h('ol', listed.filter(policy => policy.tier === name).map(item)))),
+  );
 }
 
 /**
@@ -112,14 +124,19 @@ function item(policy) {
   const shown = rules.filter(rule => filter.show !== 'unused' || rule.unused);
   const hosts = many(policy.hosts, 'host');
   const author = policy.author && h('span.dim.nw', `${policy.author}, change ${policy.revision}`);
-  const rule = (/** @type {RuleUse} */ use) => h('li', h('span', `${use.direction === 'Ingress' ? 'in' : 'out'} ${use.number}`), code(ruleText(use.text, use.rule)), isStaged ? [h('span'), h('span')] : matches(policy, use));
+  const rule = (/** @type {RuleUse} */ use) =>
+    h('li', h('span', `${use.direction === 'Ingress' ? 'in' : 'out'} ${use.number}`), code(ruleText(use.text, use.rule)), isStaged ? [h('span'), h('span')] : matches(policy, use));
   return h(
     isStaged ? 'li.pol.staged' : 'li.pol',
     h('span.ord', policy.order === null || policy.command || isDefault(name) ? '' : number(policy.order)),
     h(
       '',
       h('h4.named', code(namespace ? `${namespace}/${name}` : name), author),
-      h('.dim.sel', code(policy.selectorText || policy.selector || 'all()'), h('span', policy.endpoints === policy.hosts ? hosts : `${many(policy.endpoints, 'endpoint')}, ${hosts}`)),
+      h(
+        '.dim.sel',
+        code(policy.selectorText || policy.selector || 'all()'),
+        h('span', policy.endpoints === policy.hosts ? hosts : `${many(policy.endpoints, 'endpoint')}, ${hosts}`),
+      ),
     ),
     h(
       '',

@@ -28,11 +28,17 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   /** @type {(trial: boolean) => Promise<Answer | Error>} */
   const ask = trial => orError(query('traces', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
   const isAsked = from !== '' && to !== '';
-  const denied = (/** @type {object} */ filter) => traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow))));
-  const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 }) : [];
+  const denied = (/** @type {object} */ filter) =>
+    traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow))));
+  const own = /^[\d.]+$|:/.test(from)
+    ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 })
+    : [];
   const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
   const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
-  const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, an address, or a name in DNS.')));
+  const result = h(
+    '',
+    answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, an address, or a name in DNS.')),
+  );
   return {
     content: h('.pair', form(question, flows), result),
     command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${way}${onTrial ? ' --trial' : ''}`,
@@ -60,23 +66,53 @@ function form({ from, to, protocol, port, policy, via, arriving }, denied) {
   };
   const input = (/** @type {string} */ name, /** @type {string} */ value) => h('input.mono', { name, value, list: 'hosts', spellcheck: 'false', autocapitalize: 'off' });
   /** @type {[string, string][]} */
-  const versions = state.trial ? [['now', 'the trial'], ['stored', 'stored']] : [['now', 'now']];
+  const versions = state.trial
+    ? [
+        ['now', 'the trial'],
+        ['stored', 'stored'],
+      ]
+    : [['now', 'now']];
   return h(
     'form.form',
     { onsubmit: event => (event.preventDefault(), go()) },
     h('h1', { tabindex: -1 }, 'Trace'),
     h('p.dim.only-wide', 'Would a new connection pass? It is calculated from the rules; no packet is sent.'),
     h('.halves', h('label', 'From', input('from', from)), h('label', 'To', input('to', to))),
-    h('datalist', { id: 'hosts' }, state.cluster.members.map(({ name }) => h('option', { value: name }))),
+    h(
+      'datalist',
+      { id: 'hosts' },
+      state.cluster.members.map(({ name }) => h('option', { value: name })),
+    ),
     h(
       '.halves.three',
-      h('label', 'Protocol', select('protocol', protocol, [...new Set([...Object.values(PROTOCOLS), protocol])].map(name => [name, name]), () => {})),
+      h(
+        'label',
+        'Protocol',
+        select(
+          'protocol',
+          protocol,
+          [...new Set([...Object.values(PROTOCOLS), protocol])].map(name => [name, name]),
+          () => {},
+        ),
+      ),
       h('label', 'Port', h('input.mono', { name: 'port', value: port, inputmode: 'numeric' })),
       h('label', 'Rules', select('policy', policy, versions, go)),
     ),
-    h('.halves', h('label', 'Via (optional)', input('via', via)), h('label', 'Interface (optional)', h('input.mono', { name: 'arriving', value: arriving, spellcheck: 'false', autocapitalize: 'off' }))),
+    h(
+      '.halves',
+      h('label', 'Via (optional)', input('via', via)),
+      h('label', 'Interface (optional)', h('input.mono', { name: 'arriving', value: arriving, spellcheck: 'false', autocapitalize: 'off' })),
+    ),
     h('button', 'Trace'),
-    denied.length > 0 && h('.only-wide', h('h2.lead', 'Recently denied'), h('ul', [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))))),
+    denied.length > 0 &&
+      h(
+        '.only-wide',
+        h('h2.lead', 'Recently denied'),
+        h(
+          'ul',
+          [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))),
+        ),
+      ),
   );
 }
 
@@ -110,7 +146,9 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
   const notes = texts.map(note => h('p.dim.foot', `Note: ${note}`));
   if (!answer.verdict && !answer.choices) return [verdict('none', 'No host is known to be on the way'), notes];
   if (!answer.verdict) {
-    const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
+    const choices = answer.choices?.map(choice =>
+      h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`),
+    );
     return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
   }
   const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
@@ -124,11 +162,18 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
       h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
       step?.policy && step.revision && h('p.dim', `It was last changed in change ${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
-    before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
+    before &&
+      state.trial &&
+      h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
     flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied', because(flow), '. A limit, or an earlier rule, does not show here.'),
-    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(flow.advice ? `appliance ${flow.advice.command}` : flow.remedy), allowButton(flow)),
-    h('.stack', answer.halves.map(known => hop(known, known === half))),
+    flow?.remedy &&
+      (!isAllowed || flow.verdict === 'WouldDeny') &&
+      h('p.remedy', 'To admit it:', code(flow.advice ? `appliance ${flow.advice.command}` : flow.remedy), allowButton(flow)),
+    h(
+      '.stack',
+      answer.halves.map(known => hop(known, known === half)),
+    ),
     notes,
   ];
 }
@@ -142,7 +187,13 @@ function hop(half, isOpen) {
   const groups = runs(half.steps.slice(omitted), step => step.tier ?? step.check ?? 'profiles');
   const stations = groups.map((steps, index) => {
     const [{ tier, check }, isLast] = [steps[0], index === groups.length - 1];
-    const title = tier ? tierText(tier) : check === CHECK.Failsafe ? 'Ports that always stay open' : (check === CHECK.End ? 'Everything else' : (check ?? 'Blocks and other settings'));
+    const title = tier
+      ? tierText(tier)
+      : check === CHECK.Failsafe
+        ? 'Ports that always stay open'
+        : check === CHECK.End
+          ? 'Everything else'
+          : (check ?? 'Blocks and other settings');
     const parts = runs(steps, step => step.policy?.name ?? '').map(policySteps);
     return station(isLast ? '.stop' : '', isLast ? (isAllowed ? 'ok' : 'deny') : 'pass', h('h3', title), parts);
   });
@@ -166,7 +217,12 @@ function policySteps(steps) {
 
   const rule = (/** @type {Step} */ step) => {
     const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
-    return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.text, step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));
+    return h(
+      `li${classes}`,
+      h('span', step.rule),
+      code(step.content ? ruleText(step.text, step.content) : step.action),
+      h('span', step.action && step.rule ? 'matches' : step.message),
+    );
   };
   return h('', link(['policies', policy.name], code(command ?? policyText(policy.name))), h('ol.rules', steps.map(rule)));
 }
