@@ -60,6 +60,17 @@ impl Crate {
             .collect()
     }
 
+    /// The files in one top folder that import something from another one.
+    pub(crate) fn importers(&self, folder: &str, of_folder: &str) -> Vec<String> {
+        let is_in = |module: &Module, folder: &str| module.first().is_some_and(|top| top == folder);
+
+        let importers = self.files.iter().filter(|(module, source)| {
+            let mut imported = source.paths.iter().filter_map(|path| self.resolve(module, path));
+            is_in(module, folder) && imported.any(|other| is_in(other, of_folder))
+        });
+        importers.map(|(module, _)| module.join("::")).collect()
+    }
+
     /// The file that defines what `path` names when it stands in `module`.
     fn resolve(&self, module: &Module, path: &[String]) -> Option<&Module> {
         let mut target: Module = match path.first()?.as_str() {

@@ -50,6 +50,18 @@ fn files_and_folders_do_not_import_each_other_in_cycles() {
 }
 
 #[test]
+fn printers_share_facts_and_do_not_import_each_other() {
+    let cli = Crate::read(&root().join("cli/src"), &tree::files());
+
+    for (printer, other) in [("views", "output"), ("output", "views")] {
+        assert!(!cli.importers(printer, "facts").is_empty(), "no file of {printer} uses the facts");
+
+        let importers = cli.importers(printer, other);
+        assert!(importers.is_empty(), "move what these files need from {other} to facts: {importers:?}");
+    }
+}
+
+#[test]
 fn every_crate_of_the_product_has_a_layer() {
     for manifest in tree::files().iter().filter(|path| path.ends_with("Cargo.toml")) {
         let folder = manifest.parent().expect("a folder");
