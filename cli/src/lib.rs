@@ -53,6 +53,7 @@ mod enforcement;
 mod environment;
 mod error;
 mod exit;
+mod facts;
 mod field_names;
 mod fleet;
 #[cfg(fuzzing)]

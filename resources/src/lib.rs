@@ -34,6 +34,7 @@ pub mod address;
 mod as_number;
 pub mod blocks;
 pub mod command;
+pub mod command_result;
 pub mod decode;
 mod duration;
 pub mod empty_conditions;
@@ -105,6 +106,7 @@ pub use crate::kinds::workload_endpoint::{
 };
 pub use crate::message::Message;
 pub use crate::meta::api_status::{Reason, Status, StatusCause, StatusDetails};
+pub use crate::meta::failure::{Failure, FailureCause, InvalidField};
 pub use crate::meta::key::ResourceKey;
 pub use crate::meta::kind::Kind;
 pub use crate::meta::resource::AnyResource;

@@ -27,6 +27,10 @@ object! {
         "flag" => flag: Option<Flag>,
         /// The text for a command that lacks this flag.
         "withoutFlag" => without_flag: String,
+        /// An object that the message concerns, such as Tier(ops).
+        "object" => object: String,
+        /// The path of a field in that object.
+        "field" => field: String,
     }
 }
 
@@ -68,6 +72,13 @@ impl Message {
         if parts.is_empty() { Message(vec![Part::new(text, Style::Verbatim)]) } else { parts.clone() }
     }
 
+    /// The same for a list of texts, and the list of their parts.
+    pub fn all_received(parts: &[Message], texts: &[String]) -> Vec<Message> {
+        let absent = Message::default();
+        let parts = parts.iter().chain(std::iter::repeat(&absent));
+        parts.zip(texts).map(|(parts, text)| Message::received(parts, text)).collect()
+    }
+
     /// Appends a text or another message.
     pub fn then(mut self, rest: impl Into<Message>) -> Message {
         self += rest;
@@ -90,6 +101,11 @@ impl Message {
         self.either(format!("`appliance ctl {arguments}`"), format!("`appliance {arguments}`"))
     }
 
+    /// The same for a released text that has the command in double quotes.
+    pub fn mention_in_quotes(self, arguments: impl fmt::Display) -> Message {
+        self.either(format!("\"appliance ctl {arguments}\""), format!("\"appliance {arguments}\""))
+    }
+
     /// Appends words that scripts read from a pipe, and for which people get better ones.
     pub fn either(self, released: impl Into<String>, for_people: impl Into<String>) -> Message {
         self.with(Part { released: Some(released.into()), ..Part::new(for_people, Style::Prose) })
@@ -104,6 +120,11 @@ impl Message {
         })
     }
 
+    /// Marks an object that the message concerns, so that `ctl` can name its line in a file. `field` is a path, or empty.
+    pub fn about(self, object: impl fmt::Display, field: &str) -> Message {
+        self.with(Part { object: object.to_string(), field: field.to_owned(), ..Part::default() })
+    }
+
     /// The messages with a separator between them.
     pub fn join(messages: impl IntoIterator<Item = impl Into<Message>>, separator: &str) -> Message {
         let messages = messages.into_iter().map(Into::into);
@@ -115,6 +136,16 @@ impl Message {
         for part in &mut self.0 {
             if part.flag.is_some_and(|flag| lacking.contains(&flag)) {
                 *part = Part::new(&part.without_flag, part.style);
+            }
+        }
+        self
+    }
+
+    /// The message as one line without control characters.
+    pub fn printable(mut self) -> Message {
+        for part in &mut self.0 {
+            for text in part.released.iter_mut().chain([&mut part.text, &mut part.without_flag]) {
+                *text = crate::text::printable(text);
             }
         }
         self

@@ -34,6 +34,7 @@ pub fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
         age.name = list.name;
         age.every_seconds = Some(list.spec.period().as_secs());
         age.downloaded = last.succeeded.map(|seconds| Time(seconds).to_string());
+        age.problem_parts = last.problem().unwrap_or_default();
         age.problem = last.problem;
         age.left_out = last.left_out;
     }

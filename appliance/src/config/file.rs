@@ -36,6 +36,7 @@ pub(super) fn read(
             return Err(YamlError {
                 line,
                 message: "not a YAML mapping of settings, such as \"log-level: info\"".to_owned(),
+                is_duplicate_key: false,
             });
         }
     };
@@ -43,7 +44,7 @@ pub(super) fn read(
         let line = node.line;
         let text = type_of(&key)
             .and_then(|value_type| text_of(&node, value_type).map_err(|why| format!("key \"{key}\" {why}")));
-        Ok((key, Entry { text: text.map_err(|message| YamlError { line, message })?, line }))
+        Ok((key, Entry { text: text.map_err(|message| YamlError::new(line, message))?, line }))
     };
     members.into_iter().map(entry).collect()
 }

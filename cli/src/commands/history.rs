@@ -60,7 +60,7 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     while revisions.len() <= limit
         && let Some(object) = history.next().await?
     {
-        let revision = decode::<Revision>(&object).unwrap_or_default();
+        let revision = read_revision(&object);
         match since.as_ref().map(|since| since.compare(&revision, env.now)) {
             Some(Age::Older) => break,
             Some(Age::Unknown) => continue,
@@ -78,7 +78,7 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let has_older = revisions.len() > limit;
     revisions.truncate(limit);
     if let Some(screen) = screen {
-        let revisions: Vec<Revision> = revisions.iter().filter_map(|object| decode(object).ok()).collect();
+        let revisions: Vec<Revision> = revisions.iter().map(read_revision).collect();
         env.console.show(views::history::render(screen, &revisions, env.now.into(), format == Format::Wide));
     } else if args.commands && is_table {
         env.console.out(&table_of_commands(&revisions));
@@ -89,6 +89,13 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         env.console.err("There are older changes: use a higher --limit.\n");
     }
     Ok(ExitStatus::Success)
+}
+
+/// A node up to 0.5.0 marks a join only by the text of its action, and without the mark the view would hide it.
+fn read_revision(object: &Value) -> Revision {
+    let mut revision: Revision = decode(object).unwrap_or_default();
+    revision.spec.is_join |= revision.spec.action.starts_with("joined as member");
+    revision
 }
 
 impl Since {

@@ -179,7 +179,7 @@ impl Console {
         if !std::mem::take(&mut self.collects_output) {
             return;
         }
-        let mut record = std::mem::take(&mut *self.outcome.record());
+        let mut record = self.outcome.take();
         record.error = match status {
             Ok(ExitStatus::Success | ExitStatus::Differs) => None,
             Ok(ExitStatus::NotConfirmed) => Some("the change was not confirmed".to_owned()),

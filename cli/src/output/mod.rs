@@ -3,25 +3,24 @@
 //! `columns` selects the cells for each kind and `table` aligns them; `json` prints whole objects, and `go_template` what a
 //! template selects; `summary` has the messages at the end of a command. `boxed_table` and `wrapped_text` are the older layout of `ctl endpoint`.
 //!
-//! `status` and the `preview` of `protect` describe a host. They share `rule_table` and `service_lines`. Their `fact`s, and the rows
-//! of `report`, are also those of the views for people.
+//! `status` and the `preview` of `protect` describe a host. What they share with the views for people is in `facts`.
 
 pub(crate) mod boxed_table;
 pub(crate) mod closed_ports;
 pub(crate) mod cluster_status;
 pub(crate) mod columns;
 pub(crate) mod csv;
-pub(crate) mod fact;
+mod fact_line;
 mod go_float;
 pub(crate) mod go_template;
 pub(crate) mod impact;
+pub(crate) mod import;
 pub(crate) mod json;
 mod list_ages;
 pub(crate) mod live_trace;
 pub(crate) mod preview;
 pub(crate) mod report;
-pub(crate) mod rule_table;
-pub(crate) mod service_lines;
+mod rule_table;
 pub(crate) mod status;
 pub(crate) mod summary;
 pub(crate) mod table;

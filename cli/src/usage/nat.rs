@@ -1,6 +1,7 @@
 //! Replies to the words with which people ask other firewalls for NAT. None of these lines has a meaning here.
 
-use appliance_planner::text::{nat_arguments, quoted_words};
+use appliance_planner::rule_command::RuleCommand;
+use appliance_planner::text::quoted_words;
 use appliance_resources::command::NatSpec;
 
 /// The words that people try as a command.
@@ -78,7 +79,7 @@ fn of_firewalld(words: &[&str]) -> Option<String> {
 
     Some(match forward_port(value) {
         Some(rule) => {
-            let command = quoted_words(nat_arguments("port-forward", &NatSpec { remove, ..rule }));
+            let command = RuleCommand::PortForward(NatSpec { remove, ..rule }).to_string();
             format!("{start} Here the command is:\n\tappliance {command}")
         }
         None => format!(

@@ -1,6 +1,7 @@
 //! Replies to a command of ufw with the same command in our form. None of these lines has a meaning here.
 
-use appliance_planner::text::{quoted_words, rule_arguments};
+use appliance_planner::rule_command::RuleCommand;
+use appliance_planner::text::quoted_words;
 use appliance_resources::command::RuleSpec;
 use appliance_resources::rule::domain;
 
@@ -121,7 +122,8 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
         rule.limit = (action == "limit").then(|| "6/30s".to_owned());
         rule.reject = (action == "reject").then_some(true);
     }
-    let mut text = reply(&rule_arguments(if allows { "allow" } else { "deny" }, &rule));
+    let verb = if allows { RuleCommand::Allow } else { RuleCommand::Deny };
+    let mut text = reply(&verb(rule.clone()).to_words());
     let is_ssh = ["22", "22/tcp", "ssh", "ssh/tcp", "openssh"].contains(&&*rule.ports[0].to_lowercase());
     // `--ssh-from` takes no names.
     let has_name = rule.from.iter().flatten().any(|client| domain::check(client).is_ok());

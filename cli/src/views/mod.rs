@@ -12,6 +12,8 @@ pub(crate) mod change;
 pub(crate) mod flows;
 pub(crate) mod history;
 pub(crate) mod hosts;
+pub(crate) mod impact;
+pub(crate) mod import;
 pub(crate) mod page;
 mod port_rows;
 pub(crate) mod preview;

@@ -9,7 +9,7 @@ use appliance_resources::text::printable;
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::{Mark, Screen, Tone};
-use crate::output::fact::Fact;
+use crate::facts::fact::{Fact, FactKind};
 
 /// The indentation of everything below a heading.
 pub(crate) const INDENT: usize = 2;
@@ -146,19 +146,17 @@ impl Page {
         self.end_line();
     }
 
-    /// Facts with their titles in one column. A fact without a title continues the one before.
-    pub(crate) fn facts(&mut self, facts: &[(&Fact, Tone)]) {
-        let widths = facts.iter().map(|(fact, _)| fact.title.width());
+    /// Facts with their titles in one column.
+    pub(crate) fn facts(&mut self, facts: &[Fact]) {
+        let widths = facts.iter().map(|fact| fact.kind.title().width());
         let title_width = widths.filter(|width| *width <= TITLE_WIDTH_MAX).max().unwrap_or_default();
         let start = INDENT + title_width + ": ".len();
 
-        for (fact, tone) in facts {
-            if !fact.title.is_empty() {
-                self.advance_to(INDENT);
-                self.write(&[Span::new(format!("{}: ", fact.title), Tone::Faint)], INDENT);
-            }
+        for Fact { kind, text } in facts {
+            self.advance_to(INDENT);
+            self.write(&[Span::new(format!("{}: ", kind.title()), Tone::Faint)], INDENT);
             self.blanks = self.blanks.max(start.saturating_sub(self.column));
-            self.write(&Span::of_message(&fact.text, *tone), start.min(self.screen.width / 3));
+            self.write(&Span::of_message(text, tone_of(kind)), start.min(self.screen.width / 3));
             self.end_line();
         }
     }
@@ -218,7 +216,7 @@ impl Page {
 
     fn write_line(&mut self, line: &[Run]) {
         let text: String = line.iter().map(|run| run.text.as_str()).collect();
-        let stays_whole = text.starts_with([' ', '\t', '#'])
+        let stays_whole = (self.column == 0 && text.starts_with([' ', '\t', '#']))
             || line.first().is_some_and(|run| run.style == Style::Command)
             || line.iter().any(|run| run.style == Style::Verbatim);
         if !stays_whole {
@@ -299,6 +297,18 @@ impl Page {
         for Span { text, tone } in self.line.drain(..) {
             self.text += &self.screen.paint(&text, tone);
         }
+    }
+}
+
+fn tone_of(kind: &FactKind) -> Tone {
+    match kind {
+        FactKind::Problem => Tone::Bad,
+        FactKind::Trial
+        | FactKind::OtherFirewall
+        | FactKind::WillBeClosed
+        | FactKind::ClosesForGuests
+        | FactKind::NotForwarded => Tone::Warning,
+        _ => Tone::Plain,
     }
 }
 

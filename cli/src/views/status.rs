@@ -113,11 +113,13 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
         facts.extend(
             list.left_out.iter().map(|note| Fact::new(FactKind::Note, format!("list {}: {note}", list.name))),
         );
-        facts.extend(
-            list.problem
-                .iter()
-                .map(|problem| Fact::new(FactKind::Problem, format!("list {}: {problem}", list.name))),
-        );
+        if let Some(problem) = &list.problem {
+            let problem = Message::received(&list.problem_parts, problem);
+            facts.push(Fact::new(
+                FactKind::Problem,
+                Message::from(format!("list {}: ", list.name)).then(problem),
+            ));
+        }
     }
 
     if let Some(trial) = &status.trial {

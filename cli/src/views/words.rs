@@ -1,5 +1,7 @@
 //! The words that all views share: times and counts.
 
+use appliance_analysis::remedy::{Remedy, RemedyKind};
+use appliance_resources::Message;
 use appliance_resources::expiry::{EARLIEST, Time};
 
 /// Ages below this are "now".
@@ -15,6 +17,11 @@ pub(crate) fn duration(seconds: u64) -> String {
         3_570..172_800 => format!("{} h", rounded(3_600)),
         _ => format!("{} d", rounded(86_400)),
     }
+}
+
+/// `now`, or `5 min`.
+pub(crate) fn age(seconds: u64) -> String {
+    if seconds < NOW_SECONDS { "now".to_owned() } else { duration(seconds) }
 }
 
 /// `now`, or `5 min ago`.
@@ -62,20 +69,15 @@ pub(crate) fn number(value: u64) -> String {
     if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
 }
 
-/// The sentence with the command that the node proposes for a denied connection. The end of a `deny` alone may open nothing.
-pub(crate) fn advice(connection: &str, remedy: &str) -> String {
-    if remedy.ends_with(" --remove") {
-        format!("To allow {connection}, it needs an allow rule, and this deny must go: {remedy}")
-    } else {
-        format!("To allow {connection}: {remedy}")
-    }
-}
-
-/// The clients of a rule or of an open port, from the text that a pipe has.
-pub(crate) fn clients(text: &str) -> String {
-    match text.strip_prefix("anywhere") {
-        Some(rest) => format!("anyone{rest}"),
-        None => text.to_owned(),
+/// The sentence with the command that the node proposes for a denied connection. An older node sends only its `text`.
+pub(crate) fn advice(connection: &str, text: &str, remedy: Option<&Remedy>) -> Message {
+    let start = Message::from(format!("To allow {connection}"));
+    match remedy {
+        Some(Remedy { kind: RemedyKind::RemoveDeny, command, .. }) => {
+            start.then(", it needs an allow rule, and this deny must go: ").ctl(command)
+        }
+        Some(remedy) => start.then(": ").ctl(&remedy.command),
+        None => start.then(": ").shell(text),
     }
 }
 

@@ -274,7 +274,7 @@ impl Dns {
 
     /// Why rules by name do not follow DNS.
     pub(super) fn problems(&self) -> Vec<Gap> {
-        let gap = |name: &str, message| Gap { kind: GapKind::DnsName, name: name.to_owned(), message };
+        let gap = |name: &str, message: String| Gap::new(GapKind::DnsName, name, message);
         let mut gaps = Vec::from_iter(self.learning_problem().map(|message| gap("", message)));
         gaps.extend(self.follower.failures().take(REPORTED_MAX).map(|(name, message)| gap(name, message)));
         if let Some(first) = self.needs.client_names().into_iter().nth(FOLLOWED_MAX) {

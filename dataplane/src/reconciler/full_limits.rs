@@ -52,5 +52,5 @@ fn gap(policy: &str) -> Gap {
         "the limit of {policy} is full: it counts {SOURCES_MAX} sources, and does not limit further ones; choose a shorter \
          period, or for IPv6 --per-64"
     );
-    Gap { kind: GapKind::FullLimit, name: policy.to_owned(), message }
+    Gap::new(GapKind::FullLimit, policy, message)
 }

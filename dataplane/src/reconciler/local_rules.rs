@@ -66,11 +66,7 @@ impl LocalRules {
 
     pub(super) fn report(&self) -> Vec<Gap> {
         let gap = |local: &LocalObject| {
-            Some(Gap {
-                kind: GapKind::LocalRule,
-                name: local.object.meta().name.clone(),
-                message: local.description.clone()?,
-            })
+            Some(Gap::new(GapKind::LocalRule, &local.object.meta().name, local.description.as_ref()?))
         };
         self.known.values().filter_map(gap).collect()
     }

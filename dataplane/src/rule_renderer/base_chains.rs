@@ -19,7 +19,9 @@ use appliance_resources::{Kind, ResourceKey};
 use crate::nft::{
     Chain, CtState, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Side, Verdict, VerdictMap,
 };
-use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stages, names, protected_host};
+use crate::rule_renderer::{
+    Table, cluster_access, endpoint_chains, endpoint_stages, names, protected_host, purposes,
+};
 
 /// The difference between the priorities before and after other firewalls.
 const APPEND: i32 = 10;
@@ -62,7 +64,7 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
         table.add_chain(TRANSLATED, Chain::new(rules).with_interim(Interim::Whole));
         table.selecting.insert(stage.info().name, TRANSLATED);
         // Packets without a connection, such as neighbour discovery, match neither this test nor its opposite.
-        rules = vec![Rule::new("destination changed by NAT", vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
+        rules = vec![Rule::new(purposes::TRANSLATED, vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
     }
     table.add_chain(stage.info().name, Chain::base(hook(table, stage), rules));
 }
@@ -279,7 +281,7 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
     };
     let mut rules = Vec::new();
     if info.any_interface == AnyInterface::HostInterfaces {
-        let accept = |interface| Rule::new("workload interface", vec![interface, Expr::accept()]);
+        let accept = |interface| Rule::new(purposes::WORKLOAD_INTERFACE, vec![interface, Expr::accept()]);
         rules.extend(workload_interfaces(table, stage).into_iter().map(accept));
     }
     rules.extend(protected_host::before_endpoint(table, stage));
@@ -297,7 +299,7 @@ fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
     }
     let mark = Expr::set_mark(table.structure.settings.marks.translated);
     let exprs = vec![Expr::Dnat, mark, Expr::accept()];
-    Some(Rule::new("destination changed by NAT: policed in output-translated", exprs))
+    Some(Rule::new(&format!("{}: policed in output-translated", purposes::TRANSLATED), exprs))
 }
 
 /// Accepts forwarded packets, and clears the mark of the others. The check of the source is a route lookup, so the packets of established
@@ -309,7 +311,7 @@ fn accept_forwarded(table: &Table<'_>) -> [Rule; 3] {
     let clear = vec![Expr::clear_mark(bit)];
     [
         Rule::new(endpoint_chains::KNOWN, known),
-        Rule::new("forwarded packet", forwarded),
+        Rule::new(purposes::FORWARDED, forwarded),
         Rule::new("clear the mark", clear),
     ]
 }

@@ -12,3 +12,8 @@ pub(crate) const END_OF_TIER: &str = "end of tier ";
 pub(crate) const END: &str = "no rule matched";
 pub(crate) const FORWARDING_CLOSED: &str = "forwarding is closed";
 pub(crate) const CONTAINER_ADDRESS: &str = "address of a container";
+
+// A rule whose label begins with one of these accepts a packet only to leave it to another stage.
+pub(crate) const FORWARDED: &str = "forwarded packet";
+pub(crate) const WORKLOAD_INTERFACE: &str = "workload interface";
+pub(crate) const TRANSLATED: &str = "destination changed by NAT";

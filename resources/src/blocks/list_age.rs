@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::message::Message;
+
 /// The age of one list. Times are as in RFC 3339, and absent if they are not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -18,4 +20,7 @@ pub struct ListAge {
     pub left_out: Vec<String>,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
+    /// The same text, with its commands as separate parts.
+    #[serde(skip_serializing_if = "Message::is_empty")]
+    pub problem_parts: Message,
 }

@@ -10,10 +10,10 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
-use crate::Labels;
 use crate::host::state::{Gap, HostState};
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
+use crate::{Labels, Message};
 
 kind! {
     /// What a host enforces now. It has the name of the host, which alone writes it.
@@ -69,6 +69,8 @@ object! {
         "message" => message: String,
         /// Problems that need an operator. The status of the cluster shows them on every host.
         "alarms" => alarms: Vec<String>,
+        /// The same texts, with their commands as separate parts.
+        "alarmParts" => alarm_parts: Vec<Message>,
         /// The ids of the members for which this node has recently seen two machines. The option --wait does not succeed for them.
         "contestedMembers" => contested_members: Vec<String>,
         /// The endpoints of the host.

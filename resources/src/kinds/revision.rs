@@ -101,6 +101,8 @@ object! {
         "credential" => credential: String,
         /// An administrative action, such as the creation of a token. Lists have these revisions only with the parameter audit=true.
         "action" => action: String,
+        /// Whether the action has added the author to the cluster.
+        "isJoin" => is_join: bool,
         /// The reason that the author gave.
         "reason" => reason: String,
         /// The commands that make this change. Lists have them only with the parameter commands=true.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_dataplane::test_clock;
+use appliance_protocol::queries::trace::Host;
 use appliance_resources::packet::live_trace::{Command, Flow, Recording, Reply};
 use appliance_resources::rule::verdict::Verdict;
-use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::live_trace::local::TraceRequest;
@@ -20,17 +20,6 @@ const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(60);
 const OTHER_HOSTS_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The result of one host.
-#[derive(Debug, Default, Serialize)]
-pub struct Host {
-    node: String,
-    /// Why the host has not traced until the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    #[serde(flatten)]
-    pub recording: Recording,
-}
 
 /// Traces for `duration`, or else until the first packet. If the future is dropped, the hosts stop.
 pub async fn run(

@@ -11,7 +11,6 @@ use appliance_analysis::effects::{self, Change};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::records;
-use appliance_planner::plan::Plan;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::{changes, prepared};
 use appliance_registry::registry::Registry;
@@ -46,13 +45,6 @@ impl Baseline {
         let mut unstored = on_trial(registry).unwrap_or_default();
         unstored.extend(replaced);
         Baseline { stored, unstored, now, time_left: TIME_LIMIT.saturating_sub(start.elapsed()) }
-    }
-
-    /// Adds the warnings about the effect of a command to its plan.
-    pub(crate) async fn check(self, plan: &mut Plan) {
-        for warning in self.warnings(Change::of_plan(plan)).await {
-            plan.warn(warning.reason, warning.message);
-        }
     }
 
     pub(crate) async fn warnings(self, change: Change) -> Vec<CommandWarning> {

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_planner::facts::Past;
 use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::command::ObjectName;
@@ -46,7 +47,7 @@ impl RemoteSource {
             let result = calculation(&source);
             let missing = source.missing.take();
             if missing.is_empty() {
-                return Ok(result.map_err(|error| error.to_string())?);
+                return Ok(result.map_err(PlanError::into_message)?);
             }
             for read in missing {
                 let objects = read.run(client).await?;
@@ -150,15 +151,16 @@ impl Read {
     }
 }
 
-/// Adds to a rollback what it needs from the history.
-pub(crate) async fn read_past(client: &Client, rollback: &mut Rollback) -> Result<(), CommandError> {
+/// Reads what a rollback needs from the history.
+pub(crate) async fn read_past(client: &Client, rollback: &Rollback) -> Result<Past, CommandError> {
+    let mut history = Past::default();
     if let Some(undone) = rollback.undone() {
         let revision =
             client.get(&object_path(&ResourceKey::global(Kind::Revision, undone.to_string()))).await?;
         let changed: Option<Vec<ObjectName>> = decode(&revision["spec"]["changes"])?;
-        rollback.set_undone(changed.iter().flatten().filter_map(ObjectName::key));
+        history.undone.extend(changed.iter().flatten().filter_map(ObjectName::key));
     }
-    let lists: BTreeSet<(Kind, Option<String>)> = match rollback.keys() {
+    let lists: BTreeSet<(Kind, Option<String>)> = match rollback.keys(&history.undone) {
         Some(keys) => {
             keys.iter().map(|key| (key.kind, Some(format!("metadata.name={}", key.name)))).collect()
         }
@@ -167,9 +169,9 @@ pub(crate) async fn read_past(client: &Client, rollback: &mut Rollback) -> Resul
     for (kind, name) in lists {
         let list =
             past::list_at(client, kind, None, rollback.revision, &[("fieldSelector", name.as_deref())]).await;
-        rollback.past.extend(items(kind, list)?);
+        history.objects.extend(items(kind, list)?);
     }
-    Ok(())
+    Ok(history)
 }
 
 /// A node that is older than a kind has no such objects.

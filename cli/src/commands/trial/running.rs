@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::state::State;
 use crate::client::Client;
 use crate::client::api_path::{object_path, with_query};
-use crate::error::{ClientError, plain_refusal};
+use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::views::words::countdown;
 
@@ -153,7 +153,7 @@ pub(super) fn is_outcome_unknown(error: &ClientError) -> bool {
 /// The error for a request that a node refused.
 pub(crate) fn refusal(error: ClientError) -> CommandError {
     match error {
-        ClientError::Api(error) => CommandError::from(plain_refusal::reason(&error.message)),
+        ClientError::Api(error) => CommandError { message: error.why(), cause: error.cause },
         error => error.into(),
     }
 }

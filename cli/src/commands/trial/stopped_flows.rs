@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use appliance_analysis::traffic::TrafficStatus;
+use appliance_protocol::queries::impact::TrialImpact;
+use appliance_protocol::queries::traffic::TrafficStatus;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -10,7 +11,7 @@ use super::state::State;
 use crate::client::Client;
 use crate::commands::login_check::{IMPACTS, PARTS_OF_TRIAL};
 use crate::environment::Environment;
-use crate::output::impact::{Impact, flow_count, flow_lines};
+use crate::facts::impact::{flow_count, flow_lines};
 use crate::response::decode;
 
 /// The hosts have three seconds for their answers.
@@ -21,7 +22,7 @@ pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus
     let (limit, spec) =
         (TIME_LIMIT.min(trial.spec.duration() / PARTS_OF_TRIAL), json!({"spec": {"trial": trial.name}}));
     let response = timeout(limit, client.create(IMPACTS, &spec)).await.ok()?.ok()?;
-    decode::<Impact>(&response["status"]).ok()?.flows
+    Some(decode::<TrialImpact>(&response["status"]).ok()?.flows)
 }
 
 /// Prints a warning for each of the first flows, and returns whether there are any.
