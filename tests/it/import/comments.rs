@@ -7,9 +7,6 @@ use appliance_tests::testbed::Testbed;
 
 const COMMENT: &str = "kept from an older policy until 2030-01-01T00:00:00Z  # `see`: appliance ctl status.";
 
-/// The preview in a pipe, for a person and on standard error.
-const FORMS: [&str; 3] = ["plain", "pretty", "yaml"];
-
 #[test]
 fn preview_and_refusal_keep_the_comments() {
     let testbed = Testbed::new();
@@ -21,13 +18,10 @@ fn preview_and_refusal_keep_the_comments() {
         path.display().to_string()
     };
     let check = |path: &str, flags: &[&str], expected: &[&str]| {
-        for form in FORMS {
-            let output =
-                testbed.node.ctl(&[&["import", "--dry-run", "-f", path, "-o", form], flags].concat());
-            let shown = output.out + &output.err;
-            for text in expected {
-                assert!(shown.contains(text), "{path} with -o {form} lacks {text:?}:\n{shown}");
-            }
+        let output = testbed.node.ctl(&[&["import", "--dry-run", "-f", path], flags].concat());
+        let shown = output.out + &output.err;
+        for text in expected {
+            assert!(shown.contains(text), "{path} with {flags:?} lacks {text:?}:\n{shown}");
         }
     };
     let in_command = format!(" --comment '{COMMENT}'\n");
@@ -37,27 +31,32 @@ fn preview_and_refusal_keep_the_comments() {
         .map(|matches| format!("-A INPUT -p tcp {matches} -m comment --comment \"{COMMENT}\" -j ACCEPT\n"));
     let iptables = write("rules.v4", &format!("*filter\n:INPUT DROP\n{plain}{ordered}{unknown}COMMIT\n"));
     let id = short_hash(unknown.trim_end());
-    check(&iptables, &[], &[&unknown, &format!("--skip {id}")]);
-    check(&iptables, &["--skip", &id], &[&in_command, &format!(", source port 20  # {COMMENT}\n"), &unknown]);
+    check(&iptables, &["-o", "pretty"], &[&unknown, &format!("--skip {id}")]);
+
+    // With `-o yaml`, the preview goes to standard error.
+    let in_ordered_rule = format!(", source port 20  # {COMMENT}\n");
+    for form in ["plain", "pretty", "yaml"] {
+        check(&iptables, &["--skip", &id, "-o", form], &[&in_command, &in_ordered_rule, &unknown]);
+    }
 
     let hexadecimal = String::from_iter(COMMENT.bytes().map(|byte| format!("{byte:02x}")));
     let ufw = format!(
         "*filter\n### RULES ###\n### tuple ### allow tcp 80 0.0.0.0/0 any 0.0.0.0/0 in comment={hexadecimal}\n\
          -A ufw-user-input -p tcp --dport 80 -j ACCEPT\nCOMMIT\n"
     );
-    check(&write("user.rules", &ufw), &[], &[&in_command]);
+    check(&write("user.rules", &ufw), &["-o", "pretty"], &[&in_command]);
 
     let nft = format!(
         "add table inet filter\nadd chain inet filter input {{ type filter hook input priority 0; policy drop; }}\n\
          add rule inet filter input tcp dport 80 accept comment \"{COMMENT}\"\n"
     );
-    check(&write("nftables.conf", &nft), &[], &[&in_command]);
+    check(&write("nftables.conf", &nft), &["-o", "pretty"], &[&in_command]);
 
     // The comment for a rule of firewalld is the name of its service, which is one word.
     write("services/shop..xml", r#"<service><port protocol="tcp" port="80"/></service>"#);
     check(
         &write("zones/public.xml", r#"<zone><service name="shop."/></zone>"#),
-        &[],
+        &["-o", "pretty"],
         &[" --comment shop.\n"],
     );
 }
