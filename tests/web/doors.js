@@ -222,8 +222,11 @@ describe('awkward values', () => {
 
     cluster.ctl('allow 80/tcp --limit 6/30s');
     const cleared = await changeOnPage({ allow: { ports: ['80/tcp'], limit: '6/30s' } }, () => page.getByLabel('Limit').fill(''));
+    assert.deepEqual(cleared.sent.rule, { allow: { ports: ['80/tcp'] } });
     assert.equal(cleared.result.difference.at(-1), '+ allow 80/tcp --to web1');
+
     cluster.ctl('allow 80/tcp --remove');
+    assert.match((await changeOnPage({ allow: { ports: ['80/tcp'] } })).result.error, /`appliance status`/);
     await page.close();
   });
 

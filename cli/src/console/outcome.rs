@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::output::summary::Effect;
 
@@ -17,7 +17,7 @@ use crate::output::summary::Effect;
 pub(crate) struct Outcome(Arc<Mutex<Record>>);
 
 /// The object that `--json` prints.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// Whether something has changed or is on trial, or with a dry run would.
     pub(crate) changed: bool,
@@ -31,8 +31,8 @@ pub(crate) struct Record {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<ImpactStatus>,
     /// With `--impact`: what the command would do, for people.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    preview: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) preview: Vec<String>,
     /// What the command prints without the flag.
     pub(crate) output: String,
     pub(crate) error: Option<String>,

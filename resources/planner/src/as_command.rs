@@ -26,7 +26,7 @@ use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::rule::periods::{Periods, RuleOption};
-use crate::rule_command::RuleCommand;
+use crate::rule_command::{RuleCommand, flag_words};
 use crate::text::{duration, quoted_words};
 
 /// Options, and the arguments that take them back.
@@ -220,12 +220,7 @@ pub fn rule_of(object: &AnyResource) -> Option<RuleCommand> {
 
     let id = RuleId::of_unedited(object).filter(|id| !id.is_local)?;
     let (option, _) = Periods::of(object).first()?;
-    let with_options = |rule| match option {
-        RuleOption::Plain => RuleSpec { comment, ..rule },
-        RuleOption::Limit(limit) => RuleSpec { comment, limit: Some(limit.to_string()), ..rule },
-        RuleOption::Reject => RuleSpec { comment, reject: Some(true), ..rule },
-    };
-    Some(id.to_command().map(with_options, |nat| nat))
+    Some(id.to_command().map(|rule| option.added_to(RuleSpec { comment, ..rule }), |nat| nat))
 }
 
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
@@ -404,13 +399,11 @@ pub(crate) fn ssh_flags(ssh: &Ssh) -> Vec<String> {
     .concat()
 }
 
-/// The option and the comment of a rule.
+/// The option and the comment of a rule. A rules file has the comment last.
 pub(crate) fn rule_flags(policy: &AnyResource, option: RuleOption) -> Vec<String> {
-    let mut flags = option.flags();
-    if let Some(comment) = policy.meta().annotations.get(COMMENT) {
-        flags.extend(["--comment".to_owned(), comment_text(comment)]);
-    }
-    flags
+    let comment = policy.meta().annotations.get(COMMENT).map(|comment| comment_text(comment));
+
+    [option.flags(), flag_words(RuleSpec { comment, ..RuleSpec::default() })].concat()
 }
 
 pub(crate) fn url_flags(spec: &ListSourceSpec) -> Vec<String> {

@@ -78,14 +78,6 @@ impl RuleCommand {
         [&words, &["--".to_owned()][..], ports].concat()
     }
 
-    /// The user's text that stays with the rule.
-    pub fn comment(&self) -> Option<&str> {
-        match self {
-            Self::Allow(rule) | Self::Deny(rule) => rule.comment.as_deref(),
-            Self::PortForward(rule) | Self::Masquerade(rule) => rule.comment.as_deref(),
-        }
-    }
-
     /// The command for a table that has a column for the comment.
     #[must_use]
     pub fn without_comment(&self) -> RuleCommand {
@@ -151,6 +143,11 @@ impl From<RuleCommand> for ReplacedSpec {
         }
         replaced
     }
+}
+
+/// The flags for some fields of a rule, without a verb.
+pub(crate) fn flag_words(fields: RuleSpec) -> Vec<String> {
+    RuleCommand::Allow(fields).to_words().split_off(1)
 }
 
 /// The pattern has no `..`, so that a new field does not compile without its flag.
@@ -220,7 +217,7 @@ pub(crate) fn list_field(values: Vec<String>) -> Option<Vec<String>> {
     (!values.is_empty()).then_some(values)
 }
 
-/// The same with all values in one item, which keeps their order in the words even if one has a `=`.
+/// A field with one item, such as `eth0,wg0`. [`RuleCommand::to_words`] would take a separate item with a `=` for a label.
 pub(crate) fn joined_field(values: &[String]) -> Option<Vec<String>> {
     joined(values).map(|text| vec![text])
 }

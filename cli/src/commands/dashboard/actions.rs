@@ -10,7 +10,7 @@ use std::process::{Output, Stdio};
 
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
-use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -20,6 +20,7 @@ use super::rules;
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::cluster::token::join_command;
+use crate::console::outcome::Record;
 use crate::error::ClientError;
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
@@ -48,6 +49,16 @@ pub(super) struct Actions {
     pub(super) connection: Vec<OsString>,
 }
 
+/// What a command would do.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Preview {
+    #[serde(flatten)]
+    record: Record,
+    /// The reasons for a trial.
+    needs_trial: Vec<String>,
+}
+
 impl Actions {
     /// The result of a button, in which `error` says why it has failed. `None` for another request.
     pub(super) async fn act(
@@ -67,7 +78,7 @@ impl Actions {
                 let words = Vec::from_iter(words.iter().map(String::as_str));
                 match action {
                     "words" => Ok(json!({"words": words})),
-                    "preview" => self.preview(&words).await,
+                    "preview" => self.preview(&words).await.map(|preview| json!(preview)),
                     _ => self.run(&words, body["trial"] == true).await,
                 }
             }
@@ -80,11 +91,13 @@ impl Actions {
         Some(result.map_err(ClientError::Output))
     }
 
-    /// What `--impact --json` prints, with the reasons for a trial in `needsTrial`.
-    async fn preview(&self, command: &[&str]) -> io::Result<Value> {
-        let mut result = self.json(command, &["--impact"], "").await?;
-        result["needsTrial"] = reasons_for_trial(&result).into();
-        Ok(result)
+    async fn preview(&self, command: &[&str]) -> io::Result<Preview> {
+        let record = self.record(command, &["--impact"], "").await?;
+        let of_node = record.impact.as_ref().and_then(|impact| impact.needs_trial.clone());
+
+        let needs_trial =
+            if record.changed { reasons_for_trial(of_node, &record.warnings) } else { Vec::new() };
+        Ok(Preview { record, needs_trial })
     }
 
     /// The rules can have changed since the preview, so a change without a trial is checked again.
@@ -96,8 +109,8 @@ impl Actions {
         }
 
         let preview = self.preview(command).await?;
-        if !preview["error"].is_null() || preview["needsTrial"] != json!([]) {
-            return Ok(preview);
+        if preview.record.error.is_some() || !preview.needs_trial.is_empty() {
+            return Ok(json!(preview));
         }
         self.json(command, &[yes, direct].concat(), "").await
     }
@@ -126,12 +139,23 @@ impl Actions {
         )
     }
 
-    /// A mistake in the arguments ends `ctl` before it prints JSON.
     async fn json(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Value> {
+        Ok(json!(self.record(command, flags, input).await?))
+    }
+
+    /// The error is that of standard error, which has the words for people. Output that is no record is an error too.
+    async fn record(&self, command: &[&str], flags: &[&str], input: &str) -> io::Result<Record> {
         let (start, operands) = split_operands(command);
         let output = self.ctl(&[start, flags, &["--json"], operands].concat(), input).await?;
 
-        Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!({"error": text(&output.stderr)})))
+        let mut record = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| Record {
+            error: Some(format!("cannot read the result: {error}")),
+            ..Record::default()
+        });
+        if !output.status.success() && !output.stderr.is_empty() {
+            record.error = Some(text(&output.stderr));
+        }
+        Ok(record)
     }
 
     async fn token(&self, flags: &[&str]) -> io::Result<Value> {
@@ -195,16 +219,10 @@ fn split_operands<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
 }
 
 /// The node names the risks for everybody, and the warnings those for the user of the page.
-fn reasons_for_trial(preview: &Value) -> Vec<String> {
-    if preview["changed"] != true {
-        return Vec::new();
-    }
-
-    let of_node = Vec::deserialize(&preview["impact"]["needsTrial"]);
+fn reasons_for_trial(of_node: Option<Vec<String>>, warnings: &[CommandWarning]) -> Vec<String> {
     let mut reasons = of_node
-        .unwrap_or_else(|_| vec!["the node is too old to tell whether it can lock anybody out".to_owned()]);
+        .unwrap_or_else(|| vec!["the node is too old to tell whether it can lock anybody out".to_owned()]);
 
-    let warnings = Vec::<CommandWarning>::deserialize(&preview["warnings"]).unwrap_or_default();
     if warnings.iter().any(|warning| RISKS.contains(&warning.reason)) {
         reasons.push("it may lock you out, as the warning says".to_owned());
     }
@@ -251,15 +269,12 @@ mod tests {
 
     #[test]
     fn change_is_tried_unless_the_node_has_found_no_risk() {
-        let reasons = |mut preview: Value| {
-            preview["changed"] = true.into();
-            reasons_for_trial(&preview).len()
-        };
-        let warning = |reason: &str| json!({"impact": {"needsTrial": []}, "warnings": [{"reason": reason, "message": "x"}]});
+        let reasons =
+            |of_node, warning| reasons_for_trial(of_node, &[CommandWarning::new(warning, "x")]).len();
 
-        assert_eq!(reasons(warning("OpensMore")), 0);
-        assert_eq!(reasons(warning("CutsOffOperator")), 1);
-        assert_eq!(reasons(json!({"impact": {"needsTrial": ["x"]}})), 1);
-        assert_eq!(reasons(json!({"impact": {}})), 1);
+        assert_eq!(reasons(Some(Vec::new()), WarningReason::OpensMore), 0);
+        assert_eq!(reasons(Some(Vec::new()), WarningReason::CutsOffOperator), 1);
+        assert_eq!(reasons(Some(vec!["x".to_owned()]), WarningReason::OpensMore), 1);
+        assert_eq!(reasons(None, WarningReason::OpensMore), 1);
     }
 }

@@ -89,10 +89,8 @@ function toCommand(values, stored) {
     else if (text !== stored[name]) spec[name] = text.trim();
   }
 
-  // A command keeps a stored option unless it resets that option. A limit cannot be removed for a time.
+  // A command without a comment keeps the stored one.
   if (stored.comment) spec.comment ??= '';
-  if (stored.reject && kind === 'deny') spec.reject ??= false;
-  if (stored.limit && kind === 'allow' && !values.for) spec.limit ??= 'none';
 
   return { rule: { [kind]: spec }, lifetime: values.for ? values.for.trim() : undefined };
 }

@@ -126,7 +126,7 @@ function tiersDetail(host, report, answer) {
 function endpointSheet(host, endpoint, report, tiers) {
   const labels = ownLabels([state.endpoints.get(host)?.find(stored => stored.metadata.name === endpoint.name)?.metadata ?? {}]);
   const interfaces = endpoint.interfaces?.map(name => (name === '*' ? 'all interfaces' : name)).join(', ') || 'no interface';
-  const failsafes = (/** @type {string} */ name) => report.settings?.find(setting => setting.name === name)?.value.replaceAll(':', ' ').replaceAll(',', ', ') || 'none';
+  const failsafes = (/** @type {string} */ name) => report.settings?.find(setting => setting.name === name)?.value || 'none';
   const id = (/** @type {Reference} */ { kind, namespace, name }) => `${kind}/${namespace ?? ''}/${name}`;
   // No packet meets the tiers of an endpoint without an interface.
   const own = endpoint.interfaces && tiers.find(listed => id(listed.endpoint) === id(endpoint));
@@ -158,7 +158,7 @@ function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profil
   const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';
   return h(
     'ol.path',
-    station('', 'pass', h('h3', 'Failsafe ports, and those of the cluster'), h('p.dim', failsafes)),
+    station('', 'pass', h('h3', 'Failsafe ports, and those of the cluster'), h('p.dim', code(failsafes))),
     reached.map(tier => station('', 'pass', content(tier), (!denyingTier || tier !== reached.at(-1)) && h('p.dim', 'Other packets go on'))),
     !denyingTier && profiles.length > 0 && station('', 'pass', h('h3', 'Profiles'), h('p', code(profiles.join(', ')))),
     station('.stop', isObserved ? 'staged' : 'deny', h('h3', end), reached.length === 0 && h('p.dim', 'No policy selects this direction.')),
