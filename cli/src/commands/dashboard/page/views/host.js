@@ -39,7 +39,12 @@ export async function describe(host) {
   const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
   /** @type {(tiers: boolean) => Promise<WithTiers | Error>} */
   const ask = tiers => orError(query('exposures', { hosts: [host.name], tiers }));
-  const [answer, exposures, withTiers, denied] = await Promise.all([orError(reported), ask(false), showsTiers && ask(true), host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
+  const [answer, exposures, withTiers, denied] = await Promise.all([
+    orError(reported),
+    ask(false),
+    showsTiers && ask(true),
+    host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 }),
+  ]);
   const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
   const exposure = exposures instanceof Error ? undefined : exposures.hosts[0];
   const keeps = host.icon === 'none' ? 'A host keeps its last rules without the cluster.' : (report.message ?? '');
@@ -70,12 +75,20 @@ function facts(host, exposure) {
   const labels = [...ownLabels(exposure?.endpoints ?? [])].map(label => h('', code(label.join('='))));
   return h(
     'dl.facts',
-    fact('Addresses', addresses.length > 0 ? addresses.slice(0, ADDRESSES_MAX) : 'not known', addresses.length > ADDRESSES_MAX && h('.dim', `and ${addresses.length - ADDRESSES_MAX} more`)),
+    fact(
+      'Addresses',
+      addresses.length > 0 ? addresses.slice(0, ADDRESSES_MAX) : 'not known',
+      addresses.length > ADDRESSES_MAX && h('.dim', `and ${addresses.length - ADDRESSES_MAX} more`),
+    ),
     exposure && fact('Labels', labels.length > 0 ? labels : 'none'),
     exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
     exposure?.relay && fact('Connects through', exposure.relay),
     fact('In the cluster', roleText(host)),
-    fact('Enforces', host.enforcedRevision ? `change ${host.enforcedRevision}` : 'not known', typeof host.reportedMs === 'number' && h('.dim', `reported ${ago(host.reportedMs / 1000)}`)),
+    fact(
+      'Enforces',
+      host.enforcedRevision ? `change ${host.enforcedRevision}` : 'not known',
+      typeof host.reportedMs === 'number' && h('.dim', `reported ${ago(host.reportedMs / 1000)}`),
+    ),
     fact('Version', host.version ?? 'not known', expires ? h('.dim', `certificate valid for ${duration(Math.max(0, expires))}`) : null),
   );
 }
@@ -113,7 +126,8 @@ function tiersDetail(host, report, answer) {
     showsTiers = open;
     state.refresh();
   };
-  const sheets = answer && report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host, endpoint, report, answer instanceof Error ? [] : (answer.hosts[0].tiers ?? [])));
+  const sheets =
+    answer && report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host, endpoint, report, answer instanceof Error ? [] : (answer.hosts[0].tiers ?? [])));
   return Boolean(report.endpoints?.length) && h('details', { open: showsTiers, ontoggle }, h('summary', 'Details for authors of YAML'), h('.stack', sheets));
 }
 
@@ -137,8 +151,16 @@ function endpointSheet(host, endpoint, report, tiers) {
     endpoint.reason && h('p.callout', endpoint.reason),
     h(
       '.halves',
-      h('', h('p.dim.lead', 'Ingress: packets that arrive'), own ? path(failsafes('failsafeInboundHostPorts'), own.ingress, profiles) : reportedPolicies(endpoint, endpoint.ingressPolicies)),
-      h('', h('p.dim.lead', 'Egress: packets that leave'), own ? path(failsafes('failsafeOutboundHostPorts'), own.egress, profiles) : reportedPolicies(endpoint, endpoint.egressPolicies)),
+      h(
+        '',
+        h('p.dim.lead', 'Ingress: packets that arrive'),
+        own ? path(failsafes('failsafeInboundHostPorts'), own.ingress, profiles) : reportedPolicies(endpoint, endpoint.ingressPolicies),
+      ),
+      h(
+        '',
+        h('p.dim.lead', 'Egress: packets that leave'),
+        own ? path(failsafes('failsafeOutboundHostPorts'), own.egress, profiles) : reportedPolicies(endpoint, endpoint.egressPolicies),
+      ),
     ),
   );
 }
@@ -152,7 +174,9 @@ function endpointSheet(host, endpoint, report, tiers) {
 function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profiles) {
   const content = (/** @type {ListedTier} */ { name, policies, morePolicies }) => [
     h('h3', 'Tier ', code(name)),
-    policies.map(policy => h('', name === LOCAL_TIER ? code(policy.name) : link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name)))),
+    policies.map(policy =>
+      h('', name === LOCAL_TIER ? code(policy.name) : link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name))),
+    ),
     morePolicies > 0 && h('p.dim', `and ${morePolicies} more`),
   ];
   const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';
