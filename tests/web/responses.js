@@ -130,6 +130,9 @@ class Declarations {
     for (const field of type.getProperties()) {
       const [declaration] = field.declarations;
       if (field.name in value) this.fields.set(declaration, true);
+
+      // Some optional fields are null only for a moment, such as before the first report of a host.
+      if (value[field.name] === null && declaration.questionToken) continue;
       this.compare(value[field.name], this.checker.getTypeOfSymbol(field), this.nameOf(declaration));
     }
   }

@@ -5,7 +5,7 @@
 /** @typedef {{protection: string, gaps?: {kind: string, name?: string, message: string}[], trial?: string, policyMayBeOld?: boolean}} HostState */
 /**
  * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, api: string[], peer: string[], version?: string,
- *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
+ *   enforcement?: string | null, enforcedRevision?: number | null, reportedMs?: number | null, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
  */
 /** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
@@ -27,7 +27,7 @@
  */
 /** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
- * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, expires?: string | null, revision: number, author: string | null,
+ * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, expires?: string | null, revision: number | null, author: string | null,
  *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[], commandSpec?: RuleCommand | null, title?: string}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
