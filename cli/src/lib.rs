@@ -25,7 +25,7 @@
 //!        commands::* ──► manifest (files) ──► client (HTTP) ──► a node
 //!            │
 //!            ▼
-//!        views::* for a terminal, or output::* for a pipe ──► console ──► exit code
+//!        facts::* ──► views::* for a terminal, or output::* for a pipe ──► console ──► exit code
 //! ```
 //!
 //! Objects travel as JSON, not as Rust types. A field that only a newer node knows is therefore shown and written back,

@@ -3,7 +3,7 @@
 //! A view writes to a [`page::Page`], which knows the width and the colours of its [`screen::Screen`]. [`words`] has the times and the
 //! phrases that all views share. The words for a rule and for a verdict come from the node (`appliance_analysis::words`).
 //!
-//! Nothing here prints, or asks a node. Each view gets the same rows as its counterpart in `output`.
+//! Nothing here prints, or asks a node. A view takes its rows from `facts`, as its counterpart in `output` does.
 //!
 //! A new everyday command needs a view here, a line in `cli/testdata/views/situations.sh`, a step in `tests/it/terminal/first_hour.rs`,
 //! and a step in `tests/bench/src/programs/scaling.rs`, which runs it at two sizes.

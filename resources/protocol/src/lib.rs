@@ -1,7 +1,9 @@
-//! The admin API below `/cluster/`, as nodes and `appliance ctl` share it: paths, headers and JSON bodies.
-//! [`queries`] has responses below `/apis/appliance/`.
+//! What nodes and `appliance ctl` exchange: paths, headers and JSON bodies. Each response has one type, which both sides use.
 //!
-//! Both sides can have different versions. In a response, a missing field has a default, and an unknown field or enum
+//! [`command`], [`transaction`] and [`queries`] are below `/apis/appliance/`. The other modules are the admin API below `/cluster/`.
+//! Some responses contain results of the evaluator, and a Command is declared with its schema in `appliance-resources`.
+//!
+//! Both sides can have different versions. In a response, a field that some release lacks has a default, and an unknown field or enum
 //! value is no error. A node refuses a request with an unknown field, so a client omits a new field unless it is set.
 //! Times are text in the format of RFC 3339.
 
@@ -17,4 +19,5 @@ pub mod snapshot;
 pub mod status;
 pub mod transaction;
 
+pub use appliance_resources::command;
 pub use open_enum::OpenEnum;

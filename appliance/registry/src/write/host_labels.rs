@@ -74,7 +74,7 @@ impl Plan {
         }
 
         // After `unprotect`, the Node keeps these two labels for the next `protect`. If the new endpoint lacks one, the user has
-        // opened that direction, so the label counts as removed.
+        // opened that direction, and the Node must lose the label too. So a new object counts as if it had had both, with no value.
         if stored.is_none() {
             before.extend([OUTGOING, FORWARD].map(|key| (key.to_owned(), String::new())));
         }

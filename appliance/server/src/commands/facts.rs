@@ -28,7 +28,8 @@ use crate::verbs::transaction;
 
 type Hosts = BTreeMap<String, SshSearch>;
 
-/// Adds the answers to the `facts` that the client has sent. Also returns the downloads, which must get the result of the write.
+/// Adds what a request needs to the `facts` that the client has sent. Also returns the downloads, so that the caller can record
+/// whether their lists were stored.
 pub(super) async fn gather<'a>(
     api: &'a Api,
     call: &Call<'_>,

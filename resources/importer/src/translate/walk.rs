@@ -65,7 +65,8 @@ impl<'a> Walk<'a> {
             self.findings.count(of_rule.len(), &rule.origin)?;
 
             for decision in of_rule {
-                // No packet returns from a `goto` to a zone that decides about all. Such a return would split all later rules.
+                // A `goto` ends with a return. If the called chain has a verdict for every packet, as a zone of firewalld has, no
+                // packet reaches that return, and it would only split the later rules into pieces.
                 let is_unreachable_return = decision.returns() && decisions.covers(&decision.packets);
                 if !is_unreachable_return {
                     decisions.push(decision);
@@ -91,8 +92,10 @@ impl<'a> Walk<'a> {
 
         // A program such as fail2ban keeps its rules after the switch, so we must not copy what it denies.
         if rule.owner.is_some() {
-            let may_deny = |decision: &Decision| decision.denies() || decision.verdict == Verdict::Unknown;
-            decisions.retain(|decision| decision.owner().is_none() || !may_deny(decision));
+            let is_denial_of_program = |decision: &Decision| {
+                decision.owner().is_some() && (decision.denies() || decision.verdict == Verdict::Unknown)
+            };
+            decisions.retain(|decision| !is_denial_of_program(decision));
         }
 
         for decision in &mut decisions {
@@ -115,8 +118,8 @@ impl<'a> Walk<'a> {
 
         // A program recognises its published ports by matches that we do not know, such as marks. Its filter rules with such a match
         // therefore count only for the ports that it has published itself.
-        let is_of_other_program = rule.owner.is_some() && rule.owner != self.route.publisher;
-        let is_left_out = is_of_other_program && rule.has_unknown_match() && !self.base.is_nat;
+        let owner_is_not_publisher = rule.owner.is_some() && rule.owner != self.route.publisher;
+        let is_left_out = owner_is_not_publisher && rule.has_unknown_match() && !self.base.is_nat;
         if is_left_out && rule.target == Target::Accept {
             self.findings.note_rule("What this rule accepts can need an `allow`: ", &rule.origin.text);
         }
