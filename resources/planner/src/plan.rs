@@ -115,7 +115,7 @@ impl Plan {
         match self.steps.get_mut(position) {
             None => self.steps.push(step),
             Some(first) if first.operation == Operation::Read && step.operation != Operation::Read => {
-                *first = step
+                *first = Step { version: first.version, ..step };
             }
             Some(_) => {}
         }
