@@ -8,7 +8,7 @@ use appliance_planner::peers::label;
 use appliance_protocol::path;
 use appliance_protocol::status::{MemberRole, MemberStatus};
 use appliance_resources::protection::is_own_endpoint;
-use appliance_resources::{HostEndpoint, Kind, Labels};
+use appliance_resources::{HostEndpoint, Kind, Labels, Message};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -80,10 +80,10 @@ pub(crate) async fn resolve(client: &Client, words: &[String]) -> Result<Vec<Str
         names.extend(matching.map(|(name, _)| name.clone()));
         if names.len() == count {
             let labels = labels.join(",");
-            return Err(format!(
-                "no host has {labels}; `appliance status --all` lists the hosts and their labels"
-            )
-            .into());
+            let message = Message::from(format!("no host has {labels}; "))
+                .mention("status --all")
+                .then(" lists the hosts and their labels");
+            return Err(message.into());
         }
     }
 

@@ -19,7 +19,7 @@ object! {
     pub struct Part {
         /// The text for people.
         "text" => text: String,
-        /// What the text is. If omitted, Prose. Later versions can have more styles.
+        /// What the text is. Later versions can have more styles.
         "style" => style: Style,
         /// The text for programs, if it differs.
         "released" => released: Option<String>,
@@ -46,7 +46,7 @@ string_enum! {
         #[default]
         #[serde(other)]
         Prose,
-    }
+    } or Default
 
     /// A flag that a hint advises, and that only some commands have.
     pub enum Flag {

@@ -61,9 +61,10 @@ impl<'a> Refresh<'a> {
             spec.clone()
         } else {
             let unknown = || {
-                Status::bad_request(format!(
-                    "the list {name} has no URL; `appliance get listsources` shows those that have one"
-                ))
+                let message = Message::from(format!("the list {name} has no URL; "))
+                    .mention("get listsources")
+                    .then(" shows those that have one");
+                Status::bad_request(message)
             };
             let stored = Followed::read(cluster.records.reader(), &name)?.ok_or_else(unknown)?;
             followed.insert(stored).spec.clone()

@@ -159,7 +159,7 @@ fn alarm(list: &Followed) -> Option<Message> {
     let mut alarm = Message::from(format!("the list {name} is not updated: ")).then(list.last().problem()?);
 
     // Another attempt would be refused for the same reason.
-    let needs_acceptance = alarm.parts().ends_with(acceptance(name).parts());
+    let needs_acceptance = acceptance(name).parts().iter().all(|command| alarm.parts().contains(command));
     if !needs_acceptance {
         alarm += Message::from(". To try again now: ").then(command(["refresh", name]));
     }

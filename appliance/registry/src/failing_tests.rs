@@ -73,7 +73,7 @@ impl LeaderTask for RunTests<'_> {
 
 fn failures(tracer: &Tracer, may_continue: MayContinue<'_>) -> Vec<Message> {
     if let Err(error) = policy_tests::check_size(tracer, may_continue) {
-        return vec![format!("cannot run the PolicyTests: {error}").into()];
+        return vec![Message::from("cannot run the PolicyTests: ").then(error)];
     }
     let failing = failing_cases(tracer, may_continue);
     if failing.is_empty() {

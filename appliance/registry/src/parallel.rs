@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-use appliance_resources::Status;
+use appliance_resources::{Message, Status};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place};
 
@@ -31,11 +31,14 @@ pub async fn calculate<T: Send + 'static>(
     work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, Status> {
     let too_slow = |_| {
-        Status::bad_request(format!(
-            "the calculation needs more than the limit of {} s; make the change or the PolicyTests smaller, skip the tests, or \
-             run them on files, with \"appliance test -f\"",
+        let message = Message::from(format!(
+            "the calculation needs more than the limit of {} s; ",
             CALCULATION_TIME_MAX.as_secs()
         ))
+        .then("make the change or the PolicyTests smaller, skip the tests, ")
+        .then("or run them on files, with ")
+        .mention_in_quotes("test -f");
+        Status::bad_request(message)
     };
     tokio::time::timeout(CALCULATION_TIME_MAX, while_wanted(work))
         .await

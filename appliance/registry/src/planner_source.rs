@@ -14,7 +14,7 @@ use appliance_planner::sites;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
+use appliance_resources::{AnyResource, Kind, Message, Reason, ReportedAddresses, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use ipnet::IpNet;
 
@@ -159,10 +159,10 @@ pub(crate) fn member_by_name(reader: &Reader, host: &str) -> Result<Option<Membe
 pub async fn read_past(registry: &Registry, rollback: &Rollback) -> Result<Past, ApiError> {
     let (history, named) = (registry.history(), rollback.undone().unwrap_or(rollback.revision));
     if registry.is_future(named) {
-        return Err(Status::bad_request(format!(
-            "there is no revision {named} yet; `appliance history` lists them"
-        ))
-        .into());
+        let message = Message::from(format!("there is no revision {named} yet; "))
+            .mention("history")
+            .then(" lists them");
+        return Err(Status::bad_request(message).into());
     }
     let too_old = expired(rollback.revision, history.oldest()?.0);
 

@@ -25,7 +25,7 @@ fn texts(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
 pub(super) fn of_state(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let positions =
         headers.get(STATE_WARNINGS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    positions.split(',').filter_map(|position| texts(headers).nth(position.parse().ok()?))
+    positions.split(',').filter_map(|position| Some(of(headers).nth(position.parse().ok()?)?.to_string()))
 }
 
 /// The warning about a node of another version, in the words of calicoctl. As there, only the part before the first `-` counts.

@@ -10,6 +10,7 @@ use serde_json::Value;
 pub(super) fn failure(code: u16, status: &Status) -> Failure {
     let after = |words: &str| status.message.split_once(words).map(|(_, rest)| rest);
     let why = after("is forbidden: ");
+    let line = status.message.strip_prefix("line ").and_then(|rest| rest.split_once(": ")?.0.parse().ok());
     let unknown_field = after("unknown field \"").and_then(|rest| rest.split('"').next());
 
     let causes = status.details.iter().flat_map(|details| &details.causes);
@@ -17,6 +18,9 @@ pub(super) fn failure(code: u16, status: &Status) -> Failure {
     let invalid_fields: Vec<InvalidField> = fields.map(invalid_field).collect();
 
     let cause = match (code, why) {
+        _ if status.message.contains("require a trial") => FailureCause::TrialRequired,
+        _ if status.message.contains("try them one after the other") => FailureCause::TooLargeForTrial,
+        _ if line.is_some() && status.message.contains("nothing was changed") => FailureCause::Unsafe,
         (400, _) if unknown_field.is_some() => FailureCause::UnknownField,
         (403, Some(why)) if why.starts_with("operation ") => FailureCause::Unsupported,
         (403, Some(why)) if why.starts_with("User \"") => FailureCause::RoleLacksRight,
@@ -28,7 +32,7 @@ pub(super) fn failure(code: u16, status: &Status) -> Failure {
         parts: verbatim(&status.message),
         why: why.map(verbatim).unwrap_or_default(),
         field: unknown_field.unwrap_or_default().to_owned(),
-        line: None,
+        line,
         invalid_fields,
     }
 }

@@ -69,7 +69,8 @@ pub(crate) fn number(value: u64) -> String {
     if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
 }
 
-/// The sentence with the command that the node proposes for a denied connection. An older node sends only its `text`.
+/// The sentence with the command that the node proposes for a denied connection. An older node sends only its `text`, and
+/// does not say whether that command alone allows the connection.
 pub(crate) fn advice(connection: &str, text: &str, remedy: Option<&Remedy>) -> Message {
     let start = Message::from(format!("To allow {connection}"));
     match remedy {
@@ -77,7 +78,7 @@ pub(crate) fn advice(connection: &str, text: &str, remedy: Option<&Remedy>) -> M
             start.then(", it needs an allow rule, and this deny must go: ").ctl(command)
         }
         Some(remedy) => start.then(": ").ctl(&remedy.command),
-        None => start.then(": ").shell(text),
+        None => start.then(", begin with: ").shell(text),
     }
 }
 

@@ -144,7 +144,7 @@ impl LiveTrace {
 
 impl Running {
     fn new(id: u64, flows: Vec<Flow>, duration: Duration, table: Option<&str>) -> Result<Running, String> {
-        let table = table.ok_or("the current rules are not in force")?;
+        let table = table.ok_or("the current policy is not in force")?;
         if flows.len() > FLOWS_MAX || duration > DURATION_MAX {
             return Err("the trace is too long, or has too many addresses".to_owned());
         }

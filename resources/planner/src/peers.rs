@@ -8,7 +8,7 @@ use appliance_resources::protection::{self, PROTECTED};
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::domain;
-use appliance_resources::{AnyResource, EntityRule, Kind, ResourceKey};
+use appliance_resources::{AnyResource, EntityRule, Kind, Message, ResourceKey};
 use ipnet::IpNet;
 
 use crate::sites::{self, SiteSet};
@@ -323,13 +323,15 @@ fn has_domain_with_more(text: &str) -> bool {
 }
 
 /// The refusal of a name that is neither a host nor a list.
-pub(crate) fn unknown_name(name: &str) -> String {
+pub(crate) fn unknown_name(name: &str) -> Message {
     let hint = if domain::check(name).is_ok() {
         ". A name in DNS needs `allow --out --to` or `allow --from`"
     } else {
         ""
     };
-    format!("{name:?} is no host of this cluster and no list; `appliance status --all` lists the hosts{hint}")
+    Message::from(format!("{name:?} is no host of this cluster and no list; "))
+        .mention("status --all")
+        .then(format!(" lists the hosts{hint}"))
 }
 
 /// The refusal of a rule with a list that is a block.

@@ -158,7 +158,7 @@ fn one(text: &str, system: &str) -> Result<Ports, Message> {
     let (name, protocol) =
         match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
             _ if parse_net(text).is_some() => {
-                let in_rule = format!("a client belongs into a rule: `appliance allow PORT --from {text}`");
+                let in_rule = format!("a client belongs into a rule: appliance ctl allow PORT --from {text}");
                 let problem = Message::from(format!("{text} is an address, not a port; "));
                 return Err(problem.hint(Flag::From, format!("write --from {text}"), in_rule));
             }

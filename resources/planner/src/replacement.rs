@@ -1,5 +1,6 @@
 //! `--instead-of`: removes one rule and adds another in the same change, so that no packet meets both or neither.
 
+use appliance_resources::Message;
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec, RuleSpec};
 
 use crate::plan::{Operation, Plan};
@@ -33,7 +34,10 @@ pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<Com
 /// Joins two plans for the same state. An object that both have stays as the new rule needs it.
 pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError> {
     if !removal.changes().any(|step| step.operation == Operation::Delete) {
-        return Err("nothing was changed, because the rule in --instead-of does not exist; `appliance status` lists the rules".into());
+        let message = Message::from("nothing was changed, because the rule in --instead-of does not exist; ")
+            .mention("status")
+            .then(" lists the rules");
+        return Err(message.into());
     }
 
     if removal.changes().any(|step| !added.decides(&step.key)) {
@@ -42,7 +46,7 @@ pub(crate) fn plan(mut removal: Plan, mut added: Plan) -> Result<Plan, PlanError
         removal.warnings.clear();
     }
 
-    // The new rule can give the connections of the removed one the same verdict.
+    // The new rule can match the same connections, so the node must not warn that their verdict stays.
     removal.stated_rules.clear();
     added.append(removal);
     Ok(added)

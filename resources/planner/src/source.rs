@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{
-    AnyResource, FelixConfiguration, HostEndpoint, Kind, Message, ResourceKey, Status,
+    AnyResource, FailureCause, FelixConfiguration, HostEndpoint, Kind, Message, ResourceKey, Status,
 };
 use ipnet::IpNet;
 
@@ -35,12 +35,9 @@ impl PlanError {
     pub fn into_status(self, refusal: fn(Message) -> Status) -> Status {
         match self {
             PlanError::Refused(why) => refusal(why),
-            PlanError::Unsafe(why) => refusal(Message::from("nothing was changed, because ").then(why)),
-            PlanError::OnLine(line, error) => match *error {
-                // The author of a file could think that its earlier lines are in force.
-                PlanError::Refused(why) => refusal(why.then("; nothing was changed")).on_line(line),
-                other => other.into_status(refusal).on_line(line),
-            },
+            PlanError::Unsafe(why) => refusal(Message::from("nothing was changed, because ").then(why))
+                .with_cause(FailureCause::Unsafe),
+            PlanError::OnLine(line, error) => error.into_status(refusal).on_line(line),
             PlanError::Unreadable(why) => Status::internal(why),
         }
     }

@@ -3,12 +3,7 @@
 use appliance_resources::Message;
 pub(crate) use appliance_resources::name_list::{NAMED_MAX, first_names};
 
-/// A command that a user can paste into a shell. Each argument stays one word, whatever it contains.
-pub fn command_line(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    format!("appliance ctl {}", quoted_words(arguments))
-}
-
-/// The same without `appliance ctl`, as a rules file has it.
+/// The arguments of a command for a shell or a rules file. Each argument stays one word, whatever it contains.
 pub fn quoted_words(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let words: Vec<String> = arguments.into_iter().map(|word| quoted(word.as_ref())).collect();
     words.join(" ")
@@ -48,7 +43,7 @@ pub fn slug(text: &str) -> String {
 #[test]
 fn arguments_are_quoted_for_the_shell() {
     assert_eq!(
-        command_line(["allow", "80/tcp", "role=web,fd00::/8", "a; b", "$(c)", "it's", ""]),
-        r"appliance ctl allow 80/tcp role=web,fd00::/8 'a; b' '$(c)' 'it'\''s' ''"
+        quoted_words(["allow", "80/tcp", "role=web,fd00::/8", "a; b", "$(c)", "it's", ""]),
+        r"allow 80/tcp role=web,fd00::/8 'a; b' '$(c)' 'it'\''s' ''"
     );
 }

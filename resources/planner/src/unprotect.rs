@@ -50,7 +50,10 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
         stored.as_ref().and_then(as_endpoint).filter(|endpoint| protection::is_own_endpoint(endpoint))
     else {
         if node.is_none() {
-            return Err(format!("there is no host {host}; `appliance status --all` lists them").into());
+            let message = Message::from(format!("there is no host {host}; "))
+                .mention("status --all")
+                .then(" lists them");
+            return Err(message.into());
         }
         plan.depend_on(key, stored.as_ref());
         plan.report(ResultLine::new(ResultAction::Unprotect, host, false));

@@ -38,6 +38,11 @@ kind! {
     }
 }
 
+impl Trial {
+    /// The end of the refusal of a trial with too many objects or bytes.
+    pub const ADVICE_IF_TOO_LARGE: &str = "try them one after the other";
+}
+
 impl Definition for Trial {
     const INFO: KindInfo = KindInfo {
         name: "Trial",
@@ -73,7 +78,7 @@ impl Definition for Trial {
         if count == 0 {
             checker.required("spec.put", "the trial must put or delete an object");
         }
-        checker.at_most("spec.put", count, OBJECTS_MAX, "try them one after the other");
+        checker.at_most("spec.put", count, OBJECTS_MAX, Trial::ADVICE_IF_TOO_LARGE);
         // With `generateName`, the hosts would try another object than the confirmation writes.
         for (index, object) in spec.put.iter().enumerate() {
             if object
@@ -89,7 +94,8 @@ impl Definition for Trial {
         let bytes = serde_json::to_vec(&spec.put).map_or(usize::MAX, |json| json.len());
         if bytes > OBJECT_BYTES_MAX {
             let reason = format!(
-                "the objects have {bytes} bytes, the limit for a trial is {OBJECT_BYTES_MAX}; try them one after the other"
+                "the objects have {bytes} bytes, the limit for a trial is {OBJECT_BYTES_MAX}; {}",
+                Trial::ADVICE_IF_TOO_LARGE
             );
             checker.forbidden("spec.put", reason);
         }

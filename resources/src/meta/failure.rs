@@ -46,6 +46,8 @@ string_enum! {
         PolicyTestsRunning,
         /// A block has the address of its author.
         LockOut,
+        /// The command could cut clients off, or open a host by accident. The message says that nothing was changed.
+        Unsafe,
         /// The node does not have the requested revision yet.
         ResourceVersionTooLarge,
         /// The cluster accepts this change only as a trial.

@@ -95,7 +95,7 @@ impl FromStr for JoinToken {
             let pin = hex(&unhex::<PIN_BYTES>(parts.next()?)?);
             parts.next().is_none().then(|| JoinToken { id: hex(&id), secret, pin })
         };
-        read().ok_or(NotAToken("join token; create one with \"appliance token create\""))
+        read().ok_or(NotAToken("join token; create one with \"appliance ctl token create\""))
     }
 }
 
@@ -141,12 +141,12 @@ pub enum TokenRefusal {
     #[error("the token is not valid: it has a typing error, was revoked, or belongs to another cluster")]
     Wrong,
     #[error(
-        "the token expired at {at}{}; create a new one with \"appliance token create\"",
+        "the token expired at {at}{}; create a new one with \"appliance ctl token create\"",
         if *at < clock::EARLIEST { ", because the clock of the member that created it was not set" } else { "" }
     )]
     Expired { at: OffsetDateTime },
     #[error(
-        "the token is used up, by {}; create a new one with \"appliance token create\"",
+        "the token is used up, by {}; create a new one with \"appliance ctl token create\"",
         by.join(", ")
     )]
     UsedUp { by: Vec<String> },

@@ -61,13 +61,13 @@ pub enum JoinRefusal {
     Removed { old: MemberId },
     #[error(
         "the node name {name} belongs to member {member}; choose another name with --node-name. If that member \
-         does not exist any more, remove it first: `appliance member remove {member}`"
+         does not exist any more, remove it first: appliance ctl member remove {member}"
     )]
     NameTaken { name: String, member: MemberId },
     #[error(
         "address {address} belongs to member {member} ({name}); set an address of the new host with \
-         --advertise-address. If that member does not exist any more, remove it first: `appliance member remove \
-         {member}`"
+         --advertise-address. If that member does not exist any more, remove it first: appliance ctl member remove \
+         {member}"
     )]
     AddressTaken { address: String, name: String, member: MemberId },
     #[error(
@@ -89,7 +89,7 @@ pub enum JoinRefusal {
     OtherName { name: String, wanted: String },
     #[error(
         "the cluster has {object} for the node name {name}, so a restricted host gets this name only with a token that names it: \
-         `appliance token create --restricted --node-name {name}`"
+         appliance ctl token create --restricted --node-name {name}"
     )]
     NameReserved { name: String, object: String },
     #[error("the token would protect this host, but {0}. A token without labels protects nothing")]

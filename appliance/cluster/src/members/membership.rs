@@ -30,7 +30,7 @@ const NEW_LEARNER: Retry = Retry { timeout: Duration::from_secs(10), pause: Dura
 /// Why an operation on a member failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
-    #[error("no member has the id or node name {0:?}; \"appliance member list\" shows them all")]
+    #[error("no member has the id or node name {0:?}; \"appliance ctl member list\" shows them all")]
     Unknown(String),
     #[error(
         "other requests change the record of this member at the same time; nothing was changed, try again"
@@ -91,7 +91,7 @@ pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> 
     let record = cluster.records.get::<MemberRecord>(&records::member_key(id)).await?;
     if let Some(MemberRecord { restricted: true, name, .. }) = record.as_ref().map(|record| &record.value) {
         let reason = format!(
-            "this host is restricted; to trust it with the whole cluster: `appliance member unrestrict {name}`"
+            "this host is restricted; to trust it with the whole cluster: appliance ctl member unrestrict {name}"
         );
         return Err(ChangeError::Refused { reason }.into());
     }

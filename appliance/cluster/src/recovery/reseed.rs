@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The answer to a request for a node that is not a member any more.
 pub const REMOVED: &str = "the cluster has removed this node, so no member sends it data; to use the host \
-                                  again, run \"appliance join\"";
+                                  again, run \"appliance ctl join\"";
 
 /// Why a member's data was not replaced.
 #[derive(Debug, thiserror::Error)]

@@ -83,8 +83,10 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> ApiError {
         match error {
             ReadError::NoLeader => {
-                let why = "this member reaches no quorum, so it cannot confirm that its data is up to date. To read its own copy: \
-                           appliance get --stale, or resourceVersion=0 in a request";
+                let why = Message::from("this member reaches no quorum, ")
+                    .then("so it cannot confirm that its data is up to date. To read its own copy: ")
+                    .ctl("get --stale")
+                    .then(", or resourceVersion=0 in a request");
                 Status::no_quorum(why, RETRY_SECONDS).into()
             }
             error => unavailable(error).into(),

@@ -128,8 +128,7 @@ impl<F: FnOnce(MayContinue<'_>) -> RunResult + Send + 'static> Work for F {}
 
 fn run_tests(before: &Prepared, changes: Changes, may_continue: MayContinue<'_>) -> RunResult {
     let after = before.tracer_after(changes);
-    let check = Check::new(&before.tracer, &after, may_continue)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let check = Check::new(&before.tracer, &after, may_continue).map_err(Status::bad_request)?;
     let parts = in_parts(policy_tests::count(&after), |part| check.broken_among(part, may_continue));
     Ok(parts.into_iter().flatten().flatten().collect())
 }

@@ -167,7 +167,7 @@ fn with_line(error: ApiError, request: &Request) -> ApiError {
         return error;
     };
 
-    status.clone().with_message(status.why().then("; nothing was changed")).on_line(line).into()
+    status.clone().with_message(status.why()).on_line(line).into()
 }
 
 impl NewTrial {

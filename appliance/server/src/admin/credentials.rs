@@ -15,7 +15,7 @@ use appliance_protocol::credentials::{
     CredentialInfo, CredentialKind, CredentialRequest, IssuedCredential, Revocation, Secret,
 };
 use appliance_registry::error::{ApiError, unavailable};
-use appliance_resources::{Reason, Status};
+use appliance_resources::{Message, Reason, Status};
 use appliance_storage::Op;
 use bytes::Bytes;
 use http::StatusCode;
@@ -211,9 +211,10 @@ async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str
     let existing = api.cluster().records.list::<CredentialRecord>(records::CREDENTIALS).await?;
     let then = delete_expired(&existing, call.now.min(api.cluster().housekeeping_clock.now()));
     if existing.len() - then.len() >= CREDENTIALS_MAX {
-        return Err(conflict(format!(
-            "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance credential revoke\""
-        )));
+        let message =
+            Message::from(format!("there are {CREDENTIALS_MAX} credentials already; revoke some with "))
+                .mention_in_quotes("credential revoke");
+        return Err(conflict(message));
     }
     let CredentialRecord { id, user, role, .. } = record;
     let action = format!("created {kind} {id} for {user} as {role}");

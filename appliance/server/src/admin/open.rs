@@ -4,7 +4,7 @@
 
 use appliance_cluster::data_dir::left_open;
 use appliance_protocol::members::Opening;
-use appliance_resources::{EnforcementState, Status};
+use appliance_resources::{EnforcementState, Message, Status};
 use http::StatusCode;
 
 use crate::admin::conflict;
@@ -19,7 +19,9 @@ pub(crate) fn post(api: &Api, call: &Call<'_>) -> Answer {
     }
     let cluster = api.cluster();
     if !cluster.removed {
-        return Err(conflict("this host is a member of its cluster; run \"appliance leave --open\""));
+        let message =
+            Message::from("this host is a member of its cluster; run ").mention_in_quotes("leave --open");
+        return Err(conflict(message));
     }
     if !left_open::is_set(&cluster.data_dir) {
         left_open::set(&cluster.data_dir, cluster.member).map_err(Status::internal)?;

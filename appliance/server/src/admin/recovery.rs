@@ -34,10 +34,12 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
     let identity = node_identity::load(&cluster.data_dir).map_err(Status::internal)?;
     let identity = identity.ok_or_else(|| Status::internal("this node has no identity file"))?;
     if let Some(member) = quorum_probe::find_quorum(&cluster.data_dir, &identity).await {
-        return Err(conflict(format!(
-            "{member} reports that the cluster has a quorum, so a recovery would make a second cluster. Nothing was \
-             changed. Repair the connection to the other members; \"appliance cluster status\" shows the cause"
-        )));
+        let message = Message::from(format!("{member} reports that the cluster has a quorum, "))
+            .then("so a recovery would make a second cluster. Nothing was changed. ")
+            .then("Repair the connection to the other members; ")
+            .mention_in_quotes("cluster status")
+            .then(" shows the cause");
+        return Err(conflict(message));
     }
     recover::request(&cluster.data_dir).map_err(Status::internal)?;
     cluster.restart.request(format!("recovery, {}", requested_by(call)));
@@ -75,9 +77,8 @@ fn requested_by(call: &Call<'_>) -> String {
 /// recovery would split a healthy cluster.
 fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool) -> Result<(), String> {
     if status.has_quorum() {
-        return Err(
-            "the cluster has a quorum; to remove lost members, use \"appliance member remove\"".to_owned()
-        );
+        return Err("the cluster has a quorum; to remove lost members, use \"appliance ctl member remove\""
+            .to_owned());
     }
     let answering = |voters: &[u64]| {
         voters.iter().filter(|voter| **voter == own || is_alive(status, tick, **voter)).count()
@@ -113,7 +114,7 @@ fn check_others_have_majority(
     let others: Vec<u64> = status.voters.iter().copied().filter(|voter| *voter != own).collect();
     if others.is_empty() {
         return Err(
-            "this member has the only copy of the data; use \"appliance snapshot restore\"".to_owned()
+            "this member has the only copy of the data; use \"appliance ctl snapshot restore\"".to_owned()
         );
     }
     let reachable = others.iter().filter(|voter| is_alive(status, tick, **voter)).count();
@@ -121,7 +122,7 @@ fn check_others_have_majority(
     if others.len() < needed {
         return Err(format!(
             "the other voters are no majority of the {} voters, so they could not add this member again. First run \
-             appliance member demote {name}, then repeat this command, and finally run appliance member \
+             appliance ctl member demote {name}, then repeat this command, and finally run appliance ctl member \
              promote {name}",
             status.voters.len()
         ));

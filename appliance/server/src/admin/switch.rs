@@ -79,7 +79,9 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         Ok(own) => off_runtime(|| summary(api, &request, &own)),
         Err(refusal) => {
             switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
-            let advice = format!("At {address}, run \"appliance member remove {id}\"; ");
+            let advice = Message::from(format!("At {address}, run "))
+                .mention_in_quotes(format!("member remove {id}"))
+                .then("; ");
             let start = Message::from("this node changed during the join. ").then(advice);
             return Err(conflict(start.then(refusal.into_status().text())));
         }
@@ -166,11 +168,13 @@ fn check_is_alone(cluster: &ClusterHandle) -> Result<(), ApiError> {
     let others = cluster.records.members_local()?.iter().filter(|member| member.id != cluster.member).count();
     // A node that has just joined has no records yet.
     if others > 0 || cluster.records.raft().status().voters != [cluster.member.0] {
-        return Err(conflict(format!(
-            "{} is a member of cluster {}, which has other members; run \"appliance leave\" first, or \"appliance reset\" if \
-             that cluster is lost",
+        let message = Message::from(format!(
+            "{} is a member of cluster {}, which has other members; run ",
             cluster.node_name, cluster.cluster_id
-        )));
+        ))
+        .mention_in_quotes("leave")
+        .then(" first, or \"appliance reset\" if that cluster is lost");
+        return Err(conflict(message));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
 use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
 use appliance_registry::error::ApiError;
 use appliance_resources::protection::check_label;
-use appliance_resources::{Reason, Status};
+use appliance_resources::{Message, Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
 use time::Duration;
@@ -85,8 +85,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
     if existing.len() >= TOKENS_MAX {
-        let message =
-            format!("there are {TOKENS_MAX} tokens already; revoke some with \"appliance token revoke\"");
+        let message = Message::from(format!("there are {TOKENS_MAX} tokens already; revoke some with "))
+            .mention_in_quotes("token revoke");
         return Err(ApiError::new(409, Some(Reason::Conflict), message));
     }
     // Everything that can fail comes before the write, because only this response contains the token.

@@ -46,8 +46,9 @@ pub(super) async fn run(
     }
     if api.keeps_last_rules() {
         let message = Message::from(&api.options.node_name)
-.then(" keeps its last rules. It enforces this command when the cluster closes at least as much as they do, or after: ")
-.ctl("cluster resume");
+            .then(" keeps its last rules. It enforces this command ")
+            .then("when the cluster closes at least as much as they do, or after: ")
+            .ctl("cluster resume");
         found.push(CommandWarning::new(WarningReason::NotEnforced, message));
     }
 

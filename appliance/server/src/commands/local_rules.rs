@@ -11,7 +11,9 @@ use appliance_planner::request::Request;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::local::{LocalCommand, LocalDone};
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
-use appliance_resources::{DisarmSpec, EnforcementState, Kind, NodeReportStatus, ResourceKey, Status};
+use appliance_resources::{
+    DisarmSpec, EnforcementState, Kind, Message, NodeReportStatus, ResourceKey, Status,
+};
 use appliance_storage::{Author, Key};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -58,7 +60,9 @@ pub(crate) async fn run(
     if !command.dry_run && !commands.is_empty() {
         record(api, call, &author, command, &commands, &mut status);
         if !wait_until_enforced(api).await {
-            let message = "the kernel does not have this change yet; `appliance status` says why, and `appliance disarm` needs no node";
+            let message = Message::from("the kernel does not have this change yet; ")
+                .mention("status")
+                .then(" says why, and `appliance disarm` needs no node");
             status.warn([CommandWarning::new(WarningReason::NotEnforced, message)]);
         } else if let Request::Block(Block::Addresses { nets, .. }) = command.request {
             let (nets, open) = (nets.clone(), api.cluster().always_open.borrow().clone());

@@ -176,7 +176,9 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
         members.push(MemberRecord::new(cluster.member, &cluster.node_name, OffsetDateTime::UNIX_EPOCH));
     }
     if let Some(unknown) = hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
-        let message = format!("no member has the name {unknown}; `appliance status --all` lists them");
+        let message = Message::from(format!("no member has the name {unknown}; "))
+            .mention("status --all")
+            .then(" lists them");
         return Err(Status::bad_request(message).into());
     }
     let is_own = |name: &String| hosts.is_empty() && *name == cluster.node_name;

@@ -86,8 +86,7 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         let risks = ssh_access::risks(before, after, may_continue);
         tests.map(|tests| (RuleImpact::new(before, after, may_continue), tests.broken(may_continue), risks))
     });
-    let calculation =
-        async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
+    let calculation = async { Ok(calculation.await?.map_err(Status::bad_request)?) };
     let change = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
     let flows = stopped_flows(api, call, change, revision);
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });

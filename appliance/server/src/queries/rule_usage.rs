@@ -206,9 +206,7 @@ fn describe(policy: &AnyResource, context: &Context<'_>) -> Option<PolicyUsage> 
 
     // A derived policy has the command and the author of its NatPolicy.
     let nat = admission::source(policy);
-    let written = nat
-        .and_then(|key| stored.tracer.of_kind(key.kind).find(|nat| nat.meta().name == key.name))
-        .unwrap_or(policy);
+    let written = nat.and_then(|key| stored.tracer.object(&key)).unwrap_or(policy);
     let revision =
         reader.get(&Key::from(written.key().path())).ok().flatten().map(|record| record.mod_revision);
     let ends: Option<Vec<_>> = policy.rules().map(|rule| rule.options().expires).collect();

@@ -20,7 +20,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         let size = policy_tests::check_size(&stored.tracer, may_continue);
         size.map(|()| policy_tests::run(&stored.tracer, may_continue).unwrap_or_default())
     });
-    let cases = run.await?.map_err(|error| Status::bad_request(error.to_string()))?;
+    let cases = run.await?.map_err(Status::bad_request)?;
     let status = TestRunStatus { revision, passed: cases.iter().all(|case| case.passed), cases };
     Ok(response::warn(queries::created("TestRun", &spec, &status)?, &warnings))
 }

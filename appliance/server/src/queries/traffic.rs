@@ -62,10 +62,10 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let TrafficSpec { mut hosts, mut filter } = queries::read_spec(call, "Traffic", body)?;
     let members = members(api)?;
     if let Some(unknown) = hosts.difference(&members).next() {
-        return Err(Status::bad_request(format!(
-            "no member has the name {unknown}; `appliance status --all` lists them"
-        ))
-        .into());
+        let message = Message::from(format!("no member has the name {unknown}; "))
+            .mention("status --all")
+            .then(" lists them");
+        return Err(Status::bad_request(message).into());
     }
     if hosts.is_empty() {
         hosts = members;

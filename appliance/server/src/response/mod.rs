@@ -51,6 +51,9 @@ pub(crate) fn error_response(error: &ApiError) -> Response<ApiBody> {
 /// Many clients accept only short headers.
 const WARNING_CHARS_MAX: usize = 256;
 
+/// The limit for a warning with its parts, which only `ctl` gets.
+const PARTS_CHARS_MAX: usize = 1_024;
+
 /// The warnings in the headers of a response.
 #[derive(Clone, Default)]
 struct SentWarnings(Vec<Message>);
@@ -62,7 +65,8 @@ pub(crate) fn warn(
 ) -> Response<ApiBody> {
     for warning in warnings.into_iter().take(WARNINGS_MAX) {
         let warning = for_header(warning.into());
-        let quoted = warning.to_string().replace('\\', "\\\\").replace('"', "\\\"");
+        let short: String = warning.to_string().chars().take(WARNING_CHARS_MAX).collect();
+        let quoted = short.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
             response.headers_mut().append(WARNING, value);
             response.extensions_mut().get_or_insert_default::<SentWarnings>().0.push(warning);
@@ -71,10 +75,10 @@ pub(crate) fn warn(
     response
 }
 
-/// Shortens a warning, and removes its control characters. If that changes the text, only the marks of its objects stay typed.
+/// Shortens a huge warning, and removes its control characters. If that changes the text, only the marks of its objects stay typed.
 fn for_header(warning: Message) -> Message {
     let whole = warning.to_string();
-    let text: String = whole.chars().filter(|c| !c.is_control()).take(WARNING_CHARS_MAX).collect();
+    let text: String = whole.chars().filter(|c| !c.is_control()).take(PARTS_CHARS_MAX).collect();
     if text == whole {
         return warning;
     }
@@ -148,16 +152,17 @@ mod tests {
 
     #[test]
     fn parts_of_warnings_keep_commands_and_objects() {
-        let command = Message::from("to end it: ").ctl("allow 80 --comment 'é \"x\"'");
+        let command = Message::from("x".repeat(WARNING_CHARS_MAX)).ctl("allow 80 --comment 'é \"x\"'");
         let about_tier = |length| Message::from("x".repeat(length)).about("Tier(a)", "spec.order");
         let mut response =
-            warn(answer(StatusCode::OK, Format::Json, Vec::new()), [&command, &about_tier(1_000)]);
+            warn(answer(StatusCode::OK, Format::Json, Vec::new()), [&command, &about_tier(10_000)]);
 
         add_warning_parts(&mut response);
 
         let sent: Vec<Message> =
             serde_json::from_slice(response.headers()[WARNING_PARTS_HEADER].as_bytes()).unwrap();
-        assert_eq!(sent, [command, about_tier(WARNING_CHARS_MAX)]);
+        assert_eq!(sent, [command, about_tier(PARTS_CHARS_MAX)]);
+        assert_eq!(response.headers()[WARNING], format!("299 - \"{}\"", "x".repeat(WARNING_CHARS_MAX)));
     }
 
     #[test]

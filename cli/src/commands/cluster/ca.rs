@@ -2,6 +2,7 @@
 
 use appliance_protocol::ca::{CaCertificate, CaStatus, Rotate};
 use appliance_protocol::path;
+use appliance_resources::Message;
 
 use super::args::{Ca, CaRotate};
 use super::{confirm, get, post, render};
@@ -37,12 +38,12 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
 }
 
 /// The question that the operator must confirm. It is an error if members are not ready, unless `--force` is given.
-fn question(args: &CaRotate, waiting: &str) -> Result<String, String> {
+fn question(args: &CaRotate, waiting: &str) -> Result<String, Message> {
     if !waiting.is_empty() && !args.force {
-        return Err(format!(
-            "{waiting} would no longer be trusted: wait until `appliance ca status` no longer prints \"Waiting for\", or \
-             exclude them with --force"
-        ));
+        let message = Message::from(format!("{waiting} would no longer be trusted: wait until "))
+            .mention("ca status")
+            .then(" no longer prints \"Waiting for\", or exclude them with --force");
+        return Err(message);
     }
     let mut question = String::new();
     if args.finish {

@@ -270,14 +270,14 @@ fn with_port(address: &str) -> String {
 }
 
 /// Finds the token in any output of `token create`. Other text is passed on, and the node says what is wrong with it.
-fn token_in(text: &str) -> Result<String, &'static str> {
+fn token_in(text: &str) -> Result<String, Message> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.');
     // The name of a host can begin like a token, but is shorter.
     let token = words.filter(|word| word.starts_with(TOKEN_PREFIX)).max_by_key(|word| word.len());
     match token.unwrap_or(text.trim()) {
-        "" => Err(
-            "there is no token: create one with `appliance token create` on a member, and give it with --token",
-        ),
+        "" => Err(Message::from("there is no token: create one with ")
+            .mention("token create")
+            .then(" on a member, and give it with --token")),
         token => Ok(token.to_string()),
     }
 }

@@ -134,14 +134,16 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
     let why = if status.is_removed() {
         Message::from(format!("{name} has left its cluster already. To open it: ")).shell(OPEN_COMMAND)
     } else if own.restricted {
-        Message::from(format!(
-            "{name} is restricted. Run \"appliance member remove {name}\" on an unrestricted host, then \"appliance reset\" here"
-        ))
+        Message::from(format!("{name} is restricted. Run "))
+            .mention_in_quotes(format!("member remove {name}"))
+            .then(" on an unrestricted host, then \"appliance reset\" here")
     } else if status.members.len() == 1 {
         Message::from(format!("{name} is the only member of its cluster. To delete the cluster: "))
             .shell("appliance reset")
     } else if !status.quorum {
-        Message::from("the cluster has no quorum; `appliance cluster status` says what to do. ")
+        Message::from("the cluster has no quorum; ")
+            .mention("cluster status")
+            .then(" says what to do. ")
             .then("If it is lost for good: ")
             .shell("appliance reset")
     } else if voters == 0 {
@@ -158,15 +160,16 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
 }
 
 fn ask_whether_to_open(env: &mut Environment, name: &str) -> Result<bool, CommandError> {
-    let choice = format!(
-        "{name} will leave the cluster, which deletes its labels and its protection. Afterwards the host is\n  \
-         closed  it keeps its last rules, which nobody can change until it joins a cluster\n  \
-         open    it accepts all traffic\n"
-    );
+    let choice = Message::from(format!("{name} will leave the cluster, which deletes "))
+        .either("its Node and its endpoints", "its labels and its protection")
+        .then(". Afterwards the host is\n  closed  it keeps its ")
+        .either("last policy", "last rules")
+        .then(", which nobody can change until it joins a cluster\n")
+        .then("  open    it accepts all traffic\n");
     if !env.interactive {
-        return Err(format!("{choice}nothing was changed: choose with --closed or --open").into());
+        return Err(choice.then("nothing was changed: choose with --closed or --open").into());
     }
-    env.console.err(format!("{choice}Type closed or open: "));
+    env.console.err(choice.then("Type closed or open: "));
     match env.read_line()?.to_lowercase().as_str() {
         "closed" => Ok(false),
         "open" => Ok(true),

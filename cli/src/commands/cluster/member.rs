@@ -68,10 +68,13 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
         return Err(format!("there is no member '{name}'; the members are {}", names.join(", ")).into());
     };
-    let question = format!(
-        "{} ({}) will be removed from the cluster permanently. Its host keeps enforcing its last rules.",
+    let question = Message::from(format!(
+        "{} ({}) will be removed from the cluster permanently. ",
         member.name, member.id
-    );
+    ))
+    .then("Its host keeps enforcing its ")
+    .either("last policy", "last rules")
+    .then(".");
     confirm(env, yes, &question)?;
     let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;

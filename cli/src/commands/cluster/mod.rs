@@ -148,9 +148,12 @@ fn cluster_error(error: ClientError) -> CommandError {
         404 if api.cause == FailureCause::UnknownPath => Message::from(
             "this node runs an older version without this command: upgrade it, or use another node with --server",
         ),
-        503 => after("the node cannot serve this now: ").then("; `appliance cluster status` shows why"),
+        503 => {
+            after("the node cannot serve this now: ").then("; ").mention("cluster status").then(" shows why")
+        }
         504 => after("the outcome is unknown: ")
-            .then("; the change may or may not have been made, check with `appliance cluster status`"),
+            .then("; the change may or may not have been made, check with ")
+            .mention("cluster status"),
         // The operator typed the flag, not the field.
         _ if api.field == "ttlSeconds" => Message::from("--ttl ").then(api.why()),
         _ if api.field == "nodeName" => Message::from("--node-name ").then(api.why()),

@@ -29,10 +29,10 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let client = env.client()?;
     let status = cluster_status(&client).await?;
     if status.quorum {
-        return Err(
-            "this cluster has a quorum, so it needs no recovery. To remove lost members, use `appliance member remove`"
-                .into(),
-        );
+        let message =
+            Message::from("this cluster has a quorum, so it needs no recovery. To remove lost members, use ")
+                .mention("member remove");
+        return Err(message.into());
     }
     let name = status.answering_name();
     if status.is_removed() {
@@ -116,12 +116,14 @@ fn check_for_election(args: &Recover, status: &ClusterStatus) -> Result<(), Comm
     if args.force || reachable < needed {
         return Ok(());
     }
-    Err(format!(
-        "nothing was changed: {reachable} voters are reachable and {needed} are needed, so there may be an election. Check again \
-         in a few seconds with `appliance cluster status`. If the quorum does not return, the members cannot connect to \
-         each other: check port 2380 between the hosts, in both directions. Only if this cannot be repaired, use --force"
-    )
-    .into())
+    let message = Message::from("nothing was changed: ")
+        .then(format!("{reachable} voters are reachable and {needed} are needed, "))
+        .then("so there may be an election. Check again in a few seconds with ")
+        .mention("cluster status")
+        .then(". If the quorum does not return, the members cannot connect to each other: ")
+        .then("check port 2380 between the hosts, in both directions. ")
+        .then("Only if this cannot be repaired, use --force");
+    Err(message.into())
 }
 
 /// Refuses if another reachable member has newer data.
@@ -129,16 +131,22 @@ fn check_for_newer_data(args: &Recover, status: &ClusterStatus, here: &str) -> R
     if args.force {
         return Ok(());
     }
-    let command = "run `appliance recover` there, or use --force here and lose the newer data";
+    let command =
+        Message::from("run ").mention("recover").then(" there, or use --force here and lose the newer data");
     match recovery_candidate(status) {
         Some(RecoveryCandidate::One(name)) if name != here => {
-            Err(format!("{name} has newer data than {here}: {command}").into())
+            Err(Message::from(format!("{name} has newer data than {here}: ")).then(command).into())
         }
-        Some(RecoveryCandidate::Unclear { best_log, most_applied }) => Err(format!(
-            "no member has all data: {most_applied} has applied the most entries, {best_log} has the best log. Applied \
-             entries were acknowledged to clients, so {most_applied} is the safer choice: run `appliance recover --force` there"
-        )
-        .into()),
+        Some(RecoveryCandidate::Unclear { best_log, most_applied }) => {
+            Err(Message::from("no member has all data: ")
+                .then(format!("{most_applied} has applied the most entries, "))
+                .then(format!("{best_log} has the best log. "))
+                .then("Applied entries were acknowledged to clients, ")
+                .then(format!("so {most_applied} is the safer choice: run "))
+                .mention("recover --force")
+                .then(" there")
+                .into())
+        }
         _ => Ok(()),
     }
 }
@@ -176,11 +184,9 @@ fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Res
 /// Waits until the node has a quorum. Returns its revision.
 async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
     let status = wait_for_status(client, WAIT_MAX, |status| status.quorum).await.map_err(|last| {
-        format!(
-            "the node did not restart within {} s ({last}): check its log with `journalctl -u appliance`, then `appliance \
-             cluster status`",
-            WAIT_MAX.as_secs()
-        )
+        Message::from(format!("the node did not restart within {} s ({last}): ", WAIT_MAX.as_secs()))
+            .then("check its log with `journalctl -u appliance`, then ")
+            .mention("cluster status")
     })?;
     Ok(status.revision.unwrap_or(0))
 }

@@ -20,9 +20,11 @@ pub(crate) async fn run(
     }
     let client = env.client()?;
     let name = cluster_status(&client).await?.answering_name();
-    let question = format!(
-        "{name} will move its data aside and fetch a new copy from its peers. It keeps enforcing its last rules meanwhile."
-    );
+    let question =
+        Message::from(format!("{name} will move its data aside and fetch a new copy from its peers. "))
+            .then("It keeps enforcing its ")
+            .either("last policy", "last rules")
+            .then(" meanwhile.");
     confirm(env, yes, &question)?;
     let answer = post(&client, path::RESEED, &json!({})).await?;
     let done = Message::from(format!("{name} fetches a new copy; "))

@@ -2,6 +2,7 @@
 
 use appliance_protocol::members::{Preview, ResumePreview};
 use appliance_protocol::path;
+use appliance_resources::Message;
 
 use super::{confirm, post, print_message};
 use crate::environment::Environment;
@@ -23,11 +24,12 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     for (host, opens) in &preview.opens {
         env.console.err(format!("On {host}, the present rules of the cluster would open: {opens}\n"));
     }
-    let question = format!(
-        "These hosts will replace their last rules by those that the cluster has now: {}. A protected host stays protected, but each \
-         rule and block that the cluster has lost ends. `appliance export` shows the rules that the cluster has.",
-        hosts.join(", ")
-    );
+    let question =
+        Message::from("These hosts will replace their last rules by those that the cluster has now: ")
+            .then(format!("{}. A protected host stays protected, ", hosts.join(", ")))
+            .then("but each rule and block that the cluster has lost ends. ")
+            .mention("export")
+            .then(" shows the rules that the cluster has.");
     confirm(env, yes, &question)?;
 
     let response = post(&client, path::RESUME, &Preview { dry_run: false }).await?;

@@ -29,8 +29,8 @@ use crate::commands::cluster::render;
 use crate::commands::login_check;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{self, text};
 use crate::facts::impact::flow_count;
+use crate::object::{self, text};
 use crate::views::words::{countdown, since};
 
 const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
@@ -112,10 +112,10 @@ async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, C
         return Ok(trial);
     }
     let advice = match phase {
-        Known(TrialPhase::Confirmed) => "`appliance undo` takes it back",
-        _ => "repeat its command to try the change again",
+        Known(TrialPhase::Confirmed) => Message::default().mention("undo").then(" takes it back"),
+        _ => "repeat its command to try the change again".into(),
     };
-    Err(format!("no trial is open: {name} has ended ({phase}); {advice}").into())
+    Err(Message::from(format!("no trial is open: {name} has ended ({phase}); ")).then(advice).into())
 }
 
 /// The trial of the operator may have ended, and another user may have started the open one.
@@ -125,10 +125,9 @@ async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
     if user == *started_by {
         return Ok(());
     }
-    Err(format!(
-        "the open trial is that of {started_by}; to keep that change, run `appliance trial confirm {name}`"
-    )
-    .into())
+    let message = Message::from(format!("the open trial is that of {started_by}; to keep that change, run "))
+        .mention(format!("trial confirm {name}"));
+    Err(message.into())
 }
 
 /// The named trial, or the newest one. An open trial is always the newest.
@@ -138,9 +137,12 @@ async fn find(client: &Client, args: &TrialName) -> Result<State, CommandError> 
     let list = client.get(&path).await?;
     let mut trials = object::items(&list).iter().map(State::read);
     match &args.name {
-        Some(name) => trials
-            .find(|trial| trial.name == *name)
-            .ok_or_else(|| format!("there is no trial '{name}'; `appliance get trials` lists them").into()),
+        Some(name) => trials.find(|trial| trial.name == *name).ok_or_else(|| {
+            Message::from(format!("there is no trial '{name}'; "))
+                .mention("get trials")
+                .then(" lists them")
+                .into()
+        }),
         None => trials
             .max_by_key(|trial| (trial.phase == TrialPhase::Open, trial.status.started_at.clone()))
             .ok_or_else(|| "there is no trial".into()),

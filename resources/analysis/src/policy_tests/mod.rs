@@ -19,7 +19,7 @@ use std::ops::Range;
 
 pub use self::outcome::CaseReport;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, OnFailure, PolicyTest, PolicyTestCase, ResourceKey};
+use appliance_resources::{AnyResource, Kind, Message, OnFailure, PolicyTest, PolicyTestCase, ResourceKey};
 
 use self::boundaries::Boundaries;
 use self::case::Case;
@@ -34,20 +34,29 @@ const CONNECTIONS_MAX: usize = 10_000_000;
 /// beyond [`CONNECTIONS_MAX`] can reach it: they have grown with the cluster, or were stored without a check.
 const COMPARED_MAX: usize = 100_000_000;
 
-const ADVICE: &str =
-    "choose fewer clients, servers or ports, or move large tests to files for \"appliance ctl test -f\"";
-
 /// The tests would take too long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TooLarge {
     /// The number of connections in all cases.
-    #[error("the PolicyTests have {0} connections to try, and the limit is {CONNECTIONS_MAX}; {ADVICE}")]
     Tests(usize),
     /// The number of connections that a change can concern.
-    #[error(
-        "the change concerns {0} connections of PolicyTests, and the limit is {COMPARED_MAX}; skip the tests, {ADVICE}"
-    )]
     Change(usize),
+}
+
+impl From<TooLarge> for Message {
+    fn from(error: TooLarge) -> Message {
+        let problem = match error {
+            TooLarge::Tests(count) => format!(
+                "the PolicyTests have {count} connections to try, and the limit is {CONNECTIONS_MAX}; "
+            ),
+            TooLarge::Change(count) => format!(
+                "the change concerns {count} connections of PolicyTests, and the limit is {COMPARED_MAX}; skip the tests, "
+            ),
+        };
+        Message::from(problem)
+            .then("choose fewer clients, servers or ports, or move large tests to files for ")
+            .mention_in_quotes("test -f")
+    }
 }
 
 /// Runs all cases of all tests among the objects of a cluster.

@@ -6,7 +6,7 @@ use appliance_resources::address::Family;
 use appliance_resources::host::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::domain;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, Rule};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey, Rule};
 
 use super::Tracer;
 use super::question::{Peer, Question, QuestionError};
@@ -181,7 +181,7 @@ impl Tracer {
     }
 
     /// The addresses behind a name.
-    fn sites(&self, peer: &Peer) -> Result<Vec<&Site>, String> {
+    fn sites(&self, peer: &Peer) -> Result<Vec<&Site>, Message> {
         let (Peer::Name(name) | Peer::Node(name) | Peer::Endpoint(name)) = peer else {
             return Ok(Vec::new());
         };
@@ -189,7 +189,7 @@ impl Tracer {
         let endpoint = self.endpoint(name).filter(|_| !matches!(peer, Peer::Node(_)));
         match (node, endpoint) {
             (Some(_), Some(_)) => {
-                Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}"))
+                Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}").into())
             }
             (Some(sites), None) => Ok(sites),
             (None, Some(endpoint)) => Ok(self.topology.of_endpoint(endpoint)),
@@ -210,8 +210,10 @@ impl Tracer {
     }
 }
 
-pub(super) fn unknown_host(name: &str) -> String {
-    format!("there is no host {name:?}; write an address, or a name that `appliance status --all` lists")
+pub(super) fn unknown_host(name: &str) -> Message {
+    Message::from(format!("there is no host {name:?}; write an address, or a name that "))
+        .mention("status --all")
+        .then(" lists")
 }
 
 fn is_neighbour(network: &HostNetwork, address: IpAddr) -> bool {

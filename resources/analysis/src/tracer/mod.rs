@@ -333,6 +333,11 @@ impl Tracer {
         &self.policy.objects
     }
 
+    /// The object with this key.
+    pub fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        self.objects().get(key)
+    }
+
     /// Whether two addresses belong to the same host, or are the address of one workload.
     pub(crate) fn is_internal(&self, client: IpAddr, server: IpAddr) -> bool {
         self.topology.with_address(client).any(|from| {

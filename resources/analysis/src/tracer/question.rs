@@ -212,13 +212,16 @@ fn parts(text: &str) -> Result<Parts<'_>, String> {
     Ok(Parts { peer, port, protocol })
 }
 
-fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, String> {
+fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, message::Message> {
     let (name, icmp) = match server.protocol {
         Some(protocol) => {
             protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
         }
         None if server.port.is_some() => ("tcp", None),
-        None => return Err(format!("its port is missing; {EXAMPLES}")),
+        None => {
+            let problem = message::Message::default().either("it has no protocol", "its port is missing");
+            return Err(problem.then("; ").then(EXAMPLES));
+        }
     };
     let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
     let protocol = known
@@ -227,14 +230,14 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, Stri
         .or_else(|| name.parse().ok().filter(|number| *number > 0));
     let protocol = protocol.ok_or_else(|| format!("{name:?} is no protocol; {EXAMPLES}"))?;
     match (WITH_PORTS.contains(&protocol), server.port) {
-        (true, None) => return Err(format!("{name} needs a port; {EXAMPLES}")),
-        (false, Some(_)) => return Err(format!("{name} has no ports; {EXAMPLES}")),
+        (true, None) => return Err(format!("{name} needs a port; {EXAMPLES}").into()),
+        (false, Some(_)) => return Err(format!("{name} has no ports; {EXAMPLES}").into()),
         _ => {}
     }
     let default = match protocol {
         1 => Some(ECHO_REQUEST),
         58 => Some(ECHO_REQUEST_V6),
-        _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}")),
+        _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}").into()),
         _ => None,
     };
     let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
@@ -286,7 +289,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_end_and_the_fix() {
-        check("host1", "to: its port is missing");
+        check("host1", "to: it has no protocol");
         check("host1/tcp", "to: tcp needs a port");
         check("host1:443/icmp", "to: icmp has no ports");
         check("host1:443/tcp:8", "to: only icmp and icmpv6 have a type");

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use appliance_planner::text::command_line;
+use appliance_planner::text::quoted_words;
+use appliance_resources::Message;
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::ProtectSpec;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -161,13 +162,15 @@ impl Clients {
         }
 
         if let Some(first) = denied.first() {
-            findings.note(format!(
-                "SSH is open to everybody except {}. A `deny` cannot close SSH for the networks of --ssh-from, so that option lists \
-                 large parts of the internet without the denied addresses. It is simpler to block an address on all hosts: run `{}`, \
-                 and then `protect --ssh-from any`.",
-                first_names(&denied, NAMED_MAX),
-                command_line(["block", first]),
-            ));
+            let names = first_names(&denied, NAMED_MAX);
+            findings.note(
+                Message::from(format!("SSH is open to everybody except {names}. "))
+                    .then("A `deny` cannot close SSH for the networks of --ssh-from, ")
+                    .then("so that option lists large parts of the internet without the denied addresses. ")
+                    .then("It is simpler to block an address on all hosts: run ")
+                    .mention(quoted_words(["block", first]))
+                    .then(", and then `protect --ssh-from any`."),
+            );
         }
         texts
     }

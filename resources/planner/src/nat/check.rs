@@ -93,10 +93,10 @@ pub(super) fn compare(
 pub(super) fn hosts<'a>(rule: &NatRule, fleet: &'a Fleet<'_>) -> Result<Vec<&'a Host>, PlanError> {
     let all = || fleet.hosts.iter().filter(|host| host.is_of_protect());
     if let Some(name) = rule.at.names.iter().find(|name| all().all(|host| host.name != **name)) {
-        return Err(format!(
-            "--at {name:?} is no host of this cluster; `appliance status --all` lists the hosts"
-        )
-        .into());
+        let message = Message::from(format!("--at {name:?} is no host of this cluster; "))
+            .mention("status --all")
+            .then(" lists the hosts");
+        return Err(message.into());
     }
 
     let selector: Selector = rule.selector().parse().map_err(|error| format!("--at: {error}"))?;

@@ -8,12 +8,12 @@ use appliance_resources::command::{
 };
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::protection::{Outgoing, check_label};
-use appliance_resources::{Action, Kind, PolicyType};
+use appliance_resources::{Action, Kind, Message, PolicyType};
 
 use super::values::{
     check_comment, check_count, items, list_name, peers, port_comments, ports, single_blocks,
 };
-use super::{FOR_SECONDS_MAX, NO_LIMIT, Request};
+use super::{FOR_SECONDS_MAX, Request};
 use crate::batch::Batch;
 use crate::block::{self, Block, Unblock};
 use crate::list::{self, List, Purpose};
@@ -26,6 +26,7 @@ use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
+use crate::rule_command::NO_LIMIT;
 use crate::rules_file::RulesFile;
 use crate::source::PlanError;
 use crate::{interfaces, sites};
@@ -39,9 +40,9 @@ pub(super) struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Request, String> {
+    pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Request, Message> {
         if spec.all && spec.hosts.is_some() {
-            return Err("all and hosts exclude each other".to_owned());
+            return Err("all and hosts exclude each other".into());
         }
         check_count("labels", spec.labels.len())?;
         for (key, value) in &spec.labels {
@@ -51,7 +52,9 @@ impl Parser<'_> {
         if ssh_from.as_ref().is_some_and(|from| {
             !from.names.is_empty() || !from.labels.is_empty() || !from.sites.is_empty() || from.all
         }) {
-            return Err("--ssh-from takes only addresses and networks. To admit hosts too: `appliance allow ssh --from WHO`".to_owned());
+            let message = Message::from("--ssh-from takes only addresses and networks. To admit hosts too: ")
+                .ctl("allow ssh --from WHO");
+            return Err(message);
         }
         Ok(Request::Protect(Protect {
             named: if spec.all { BTreeSet::new() } else { self.hosts(spec.hosts.as_deref())? },
@@ -369,7 +372,7 @@ pub(super) fn parse_refresh(spec: &RefreshSpec) -> Result<Request, String> {
     Ok(Request::Refresh(List { is_accepted: spec.accept, ..List::to_refresh(name) }))
 }
 
-pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
+pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, Message> {
     let (revision, mut keys) = (spec.revision, BTreeSet::new());
     for object in spec.only.iter().flatten() {
         let key = object.key().ok_or_else(|| format!("--only: there is no kind {:?}", object.kind))?;
@@ -377,17 +380,19 @@ pub(super) fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
             return Err(format!(
                 "--only: rollback restores no {}; `get --at {revision}` prints the object",
                 key.kind
-            ));
+            )
+            .into());
         }
         keys.insert(key);
     }
     let scope = match (spec.only.is_some(), spec.undo) {
         _ if revision == 0 => {
-            return Err("revisions begin at 1; `appliance history` lists them".to_owned());
+            let message = Message::from("revisions begin at 1; ").mention("history").then(" lists them");
+            return Err(message);
         }
-        (true, true) => return Err("only and undo exclude each other".to_owned()),
+        (true, true) => return Err("only and undo exclude each other".into()),
         (true, false) if keys.is_empty() => {
-            return Err("only is empty; to restore all objects, omit it".to_owned());
+            return Err("only is empty; to restore all objects, omit it".into());
         }
         (true, false) => Scope::Only(keys),
         (false, true) => return Ok(Request::Rollback(Rollback::undo(revision))),

@@ -26,7 +26,6 @@ use crate::protect::Protect;
 use crate::rollback::Rollback;
 use crate::rule::Rules;
 use crate::rule::id::RuleId;
-pub use crate::rule_command::NO_LIMIT;
 use crate::rules_file::{RulesFile, export};
 use crate::source::{PlanError, Source};
 use crate::{as_command, list_source, local, replacement, text, unprotect};
@@ -135,7 +134,6 @@ impl Request {
             ..
         } = spec;
         let requests = [
-            protect.as_ref().map(|spec| parser.protect(spec)),
             unprotect.as_ref().map(|spec| parser.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
             allow.as_ref().map(|spec| parser.rules(Action::Allow, spec)),
             deny.as_ref().map(|spec| parser.rules(Action::Deny, spec)),
@@ -145,13 +143,19 @@ impl Request {
             unblock.as_ref().map(parse_unblock),
             never_block.as_ref().map(parse_never_block),
             refresh.as_ref().map(parse_refresh),
-            rollback.as_ref().map(parse_rollback),
             export.then_some(Ok(Request::Export)),
         ];
-        let sync = sync.as_ref().map(|spec| parse_sync(spec, parser.now));
+        let with_typed_errors = [
+            protect.as_ref().map(|spec| Ok(parser.protect(spec)?)),
+            rollback.as_ref().map(|spec| Ok(parse_rollback(spec)?)),
+            sync.as_ref().map(|spec| parse_sync(spec, parser.now)),
+        ];
 
-        let mut requests =
-            requests.into_iter().flatten().map(|request| request.map_err(PlanError::from)).chain(sync);
+        let mut requests = requests
+            .into_iter()
+            .flatten()
+            .map(|request| request.map_err(PlanError::from))
+            .chain(with_typed_errors.into_iter().flatten());
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(

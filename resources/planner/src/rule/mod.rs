@@ -345,12 +345,10 @@ fn add(
             )
             .into());
         }
-        plan.warn(
-            WarningReason::Replaced,
-            format!(
-                "the rule `{command}` {cause}, and this command replaces it; `appliance history` has the old version"
-            ),
-        );
+        let message = Message::from(format!("the rule `{command}` {cause}, and this command replaces it; "))
+            .mention("history")
+            .then(" has the old version");
+        plan.warn(WarningReason::Replaced, message);
     }
     periods.remove_ended(now);
     if let Some(end) = periods.end()

@@ -3,6 +3,7 @@
 //! A command with `--for` leaves the earlier state when it ends, also on a host without a quorum. So the policy has its rules once
 //! for each period, in the order of their ends, and the first rule that has not ended decides.
 
+use appliance_resources::command::RuleSpec;
 use appliance_resources::command_result::ResultPeriod;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::COMMAND;
@@ -10,6 +11,7 @@ use appliance_resources::rule::options::{Limit, RuleOptions};
 use appliance_resources::{AnyResource, Rule};
 
 use crate::plan::lasts;
+use crate::rule_command::flag_words;
 
 /// An Allow with a limit comes before those without an order.
 const LIMIT_ORDER: f64 = 1_000_000.0;
@@ -37,10 +39,14 @@ impl RuleOption {
 
     /// The flags of a command with this option.
     pub(crate) fn flags(self) -> Vec<String> {
+        flag_words(self.added_to(RuleSpec::default()))
+    }
+
+    pub(crate) fn added_to(self, rule: RuleSpec) -> RuleSpec {
         match self {
-            RuleOption::Plain => Vec::new(),
-            RuleOption::Limit(limit) => vec!["--limit".to_owned(), limit.to_string()],
-            RuleOption::Reject => vec!["--reject".to_owned()],
+            RuleOption::Plain => rule,
+            RuleOption::Limit(limit) => RuleSpec { limit: Some(limit.to_string()), ..rule },
+            RuleOption::Reject => RuleSpec { reject: Some(true), ..rule },
         }
     }
 }

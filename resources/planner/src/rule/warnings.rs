@@ -218,9 +218,9 @@ impl<'a> Check<'a> {
         let names = self.hosts.iter().map(|host| &host.name).filter(|name| with_local_rules.contains(*name));
         let names = first_names(names, NAMED_MAX);
         if !names.is_empty() {
-            let message = format!(
-                "the local rules of {names} come first until they end; `appliance status HOST` shows them"
-            );
+            let message = Message::from(format!("the local rules of {names} come first until they end; "))
+                .mention("status HOST")
+                .then(" shows them");
             plan.warn(WarningReason::Overridden, message);
         }
     }

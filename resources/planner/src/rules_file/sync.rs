@@ -464,8 +464,8 @@ fn left_alone(state: &State<'_>) -> Vec<String> {
     messages
 }
 
-fn no_member(host: &str) -> String {
-    format!("no member has the name {host}; `appliance status --all` lists them")
+fn no_member(host: &str) -> Message {
+    Message::from(format!("no member has the name {host}; ")).mention("status --all").then(" lists them")
 }
 
 fn on_line<T>(line: u64, result: Result<T, PlanError>) -> Result<T, PlanError> {

@@ -17,7 +17,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::open_trial::OpenTrial;
 use appliance_registry::options::Freshness;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_resources::{Kind, Status, Trial};
+use appliance_resources::{Kind, Message, Status, Trial};
 use futures_util::future::select_ok;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -37,24 +37,24 @@ pub(crate) async fn check(
     trial: &Trial,
     open: &Versioned<OpenTrial>,
 ) -> Result<String, ApiError> {
-    let refused = |why: &str| ApiError::from(Status::forbidden(Kind::Trial, &trial.metadata.name, why));
+    let refused = |why: Message| ApiError::from(Status::forbidden(Kind::Trial, &trial.metadata.name, why));
     if trial.status.started_by != call.caller.name() && call.caller.role() != Some(&Role::Admin) {
         let why = format!("only {} or an admin can confirm it", trial.status.started_by);
-        return Err(refused(&why));
+        return Err(refused(why.into()));
     }
     let here = enforced_here(api, trial, open)?;
-    let note = check_connection(call, &here).map_err(|why| refused(&why))?;
+    let note = check_connection(call, &here).map_err(refused)?;
     let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open));
-    voters.map_err(|why| refused(&why))?;
+    voters.map_err(|why| refused(why.into()))?;
     let hosts = hosts?;
     let mut objections = hosts.objections();
     objections.extend(endpoint_without_host(api.cluster(), trial)?);
     if !objections.is_empty() && !trial.spec.force {
         let why = objections.join("; and ");
-        let why = format!(
-            "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
-             trial confirm --force\" (spec.force)"
-        );
+        let why = Message::from(format!("{why}; if this is still so in a moment, "))
+            .then("abort the trial and correct the cause, or keep the change with ")
+            .mention_in_quotes("trial confirm --force")
+            .then(" (spec.force)");
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
     call.warnings.add(objections);
@@ -104,23 +104,25 @@ fn enforced_here(
 }
 
 /// Checks that the operator has logged in after the change. Returns a note if there is no network between operator and host.
-fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, String> {
+fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Message> {
     if !call.caller.is_local {
         return match call.caller.connected > here.since {
             true => Ok(String::new()),
-            false => Err(TOO_OLD.to_owned()),
+            false => Err(TOO_OLD.into()),
         };
     }
     let logins = call.possible_logins();
     // The connections of others must not stop an operator at the console.
     if !logins.is_empty() && !call.session().is_some_and(|session| session.starts_with(AT_CONSOLE)) {
-        return check_possible_logins(&logins, here).map(|()| String::new());
+        return check_possible_logins(&logins, here).map(|()| String::new()).map_err(Message::from);
     }
-    let session = call.session().ok_or(
-        "the request comes from this host and not from an SSH session, so it does not prove that you can log in; confirm on the \
-         machine from which you log in, or with \"appliance trial confirm\" after a new login; add --at-console if you are at \
-         the console of this host",
-    )?;
+    let session = call.session().ok_or_else(|| {
+        Message::from("the request comes from this host and not from an SSH session, ")
+            .then("so it does not prove that you can log in; ")
+            .then("confirm on the machine from which you log in, or with ")
+            .mention_in_quotes("trial confirm")
+            .then(" after a new login; add --at-console if you are at the console of this host")
+    })?;
     let at_console = session.strip_prefix(AT_CONSOLE).map(str::trim);
     let session = match remote_login(at_console.unwrap_or(session)) {
         Ok(session) => session,
@@ -128,16 +130,17 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
         Err(NoLogin::Disproved(_)) if at_console.is_some() => {
             return Ok("confirmed at the console of the host".to_owned());
         }
-        Err(NoLogin::Disproved(why) | NoLogin::Unknown(why)) => return Err(why),
+        Err(NoLogin::Disproved(why) | NoLogin::Unknown(why)) => return Err(why.into()),
     };
     match &here.connections {
         Some(before) if !before.contains(&session) => Ok(String::new()),
         Some(_) if at_console.is_some() => Err(format!(
-            "{TOO_OLD} --at-console does not apply, because this shell belongs to an SSH session; at the console, leave tmux or \
-             screen."
-        )),
-        Some(_) => Err(TOO_OLD.to_owned()),
-        None => Err(NOT_LISTED.to_owned()),
+            "{TOO_OLD} --at-console does not apply, because this shell belongs to an SSH session; \
+             at the console, leave tmux or screen."
+        )
+        .into()),
+        Some(_) => Err(TOO_OLD.into()),
+        None => Err(NOT_LISTED.into()),
     }
 }
 

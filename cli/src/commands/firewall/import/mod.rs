@@ -15,7 +15,7 @@ use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{IMPORTED, SSH_PORT, Scope, Ssh, endpoint_key};
-use appliance_resources::{AnyResource, FailureCause, Kind, Message, Unknown};
+use appliance_resources::{AnyResource, FailureCause, Kind, Message, Trial, Unknown};
 use serde_json::json;
 
 use self::system::ThisHost;
@@ -136,10 +136,18 @@ async fn import(
     protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
     let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
     match protect::run(command, env, &args.change, needs_trial).await {
-// The node advises several smaller trials, but an import cannot be divided.
-Err(error) if error.cause == FailureCause::TooLargeForTrial => Err("nothing was changed, because the import is too large for a trial. Check the result, and add --now".into()),
-result => Ok((result?, import.nat)),
+        Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(too_large(&error.message).into()),
+        result => Ok((result?, import.nat)),
+    }
 }
+
+/// The node advises several smaller trials, but an import cannot be divided.
+fn too_large(refusal: &Message) -> Message {
+    let advice = "that is too large for a trial, so check the result, and add --now";
+    Message::default().either(
+        refusal.to_string().replace(Trial::ADVICE_IF_TOO_LARGE, advice),
+        "nothing was changed, because the import is too large for a trial. Check the result, and add --now",
+    )
 }
 
 /// The NAT rules whose commands this host has. The others must be saved, for example after an import with an earlier version.

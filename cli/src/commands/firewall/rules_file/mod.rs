@@ -4,6 +4,7 @@
 mod parse;
 mod words;
 
+use appliance_resources::FailureCause;
 use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, WarningReason};
 
 use super::protect::read_consent;
@@ -80,7 +81,9 @@ fn with_file(name: &str, error: ClientError) -> CommandError {
     if let ClientError::Api(api) = &error
         && api.line.is_some()
     {
-        return CommandError::from(error).context(format!("{name}, "));
+        // The author of a file could think that its earlier lines are in force.
+        let outcome = if api.cause == FailureCause::Unsafe { "" } else { "; nothing was changed" };
+        return CommandError::from(error).context(format!("{name}, ")).then(outcome);
     }
     error.into()
 }

@@ -188,21 +188,21 @@ fn check_flags(change: &ChangeFlags, others: &[(&str, bool)]) -> Result<(), Stri
     }
 }
 
-fn describe(error: &clap::Error, words: &[String]) -> String {
+fn describe(error: &clap::Error, words: &[String]) -> Message {
     if words.first().is_some_and(|first| first.ends_with(':') || first == "---") {
-        return "this looks like YAML, which is for `appliance apply`".to_owned();
+        return Message::from("this looks like YAML, which is for ").mention("apply");
     }
     if words.iter().any(|word| word == "--reason") {
-        return "--reason is for the whole file, so give it to sync; a rule can have a --comment".to_owned();
+        return "--reason is for the whole file, so give it to sync; a rule can have a --comment".into();
     }
     match (error.kind(), usage::describe("a rules file", error)) {
-        (ErrorKind::InvalidSubcommand, _) | (_, Usage::Help) => {
-            format!(
-                "{:?} is no command of a rules file; it has protect, unprotect, allow, deny, port-forward, masquerade and block",
-                words[0]
-            )
-        }
-        (_, Usage::Error(text)) => one_line(&text),
+        (ErrorKind::InvalidSubcommand, _) | (_, Usage::Help) => format!(
+            "{:?} is no command of a rules file; it has protect, unprotect, allow, deny, \
+             port-forward, masquerade and block",
+            words[0]
+        )
+        .into(),
+        (_, Usage::Error(text)) => one_line(&text).into(),
     }
 }
 
