@@ -7,7 +7,6 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::message::Message;
 use crate::text::lookalike;
 
 /// The type of an error, with the names of Kubernetes.
@@ -139,11 +138,6 @@ impl FieldWarning {
     /// A warning about the field with this path.
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> FieldWarning {
         FieldWarning { path: path.into(), text: text.into() }
-    }
-
-    /// The warning as a sentence about the object that has the field.
-    pub fn in_object(&self, object: &impl fmt::Display) -> Message {
-        Message::from(format!("{object}: {self}")).about(object, &self.path)
     }
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::field_error::FieldWarning;
 use crate::schema::{FieldType, Shape, object, string_enum};
 
 /// An error, a warning or a note. `Display` gives the released text, which programs read from a pipe or from the API.
@@ -175,6 +176,13 @@ impl Message {
 impl Part {
     fn new(text: impl Into<String>, style: Style) -> Part {
         Part { text: text.into(), style, ..Part::default() }
+    }
+}
+
+impl FieldWarning {
+    /// The warning as a sentence about the object that has the field.
+    pub fn in_object(&self, object: &impl fmt::Display) -> Message {
+        Message::from(format!("{object}: {self}")).about(object, &self.path)
     }
 }
 

@@ -172,7 +172,7 @@ fn progress(members: &[MemberStatus], reports: &[Report], revision: u64) -> Prog
             Some(Report { state: Known(Enforcing), .. }) if reached >= revision => continue,
             Some(report) if report.disconnected.is_some() => format!("not connected, at revision {reached}"),
             Some(report) if report.lost_changes.is_some() => {
-                "the cluster has lost changes; see `appliance ctl cluster resume --help`".to_owned()
+                String::from("the cluster has lost changes; see `appliance ctl cluster resume --help`")
             }
             _ => format!("{state} at revision {reached}"),
         };

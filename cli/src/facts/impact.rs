@@ -184,7 +184,10 @@ fn values(list: &[String]) -> String {
 fn names(endpoints: &BTreeSet<String>, limit: usize, terms: Terms) -> String {
     let name = |endpoint: &String| {
         let key = ResourceKey::global(Kind::HostEndpoint, endpoint);
-        host_of_endpoint(&key).filter(|_| terms == Terms::Commands).unwrap_or(endpoint).to_owned()
+        match host_of_endpoint(&key) {
+            Some(host) if terms == Terms::Commands => host.to_owned(),
+            _ => endpoint.clone(),
+        }
     };
 
     if endpoints.is_empty() { "none".to_owned() } else { first_names(endpoints.iter().map(name), limit) }

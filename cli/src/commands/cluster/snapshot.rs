@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use appliance_resources::FailureCause;
 use appliance_protocol::path;
+use appliance_resources::FailureCause;
 use serde_json::{Value, json};
 
 use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};

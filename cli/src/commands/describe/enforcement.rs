@@ -132,7 +132,8 @@ impl Reports {
             return Enforcement { result: Err(reason), revision: String::new() };
         };
         let number = |object: &Value| object::version(object).parse::<u64>().unwrap_or(0);
-        let (enforced, needed) = (report.revision, number(endpoint).max(number(newest)));
+        let enforced = report.revision;
+        let needed = number(endpoint).max(number(newest));
         let result = match (&report.state, self.entry(&node, &id(kind, endpoint))) {
             (Known(Enforcing), _) if enforced < needed => {
                 Err(format!("the node is at revision {enforced}, the change at {needed}"))

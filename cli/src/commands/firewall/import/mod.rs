@@ -141,7 +141,8 @@ async fn import(
     }
 }
 
-/// The node advises several smaller trials, but an import cannot be divided.
+/// The node advises several smaller trials, but an import cannot be divided. The released error of `--json` is the refusal with
+/// other advice, and both sides take the replaced words from one constant.
 fn too_large(refusal: &Message) -> Message {
     let advice = "that is too large for a trial, so check the result, and add --now";
     Message::default().either(
