@@ -5,6 +5,7 @@ use appliance_analysis::traffic::{Direction, Filter, Outcome};
 use appliance_host::sockets::listeners;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_resources::Message;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
@@ -40,7 +41,12 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         }
     }
 
-    let status = status?;
+    let mut status = status?;
+    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
+    if !is_text {
+        remove_fields_for_views(&mut status);
+    }
+
     let now = env.now.into();
     let is_wide = args.format.output == OutputFormat::Wide;
     let limit = |limit| if is_wide { usize::MAX } else { limit };
@@ -61,11 +67,32 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         }
     }
 
-    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
     if is_text && let Some(host) = one_host {
         warn_of_ipv6_settings(env, host);
     }
     Ok(ExitStatus::Success)
+}
+
+/// These fields repeat other ones in the form that a view needs. Scripts get the released JSON, which does not have them.
+fn remove_fields_for_views(status: &mut ExposureStatus) {
+    for list in &mut status.lists {
+        list.problem_parts = Message::default();
+    }
+
+    for host in &mut status.hosts {
+        host.alarms.clear();
+        for gap in host.host_state.iter_mut().flat_map(|state| &mut state.gaps) {
+            gap.parts = Message::default();
+        }
+        for failsafe in &mut host.exposure.failsafes {
+            failsafe.opened_by_title = None;
+        }
+        for endpoint in &mut host.exposure.endpoints {
+            for rule in endpoint.rules.iter_mut().chain(&mut endpoint.outgoing) {
+                rule.title = None;
+            }
+        }
+    }
 }
 
 /// The status names the settings that NAT needs for IPv6. Their danger is a warning, because the text in a pipe must not change.
