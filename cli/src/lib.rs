@@ -132,7 +132,7 @@ pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
     };
 
     if let Some(reply) = usage::of_other_firewall(&words) {
-        Console::of_process(terminal::screens(None)).err(&format!("{reply}\n"));
+        Console::of_process(terminal::screens(None)).err(format!("{reply}\n"));
         return Err(ExitCode::from(failure_code(None)));
     }
     Ok(spellings::rewrite(words).into_iter().map(OsString::from).collect())

@@ -74,7 +74,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                 return match start::run_with(env, client, trial, duration, &[change]).await {
                     Ok(ExitStatus::Success) if !trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
-                        env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
+                        env.console.err(keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
                         Ok(not_kept)
                     }
                     Err(error) => Err(unsaved(error, file)),

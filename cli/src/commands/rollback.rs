@@ -110,7 +110,7 @@ async fn restore(
                     (false, true) => "Would return to",
                     (false, false) => "Returning to",
                 };
-                page.message(0, &format!("{verb} change {revision}:"), Tone::Strong);
+                page.message(0, format!("{verb} change {revision}:"), Tone::Strong);
                 views::change::difference(&mut page, status);
                 env.console.show(page);
             }
@@ -142,7 +142,7 @@ async fn restore(
         let verb = if undo { "Undid" } else { "Restored" };
         env.console.say_either(
             &format!("{verb} revision {revision} as revision {}.\n", status.revision),
-            &format!("{verb} change {revision}. This is change {}.\n", status.revision),
+            format!("{verb} change {revision}. This is change {}.\n", status.revision),
         );
         written = status.revision;
     }

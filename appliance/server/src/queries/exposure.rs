@@ -164,7 +164,7 @@ fn others_with_lost_changes(api: &Api) -> Result<Option<Message>, ApiError> {
 
     let mut others = cluster.records.members_local()?;
     others.retain(|member| member.id != cluster.member);
-    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()).map(Message::from))
+    Ok(lost_changes_alarm(&others, &cluster.reports.hosts()))
 }
 
 /// The named members, or all. Without either, this one.

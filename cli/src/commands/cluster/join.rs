@@ -120,7 +120,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     env.console.say_either(
         &format!("{name} is a member of cluster {cluster}, with {others} more.\n"),
-        &format!("{name} has joined. The cluster has {}.\n", many(others + 1, "host", "hosts")),
+        format!("{name} has joined. The cluster has {}.\n", many(others + 1, "host", "hosts")),
     );
 
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;

@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
         )
         .into());
     }
-    env.console.err(&describe_losses(&status, &name));
+    env.console.err(describe_losses(&status, &name));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
     confirm(args, &status, env)?;

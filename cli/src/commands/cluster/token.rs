@@ -99,7 +99,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         page.separate();
         page.message(
             0,
-            &format!("The token is valid for {uses}, for {}. {rights}", duration(args.ttl.as_secs())),
+            format!("The token is valid for {uses}, for {}. {rights}", duration(args.ttl.as_secs())),
             Tone::Plain,
         );
         env.console.show(page);

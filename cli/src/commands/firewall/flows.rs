@@ -127,7 +127,7 @@ pub(super) fn warn_of_unknown(env: &mut Environment, unknown: &BTreeMap<String, 
     let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
     unknown.iter().for_each(|(host, reason)| by_reason.entry(reason).or_default().push(host));
     for (reason, hosts) in by_reason {
-        env.console.warn(&printable(&format!("no data of {}: it {reason}", first_names(hosts, 20))));
+        env.console.warn(printable(&format!("no data of {}: it {reason}", first_names(hosts, 20))));
     }
 }
 

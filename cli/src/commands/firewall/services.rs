@@ -93,7 +93,7 @@ fn view(screen: Screen, rows: &[Row<'_>], has_details: bool) -> Page {
     page.separate();
     if has_details {
         for note in rows.iter().flat_map(|row| &row.notes) {
-            page.message(INDENT, &format!("Note: {note}"), Tone::Warning);
+            page.message(INDENT, format!("Note: {note}"), Tone::Warning);
         }
     } else {
         page.message(INDENT, "The names in /etc/services work too.", Tone::Faint);

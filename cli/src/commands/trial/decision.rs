@@ -84,7 +84,7 @@ impl Prompt {
                 "Press Enter to revert now. ",
             ),
         };
-        env.console.say_either(for_programs, &format!("{}\n{for_people}", trial.countdown()));
+        env.console.say_either(for_programs, format!("{}\n{for_people}", trial.countdown()));
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                     note_end(env, &revision, true);
                     env.console.say_either(
                         &format!("Trial {} has ended. Revision {revision} is in force.\n", trial.name()),
-                        &format!("Reverted trial {}. The earlier rules are in force.\n", trial.name()),
+                        format!("Reverted trial {}. The earlier rules are in force.\n", trial.name()),
                     );
                     Ok(ExitStatus::Success)
                 }
@@ -238,7 +238,7 @@ fn report(env: &mut Environment, trial: &RunningTrial<'_>, ended: Ended) -> Exit
             note_end(env, &revision, true);
             env.console.say_either(
                 &format!("Kept as revision {revision}.\n"),
-                &format!("Kept as change {revision}.\n"),
+                format!("Kept as change {revision}.\n"),
             );
             ExitStatus::Success
         }

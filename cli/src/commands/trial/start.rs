@@ -143,10 +143,10 @@ pub(crate) async fn follow(
             count(started.objects),
             nodes.summary()
         ),
-        &format!("Trial {name} is {}.\n", nodes.for_people()),
+        format!("Trial {name} is {}.\n", nodes.for_people()),
     );
     if flags.detach || !flags.probe.is_empty() {
-        env.console.say_either("", &format!("{}\n", trial.countdown()));
+        env.console.say_either("", format!("{}\n", trial.countdown()));
     }
     if flags.detach || client.is_ssh_session() {
         env.console.say_either(

@@ -84,7 +84,7 @@ fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandErro
 pub fn read_export(text: &str) -> Result<usize, String> {
     let export = calico_export::split(text)?;
     let manifests = manifest::parse(&[("-".to_owned(), export.manifests.to_owned())], None);
-    Ok(manifests.map_err(|error| error.0)?.len() + export.addresses.len())
+    Ok(manifests.map_err(|error| error.to_string())?.len() + export.addresses.len())
 }
 
 /// Adds the fields of existing Nodes. Each host has written its addresses there.

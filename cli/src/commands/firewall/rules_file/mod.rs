@@ -32,7 +32,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
     let is_change = planned.changed == Some(true);
     if args.change.output.is_some() {
-        env.console.err(&text(&planned.difference));
+        env.console.err(text(&planned.difference));
     } else if let Some(screen) = env.console.screen() {
         let mut page = Page::new(screen);
         views::change::difference(&mut page, &planned);
