@@ -1,6 +1,8 @@
 //! Traces and PolicyTests for hosts that describe their networks.
 
 use appliance_resources::network::{MAIN_TABLE, Route, RouteKind, Routing};
+use appliance_resources::rule::verdict::Verdict;
+use ipnet::IpNet;
 use serde_json::json;
 
 use super::tests::member;

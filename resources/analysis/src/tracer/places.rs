@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use appliance_resources::packet::CLIENT_PORT;
 
-use super::{NO_COMMON_VERSION, Peer, Question, QuestionError, Tracer};
+use super::verdict::NO_COMMON_VERSION;
+use super::{Peer, Question, QuestionError, Tracer};
 
 /// The hosts and the addresses for a live trace.
 #[derive(Debug, Default)]

@@ -1,0 +1,90 @@
+//! Gives the evaluator of each host its interfaces, from the endpoints or from the description of its network.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_resources::network::HostNetwork;
+use appliance_resources::{AnyResource, HostEndpoint, Kind};
+
+use super::Tracer;
+use crate::evaluator::{Evaluator, Host};
+
+impl Tracer {
+    /// The policy for a host whose interfaces the caller knows.
+    pub fn evaluator_for(&self, host: Host) -> Evaluator {
+        Evaluator::in_cluster(host, &self.policy)
+    }
+
+    /// The policy of a host, with the interfaces that the cluster knows.
+    pub(crate) fn evaluator_of(&self, node: &str) -> Evaluator {
+        self.evaluator_for(self.topology.host(node))
+    }
+
+    /// The same for a member, with these interfaces instead of those that the cluster knows.
+    pub fn evaluator_with(
+        &self,
+        node: &str,
+        interfaces: BTreeMap<String, Vec<IpAddr>>,
+        protected: BTreeMap<String, String>,
+    ) -> Evaluator {
+        self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
+    }
+
+    /// The policy of a host with this network.
+    pub fn evaluator_in(&self, node: &str, network: &HostNetwork) -> Evaluator {
+        self.evaluator_for(self.host_in(node, network))
+    }
+
+    /// The policy of a known host as a trace sees it. It is prepared once.
+    pub(crate) fn evaluator(&self, node: &str) -> &Evaluator {
+        // `Topology` knows each node that a route can have.
+        let prepared = self.evaluators.get(node).expect("the node is known");
+        prepared.get_or_init(|| self.new_evaluator(node))
+    }
+
+    pub(super) fn new_evaluator(&self, node: &str) -> Evaluator {
+        match self.network(node) {
+            Some(network) => self.evaluator_for(self.host_with_expected_addresses(node, network)),
+            None => self.evaluator_of(node),
+        }
+    }
+
+    /// A trace can also ask about the interfaces and addresses that only an endpoint names, such as a floating address.
+    fn host_with_expected_addresses(&self, node: &str, network: &HostNetwork) -> Host {
+        let mut host = self.host_in(node, network);
+        for (name, mut addresses) in self.topology.host(node).interfaces {
+            if network.interfaces.contains_key(&name) {
+                addresses.retain(|address| network.interface_with(*address).is_none());
+            }
+            host.interfaces.entry(name).or_default().extend(addresses);
+        }
+        host
+    }
+
+    fn host_in(&self, node: &str, network: &HostNetwork) -> Host {
+        let mut host = self.topology.host(node);
+        host.interfaces = network.addresses();
+        host.protected = self.inherited_endpoints(node, network);
+        host.always_open.resolvers.clone_from(&network.resolvers);
+        host
+    }
+
+    /// The HostEndpoint of each interface that gets the packets of the one that the endpoint names, as its bridge does.
+    fn inherited_endpoints(&self, node: &str, network: &HostNetwork) -> BTreeMap<String, String> {
+        let mut endpoints = BTreeMap::new();
+        for object in self.of_kind(Kind::HostEndpoint) {
+            if let AnyResource::HostEndpoint(HostEndpoint { metadata, spec }) = object
+                && spec.node == node
+            {
+                let names = match self.topology.real_interfaces(node, &spec.interface_name) {
+                    Some(reported) => reported.iter().map(String::as_str).collect(),
+                    None => network.above(&spec.interface_name),
+                };
+                for name in names {
+                    endpoints.entry(name.to_owned()).or_insert_with(|| metadata.name.clone());
+                }
+            }
+        }
+        endpoints
+    }
+}

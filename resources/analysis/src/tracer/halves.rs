@@ -1,0 +1,71 @@
+//! Divides the evaluations on a route into the parts of an answer, one for each endpoint.
+
+use appliance_planner::as_command;
+use appliance_resources::packet::origin::Reference;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::rule_text::RuleText;
+
+use super::Tracer;
+use super::answer::{self, Half, Step};
+use super::route::{Hop, Route};
+use crate::evaluator::{Evaluation, StageTrace};
+use crate::words;
+
+/// What each endpoint on the route does with the packet, and with the answer if it is denied.
+pub(super) fn halves(route: &Route<'_>, each_rule: bool) -> Vec<Half> {
+    let mut halves = Vec::new();
+    for hop in &route.hops {
+        let evaluation = &hop.evaluation;
+        halves.extend(halves_of(hop, &evaluation.request, false, each_rule));
+        if let Some(reply) = evaluation.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny) {
+            halves.extend(halves_of(hop, reply, true, each_rule));
+        }
+    }
+    halves
+}
+
+fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule: bool) -> Vec<Half> {
+    let path = &evaluation.packet.path;
+    let side = |stage: &StageTrace<'_>| stage.stage.info().interface;
+    let same = |one: &StageTrace<'_>, next: &StageTrace<'_>| {
+        one.endpoint == next.endpoint && side(one) == side(next)
+    };
+    let mut halves = Vec::new();
+    for stages in evaluation.stages.chunk_by(same) {
+        let Some(last) = stages.last() else { continue };
+        let steps: Vec<Step> = stages.iter().flat_map(|stage| answer::steps(stage, each_rule)).collect();
+        if steps.is_empty() || (last.endpoint.is_none() && last.verdict == Verdict::Allow) {
+            continue;
+        }
+        halves.push(Half {
+            node: hop.node.to_owned(),
+            endpoint: last.endpoint.map(Reference::from),
+            interface: path.interface(side(last)).unwrap_or_default().to_owned(),
+            direction: last.stage.info().direction(),
+            reply,
+            verdict: last.verdict,
+            steps,
+            why: None,
+            remedy: None,
+            advice: None,
+            packet: each_rule.then(|| evaluation.packet.clone()),
+        });
+    }
+    halves
+}
+
+impl Tracer {
+    /// Gives each step the content of its rule.
+    pub(super) fn add_rules(&self, half: &mut Half) {
+        for step in &mut half.steps {
+            let policy = step.origin.as_ref().and_then(|origin| self.objects().get(&origin.key));
+            let rule = policy
+                .zip(step.rule)
+                .and_then(|(policy, rule)| policy.rules_for(half.direction).get(rule - 1));
+            step.content = rule.cloned().map(Box::new);
+            step.text = rule.map(|rule| RuleText::of(rule).to_string());
+            step.command = policy.and_then(as_command::of_policy);
+            step.title = policy.and_then(words::title);
+        }
+    }
+}

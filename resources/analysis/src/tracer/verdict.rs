@@ -1,0 +1,194 @@
+//! Finds all routes for a question, and combines their verdicts into one answer with its notes.
+
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Kind, Message};
+
+use super::Tracer;
+use super::answer::{Answer, Choice, NoteKind};
+use super::ends::unknown_host;
+use super::halves::halves;
+use super::notes::{dhcp_note, nat_notes, way_notes};
+use super::question::{Question, QuestionError};
+use super::route::{Route, Search, TooMany};
+use crate::evaluator::Steps;
+
+pub(super) const NO_COMMON_VERSION: &str =
+    "the ends have no known addresses of the same IP version; add them to expectedIPs";
+
+const NO_HOST: &str = "no host is known to have one of these addresses; if one has, add it to expectedIPs";
+
+impl Tracer {
+    /// Answers a question. The error names the field that cannot be understood.
+    pub fn answer(&self, question: &Question) -> Result<Answer, QuestionError> {
+        Ok(self.combine(question, &self.routes(question, Steps::Recorded)?))
+    }
+
+    /// The verdict alone, which is faster. `None` if the ways that the packet can take have different verdicts.
+    pub fn verdict(&self, question: &Question) -> Result<Option<Verdict>, QuestionError> {
+        let routes = self.routes(question, Steps::Omitted)?;
+        let mut verdicts = routes.iter().map(Route::verdict);
+        let first = verdicts.next();
+        Ok(first.filter(|first| verdicts.all(|verdict| verdict == *first)))
+    }
+
+    /// All ways that the packet can take: at least one.
+    fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
+        let mut routes = Vec::new();
+        for pair in self.pairs(question)? {
+            Search::run(self, question, steps, pair, &mut routes).map_err(|TooMany| {
+                let reason = Message::from("there are too many ways; write addresses, via, interface and ")
+                    .either("outInterface", "out-interface");
+                QuestionError::new("to", reason)
+            })?;
+        }
+        if routes.is_empty() {
+            return Err(QuestionError::new("to", NO_COMMON_VERSION));
+        }
+        self.check_names(question, &routes)?;
+        Ok(routes)
+    }
+
+    /// Refuses misspelled names, and interfaces that the hosts on these routes do not have. A packet there would be allowed.
+    pub(super) fn check_names(&self, question: &Question, routes: &[Route<'_>]) -> Result<(), QuestionError> {
+        if let (Some(via), None) = (&question.via, self.via(question)) {
+            return Err(QuestionError::new("via", unknown_host(via)));
+        }
+        for (field, name, side) in [
+            ("interface", &question.interface, InterfaceSide::Arriving),
+            ("outInterface", &question.out_interface, InterfaceSide::Leaving),
+        ] {
+            let Some(name) = name.as_deref().filter(|name| *name != ANY_INTERFACE) else { continue };
+            let lacks_it = |node: &&str| !self.topology.has_interface(node, name);
+            let hops = routes.iter().flat_map(|route| &route.hops);
+            let mut users = hops.filter(|hop| hop.path.interface(side) == Some(name)).map(|hop| hop.node);
+            let endpoints = match users.find(lacks_it) {
+                _ if self.topology.nodes().all(|node| lacks_it(&node)) => "no endpoint".to_owned(),
+                Some(node) => format!("no endpoint of {node}"),
+                None => continue,
+            };
+            let reason = format!("{endpoints} has the interface {name:?}; '*' is one without an endpoint");
+            return Err(QuestionError::new(field, reason));
+        }
+        Ok(())
+    }
+
+    /// One answer if all routes have the same verdict, otherwise the choices.
+    fn combine(&self, question: &Question, routes: &[Route<'_>]) -> Answer {
+        let mut answer = Answer::default();
+        let meets_no_host = routes.iter().all(|route| route.hops.is_empty());
+        if meets_no_host && question.assumptions.needs_host && self.has_policy() {
+            let advice =
+                "if a host forwards the packet or gets it through NAT, name that host with --via or --to";
+            answer.add_notes([NO_HOST, advice]);
+            return answer;
+        }
+
+        let verdicts: Vec<Verdict> = routes.iter().map(Route::verdict).collect();
+        if verdicts.iter().any(|verdict| *verdict != verdicts[0]) {
+            let choice = |(route, verdict): (&Route<'_>, &Verdict)| {
+                let (interface, out_interface) = route.interfaces();
+                let (from, to) = (question.message.client(route.from), question.message.server(route.to));
+                Choice {
+                    from,
+                    to,
+                    via: route.via.map(str::to_owned),
+                    interface,
+                    out_interface,
+                    verdict: *verdict,
+                }
+            };
+            let mut choices: Vec<Choice> = routes.iter().zip(&verdicts).map(choice).collect();
+            choices.sort();
+            choices.dedup();
+            return Answer { choices, ..answer };
+        }
+
+        // A route with policy explains more than one without.
+        let shown = routes.iter().find(|route| !halves(route, false).is_empty()).unwrap_or(&routes[0]);
+        answer.verdict = Some(verdicts[0]);
+        answer.halves = halves(shown, question.each_rule);
+        if question.each_rule {
+            answer.halves.iter_mut().for_each(|half| self.add_rules(half));
+        }
+
+        let hops = routes.iter().flat_map(|route| &route.hops);
+        let mut of_nat: Vec<Message> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
+        of_nat.sort_by_cached_key(Message::to_string);
+        of_nat.dedup();
+
+        answer.add_notes(of_nat);
+        self.note_way(&mut answer, question, shown);
+        self.note_limits(&mut answer);
+        answer.add_notes(meets_no_host.then_some(NO_HOST));
+        answer
+    }
+
+    /// Whether any host could deny a packet. If none can, the way of the packet does not matter.
+    fn has_policy(&self) -> bool {
+        let kinds = [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::ClusterAccess];
+        kinds.into_iter().any(|kind| self.of_kind(kind).next().is_some())
+            || self.of_kind(Kind::GlobalNetworkSet).any(|set| set.block().is_some())
+    }
+
+    /// Adds the notes about the way of the packet.
+    fn note_way(&self, answer: &mut Answer, question: &Question, route: &Route<'_>) {
+        answer.add_notes(self.site_notes(route));
+        for hop in &route.hops {
+            if question.via.is_none() && route.via == Some(hop.node) {
+                let note = format!("assumed: the packet reaches {}; for another host, use --via", hop.node);
+                answer.note(NoteKind::Other, note);
+            }
+            if let Some(network) = self.network(hop.node) {
+                answer.add_notes(way_notes(hop, network));
+                answer.add_notes(dhcp_note(hop, network, self.evaluator(hop.node)));
+            }
+        }
+        if question.assumptions.follows_links {
+            answer.add_notes(self.vpn_note(route));
+        }
+    }
+
+    /// Names the hosts that may forward an allowed packet inside a VPN. No host tells whether its VPN has a server or is a mesh.
+    fn vpn_note(&self, route: &Route<'_>) -> Option<String> {
+        if route.via.is_some() || route.verdict() == Verdict::Deny {
+            return None;
+        }
+
+        let mut servers = Vec::new();
+        for (node, network) in self.topology.trusted_networks() {
+            if network.connects_vpn_peers(route.from, route.to) {
+                servers.push(node);
+            }
+        }
+        if servers.is_empty() {
+            return None;
+        }
+
+        let servers = first_names(servers, NAMED_MAX);
+        Some(format!("assumed: the packet does not pass {servers}; for the server of a VPN, use --via"))
+    }
+
+    /// Adds the notes about what the verdict does not cover.
+    fn note_limits(&self, answer: &mut Answer) {
+        if answer.halves.is_empty() {
+            let note = Message::default().either(
+                "not policed: no endpoint applies to this connection",
+                "no protected host is on the way",
+            );
+            answer.note(NoteKind::Unprotected, note);
+        }
+
+        let mut notes = Vec::new();
+        for half in answer.halves.iter().filter(|half| !self.topology.is_member(&half.node)) {
+            notes.push(format!("{} is no member of the cluster, so it does not enforce this", half.node));
+        }
+        notes.dedup();
+        if answer.verdict == Some(Verdict::Allow) {
+            notes.push("not evaluated: other nftables tables, and firewalls between the hosts".to_owned());
+        }
+        answer.add_notes(notes);
+    }
+}
