@@ -151,6 +151,10 @@ impl Steps {
             None if action == Action::Pass && inlined().is_none() => return,
             None => inlined().map_or_else(|| built_in(label), |step| matched(step, label)),
         };
+        if step.check == Some(Check::OnlyForNat) {
+            self.stage = Some(Stage::ForwardEgress.info().name.to_owned());
+            self.endpoint = None;
+        }
         self.push_own(Step { action: Some(action), ..step });
     }
 
@@ -211,6 +215,7 @@ pub(crate) fn built_in(label: &str) -> Step {
         purposes::END => check(Check::End, "no policy and no profile allows the packet"),
         purposes::INVALID => check(Check::ConnectionTracking, "the packet belongs to no known connection"),
         purposes::FORWARDING_CLOSED | purposes::CONTAINER_ADDRESS => check(Check::ProtectedHost, purpose),
+        purposes::ONLY_FOR_NAT => check(Check::OnlyForNat, "no NAT rule needs the packet"),
         purposes::BLOCKED => check(Check::Blocked, ""),
         purposes::OBSERVED => check(Check::Observed, ""),
         other => check(other.into(), ""),

@@ -23,10 +23,10 @@ use ipnet::IpNet;
 use crate::nft::{
     Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
 };
-use crate::rule_renderer::Table;
 use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::Group;
 use crate::rule_renderer::rule_matches::in_nets;
+use crate::rule_renderer::{Table, purposes, samples};
 
 /// The beginning of the names of the chains and sets that only NAT uses.
 pub(crate) const PREFIX: &str = "nat";
@@ -256,6 +256,9 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
     let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
 
     if let Some(guard) = &table.options.guard {
+        // A connection that began while the table was missing is known, and a host without an endpoint has no other rule for UDP.
+        rules.push(with("severed", &[Expr::Severed], Expr::drop()));
+
         let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
         rules.push(accept(
             "known connections",
@@ -274,7 +277,10 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
         rules.extend(guard.forwarding.iter().map(|name| accept("forwards without NAT too", &from(name))));
         rules.extend(guard.bridges.iter().map(|name| accept("within a bridge", &at_both_sides(name))));
-        rules.push(Rule::new("this host forwards only for NAT", vec![Expr::Counter, Expr::drop()]));
+
+        let mut drop = with(purposes::ONLY_FOR_NAT, &[Expr::Counter], Expr::drop());
+        samples::redirect(&mut drop, table.options.samples);
+        rules.push(drop);
     }
     add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
 }
@@ -304,7 +310,7 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<Conditions> {
     by_family
 }
 
-/// `Table::add_chain` would report the dropped packets as denied by the policy.
+/// `Table::add_chain` would also take samples of severed connections, whose rule has no counter.
 fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
     let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
 

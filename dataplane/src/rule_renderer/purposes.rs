@@ -11,6 +11,7 @@ pub(crate) const FULL_LIMIT: &str = "full limit of ";
 pub(crate) const END_OF_TIER: &str = "end of tier ";
 pub(crate) const END: &str = "no rule matched";
 pub(crate) const FORWARDING_CLOSED: &str = "forwarding is closed";
+pub(crate) const ONLY_FOR_NAT: &str = "this host forwards only for NAT";
 pub(crate) const CONTAINER_ADDRESS: &str = "address of a container";
 
 // A rule whose label begins with one of these accepts a packet only to leave it to another stage.

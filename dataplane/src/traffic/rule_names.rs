@@ -47,6 +47,11 @@ impl RuleNames {
         self.structures.iter().any(|structure| !structure.endpoints.is_empty())
     }
 
+    /// Whether this host has a port forward, or masquerades.
+    pub fn has_nat(&self) -> bool {
+        self.structures.iter().any(|structure| !structure.nat.is_empty())
+    }
+
     /// Whether this policy or profile is in the kernel.
     pub fn has(&self, key: &ResourceKey) -> bool {
         self.sorted().iter().any(|all| all.binary_search_by(|rules| (*rules.key).cmp(key)).is_ok())

@@ -21,6 +21,9 @@ pub const ALWAYS_OPEN: &str = "this port always stays open";
 /// The cause for what each protected host allows, such as ping.
 pub const DEFAULT: &str = "default";
 
+/// The cause for a forwarded packet that no NAT rule needs.
+pub const ONLY_FOR_NAT: &str = "the host forwards only for NAT";
+
 /// All clients.
 pub const ANYONE: &str = "anyone";
 
@@ -131,6 +134,9 @@ impl Cause<'_> {
             (Some(Check::Cluster), _) => "the cluster needs this port",
             (Some(Check::ProtectedHost), true) => DEFAULT,
             (Some(Check::ProtectedHost), false) => "no rule allows forwarding it",
+            (Some(Check::OnlyForNat), _) => ONLY_FOR_NAT,
+            (Some(Check::NotForwarded), _) => "forwarding is off",
+            (Some(Check::NatEnds), _) => "its NAT ends",
             (Some(Check::Observed), _) => "the host is only observed",
             (Some(Check::Limit), _) => "the client is over the limit of a rule",
             (Some(Check::NeighbourDiscovery), _) => "the network needs it",

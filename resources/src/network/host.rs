@@ -30,6 +30,9 @@ pub struct HostNetwork {
     pub routing: Routing,
     /// Whether any interface forwards IPv4, apart from those that the node has switched on for NAT.
     pub forwards_ipv4: bool,
+    /// The names of the interfaces that do so while `ip_forward` is off.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub forwards_ipv4_only_at: BTreeSet<String>,
     /// Whether the host forwards IPv6.
     pub forwards_ipv6: bool,
     /// The DNAT rules of other programs, in their order.

@@ -57,11 +57,15 @@ impl HostNetwork {
             route.interfaces.retain(|name| interfaces.contains_key(name));
         }
         let rules = self.routing.rules.iter().take(STORED_ROUTES_MAX).cloned().collect();
+        let mut forwards_ipv4_only_at = self.forwards_ipv4_only_at.clone();
+        forwards_ipv4_only_at.retain(|name| interfaces.contains_key(name));
+
         HostNetwork {
             interfaces,
             omits_interfaces,
             routing: Routing::new(self.fewer_routes(routes), rules),
             forwards_ipv4: self.forwards_ipv4,
+            forwards_ipv4_only_at,
             forwards_ipv6: self.forwards_ipv6,
             nat: self.nat.clone(),
             own_nat: Vec::new(),

@@ -18,6 +18,15 @@ pub enum Check {
     /// A built-in rule of a protected host for its containers and guests.
     #[serde(rename = "protected host")]
     ProtectedHost,
+    /// The host forwards only the connections of its NAT.
+    #[serde(rename = "only for NAT")]
+    OnlyForNat,
+    /// The host does not forward packets.
+    #[serde(rename = "not forwarded")]
+    NotForwarded,
+    /// A change takes the masquerading or the port forward from a connection.
+    #[serde(rename = "end of its NAT")]
+    NatEnds,
     /// The host only records what it would deny.
     #[serde(rename = "observed")]
     Observed,

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host};
+use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host, KernelForwarding};
 use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
@@ -23,10 +23,13 @@ use appliance_resources::{NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 
 use super::PendingChange;
-use super::decisions::{Decided, SharedDecisions, flow_key};
+use super::decisions::{Decided, SharedDecisions};
 use super::own_policies::OwnPolicies;
 use super::paths::Paths;
+use crate::connections::changed_host::ChangedHost;
+use crate::connections::denied;
 use crate::connections::local::{LocalConnections, protected_interfaces};
+use crate::connections::messages::flow_key;
 
 /// After this time without a new flow, the policy is released.
 const POLICY_KEPT: Duration = Duration::from_secs(120);
@@ -55,7 +58,8 @@ pub(super) struct Decider {
     in_force: InForce,
     /// `None` if any policy may decide.
     own_policies: Option<OwnPolicies>,
-    has_endpoints: bool,
+    /// Whether the host has endpoints or NAT.
+    can_deny: bool,
     has_preview: bool,
     /// `None` for a flow inside of the host.
     known: BTreeMap<CacheKey, Option<Decided>>,
@@ -91,7 +95,7 @@ impl Decider {
             local,
             in_force: InForce::default(),
             own_policies: None,
-            has_endpoints: false,
+            can_deny: false,
             has_preview: false,
             known: BTreeMap::new(),
             known_max,
@@ -122,7 +126,8 @@ impl Decider {
             // A trial and the end of an observation give an endpoint other labels.
             self.own_policies = (self.in_force.trial.is_none() && !names.has_preview())
                 .then(|| OwnPolicies::of(&report, names));
-            (self.has_endpoints, self.has_preview) = (names.has_endpoints(), names.has_preview());
+            self.can_deny = names.has_endpoints() || names.has_nat();
+            self.has_preview = names.has_preview();
             self.known.clear();
         }
         if self.used.elapsed() > POLICY_KEPT {
@@ -136,7 +141,10 @@ impl Decider {
         if let Some(earlier) = self.paths.refresh() {
             self.known.clear();
             let (earlier, now) = (earlier.summary(), self.paths.network.summary());
-            if earlier.links().ne(now.links()) || earlier.resolvers != now.resolvers {
+            if earlier.links().ne(now.links())
+                || earlier.resolvers != now.resolvers
+                || KernelForwarding::of(&earlier) != KernelForwarding::of(&now)
+            {
                 self.evaluators = None;
             }
         }
@@ -151,7 +159,7 @@ impl Decider {
             _ if sample.denied_by.is_some() => return None,
             // The next listing of the connections has both destinations.
             HookPoint::Forward if sample.is_translated => return None,
-            HookPoint::Prerouting => self.paths.translate(&mut connection),
+            HookPoint::Prerouting => self.paths.translate(&mut connection, &self.paths.network),
             _ => {}
         }
         self.decide(&connection)
@@ -159,7 +167,7 @@ impl Decider {
 
     /// Whether the policy allows a denied flow now, at the interface where it was denied.
     pub(super) fn allows_now(&mut self, flow: &Flow) -> bool {
-        let mut packets = self.first_packets(flow);
+        let mut packets = self.first_packets(flow, &Arc::clone(&self.paths.network));
 
         // Without an address of the client, no interface is more probable than another, so all of them must allow the flow.
         if !flow.key.source.is_unspecified() {
@@ -191,32 +199,32 @@ impl Decider {
             PendingChange::Objects { objects, delete } => changes::of_request(objects, delete),
             PendingChange::Trial(name) => registry.trial_changes(name),
         };
-        let changes = changes.map_err(|error| error.to_string())?;
+        let change =
+            changes.and_then(|changes| registry.expand(changes)).map_err(|error| error.to_string())?;
+
         // The policy is not kept: most hosts need all of it only for this answer.
         let stored = registry.temporary_policy().map_err(|error| error.to_string())?;
-        let (stored, host) =
-            (stored.tracer.with_changes(registry.local_rules().changes()), self.host(&changes));
-        let (before, after) =
-            (stored.evaluator_for(host.clone()), stored.with_changes(changes).evaluator_for(host));
+        let host =
+            ChangedHost::new(&change.states(&stored.tracer), self.host(&change.changes), &self.paths.network);
+
         let mut denied = Vec::new();
         for flow in flows {
-            let packets = self.first_packets(&flow);
-            let Some(packet) = packets.iter().find(|packet| before.verdict(packet) == Verdict::Allow) else {
-                continue;
-            };
-            let evaluation = after.evaluate(packet);
-            if evaluation.verdict == Verdict::Deny {
-                denied.push(Flow { decision: Decision::of(Outcome::Deny, &evaluation), ..flow });
+            let packets = self.first_packets(&flow, &host.network_before);
+            if let Some(packet) = packets.iter().find(|packet| host.allowed_before(packet))
+                && let Some(decision) = host.denial(packet)
+            {
+                denied.push(Flow { decision, ..flow });
             }
         }
         Ok(denied)
     }
 
-    fn first_packets(&mut self, flow: &Flow) -> Vec<Packet> {
+    /// The packets are translated by the DNAT rules of `network`.
+    fn first_packets(&mut self, flow: &Flow, network: &HostNetwork) -> Vec<Packet> {
         let FlowKey { source, destination, protocol, port } = flow.key;
         let mut connection = Connection::to_port(source, destination, protocol, port);
         if flow.direction != Direction::Outgoing {
-            self.paths.translate(&mut connection);
+            self.paths.translate(&mut connection, network);
         }
         let mut packets = self.named_packets(&connection);
 
@@ -265,22 +273,19 @@ impl Decider {
 
     fn evaluate(&mut self, packets: &[Packet]) -> Option<Decided> {
         let first = packets.first()?;
-        let direction = match first.path {
-            Path::Loopback => return None,
-            Path::Out { .. } => Direction::Outgoing,
-            Path::Through { .. } if !self.paths.network.is_own(first.destination.ip()) => {
-                Direction::Forwarded
-            }
-            _ => Direction::Incoming,
-        };
-        if self.has_endpoints && self.evaluators.is_none() {
+        if first.path == Path::Loopback {
+            return None;
+        }
+
+        let direction = denied::direction(first, &self.paths.network);
+        if self.can_deny && self.evaluators.is_none() {
             self.evaluators =
                 self.load().inspect_err(|error| tracing::debug!("cannot read the policy: {error}")).ok();
         }
         let Some(Evaluators { enforced, preview }) = &self.evaluators else {
             let decision = Decision::by(
                 Outcome::Allow,
-                if self.has_endpoints { Check::PolicyUnknown } else { Check::NoPolicy },
+                if self.can_deny { Check::PolicyUnknown } else { Check::NoPolicy },
             );
             return Some(Decided { direction, decision: self.decisions.share(decision), rule: None });
         };
@@ -321,6 +326,7 @@ impl Decider {
             interfaces: self.paths.network.addresses(),
             protected: protected_interfaces(&self.local.report.borrow(), changes),
             always_open: self.local.always_open.borrow().clone(),
+            forwarding: KernelForwarding::for_open_connections(&self.paths.network),
         };
         host.always_open.resolvers.clone_from(&self.paths.network.resolvers);
         host

@@ -1,6 +1,6 @@
 //! Reads the network of this host. It lists the interfaces and the routes again only after the kernel has announced a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 
@@ -50,9 +50,7 @@ impl NetworkReader {
         if self.is_outdated {
             self.read_interfaces()?;
             self.network.routing = routing::read(&self.network, &self.names)?;
-            self.network.forwards_ipv4 =
-                self.names.values().any(|name| forwarding::of(name) == Forwarding::On);
-            self.network.forwards_ipv6 = forwarding::is_on_for_ipv6();
+            self.read_forwarding();
             self.is_outdated = false;
         }
         self.network.nat = self.read_nat();
@@ -90,6 +88,15 @@ impl NetworkReader {
             self.network.interfaces.insert(name, interface);
         }
         Ok(())
+    }
+
+    fn read_forwarding(&mut self) {
+        let mut on = self.names.values().filter(|name| forwarding::of(name) == Forwarding::On).peekable();
+
+        self.network.forwards_ipv4 = on.peek().is_some();
+        self.network.forwards_ipv4_only_at =
+            if forwarding::is_global() { BTreeSet::new() } else { on.cloned().collect() };
+        self.network.forwards_ipv6 = forwarding::is_on_for_ipv6();
     }
 
     fn read_nat(&mut self) -> Vec<NatRule> {

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use regex_lite::Regex;
 
 use super::address_set::{AddressSet, Addresses};
+use super::kernel_forwarding::KernelForwarding;
 
 /// A host, as far as policy depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub struct Host {
     pub protected: BTreeMap<String, String>,
     /// What policy cannot close.
     pub always_open: AlwaysOpen,
+    /// What the host forwards without our NAT. If that is not known, it counts as forwarding everything.
+    pub forwarding: Option<KernelForwarding>,
 }
 
 /// The settings of the FelixConfigurations for the host.
@@ -68,6 +71,12 @@ pub(super) struct FailsafeGroup {
 enum Exclusion {
     Name(String),
     Pattern(Regex),
+}
+
+impl Host {
+    pub(super) fn has_address(&self, address: IpAddr) -> bool {
+        self.interfaces.values().flatten().any(|own| *own == address)
+    }
 }
 
 impl Settings {

@@ -25,7 +25,9 @@ enum At<'a> {
 impl Evaluator {
     /// Leads a packet through the host.
     pub fn evaluate(&self, packet: &Packet) -> Evaluation<'_> {
-        self.packet(packet.clone(), Steps::Recorded, false)
+        let mut evaluation = self.packet(packet.clone(), Steps::Recorded, false);
+        self.limit_forwarding(&mut evaluation);
+        evaluation
     }
 
     /// `is_reply`: connection tracking knows that this host has seen the other direction first.
@@ -46,15 +48,7 @@ impl Evaluator {
                     continue;
                 }
                 if let Some(reason) = self.denial_without_endpoint(stage, &evaluation.packet, is_reply) {
-                    let verdict = Verdict::Deny;
-                    evaluation.verdict = verdict;
-                    evaluation.stages.push(StageTrace {
-                        stage,
-                        endpoint: None,
-                        steps: Vec::new(),
-                        verdict,
-                        reason,
-                    });
+                    evaluation.deny(stage, reason);
                     return evaluation;
                 }
                 if stage == Stage::Input && self.was_published(&evaluation.packet) {
@@ -110,8 +104,7 @@ impl Evaluator {
     /// Whether the destination before NAT is an address of this host.
     fn is_to_own_address(&self, packet: &Packet) -> bool {
         let is_delivered = packet.translated_to.is_none() && matches!(packet.path, Path::In { .. });
-        is_delivered
-            || self.host.interfaces.values().flatten().any(|address| *address == packet.destination.ip())
+        is_delivered || self.host.has_address(packet.destination.ip())
     }
 
     /// Whether the packet meets stages for this class.
@@ -186,7 +179,7 @@ impl Evaluator {
         if let Some(to) = packet.leaves_untranslated.take() {
             packet.path = Path::Out { to };
         }
-        let own = self.host.interfaces.values().flatten().any(|address| *address == packet.destination.ip());
+        let own = self.host.has_address(packet.destination.ip());
         if let (true, true, Path::Through { from, .. }) = (is_translated, own, &packet.path) {
             packet.path = Path::In { from: from.clone() };
         }

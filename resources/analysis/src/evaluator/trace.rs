@@ -117,6 +117,10 @@ pub enum Reason<'a> {
     Resolver,
     /// A protected host forwards only what a rule allows.
     ForwardingClosed,
+    /// The node has switched forwarding on for its NAT, and no NAT rule needs the packet.
+    OnlyForNat,
+    /// Forwarding is off. Only an evaluator [`with_kernel_forwarding`](super::Evaluator::with_kernel_forwarding) has this reason.
+    NotForwarded,
     /// The packet is IGMP, without which a switch stops forwarding multicast.
     MulticastMembership,
     /// The endpoint only records what it would deny.
@@ -196,6 +200,13 @@ impl ConnectionEvaluation<'_> {
 }
 
 impl<'a> Evaluation<'a> {
+    /// Denies the packet for a reason that belongs to no endpoint.
+    pub(super) fn deny(&mut self, stage: Stage, reason: Reason<'a>) {
+        let verdict = Verdict::Deny;
+        self.verdict = verdict;
+        self.stages.push(StageTrace { stage, endpoint: None, steps: Vec::new(), verdict, reason });
+    }
+
     /// The stage that decided: the one that denied the packet, or the last one that accepted it for a reason. `None` if no
     /// policy applies to the packet.
     pub fn decided_by(&self) -> Option<&StageTrace<'a>> {

@@ -283,6 +283,8 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         Reason::ForwardingClosed => {
             (true, step(deny, Check::ProtectedHost, "forwarding is closed, and no rule allows the packet"))
         }
+        Reason::OnlyForNat => (false, step(deny, Check::OnlyForNat, "no NAT rule needs the packet")),
+        Reason::NotForwarded => (false, step(deny, Check::NotForwarded, "forwarding is off")),
         Reason::MulticastMembership => {
             (false, step(allow, Check::NeighbourDiscovery, "multicast needs IGMP"))
         }

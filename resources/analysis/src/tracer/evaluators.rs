@@ -7,7 +7,7 @@ use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, HostEndpoint, Kind};
 
 use super::Tracer;
-use crate::evaluator::{Evaluator, Host};
+use crate::evaluator::{Evaluator, Host, KernelForwarding};
 
 impl Tracer {
     /// The policy for a host whose interfaces the caller knows.
@@ -64,6 +64,7 @@ impl Tracer {
     fn host_in(&self, node: &str, network: &HostNetwork) -> Host {
         let mut host = self.topology.host(node);
         host.interfaces = network.addresses();
+        host.forwarding = KernelForwarding::of(network);
         host.protected = self.inherited_endpoints(node, network);
         host.always_open.resolvers.clone_from(&network.resolvers);
         host

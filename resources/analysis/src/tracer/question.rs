@@ -53,6 +53,9 @@ pub struct Assumptions {
     pub follows_links: bool,
     /// A packet that meets no known host gets no verdict, if the cluster has any policy.
     pub needs_host: bool,
+    /// A host that forwards only for NAT denies other forwarded packets. A PolicyTest does not rely on that, because any program can
+    /// switch forwarding on.
+    pub limits_forwarding: bool,
 }
 
 /// One end of a connection.
@@ -162,6 +165,7 @@ impl Question {
             tries_all_uplinks: false,
             follows_links: true,
             needs_host: true,
+            limits_forwarding: true,
         };
         Ok(Question { assumptions, ..Question::between(client.peer, server.peer, message) })
     }

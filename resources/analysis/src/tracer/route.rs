@@ -163,7 +163,7 @@ impl<'t, 'q> Search<'t, 'q> {
                     self.question.message.first_packet(path.clone(), self.source_at(node), destination);
                 let mut first = Packet { translated_to, ..first };
                 first.names = self.question.names_of(node, &first);
-                let evaluation = self.tracer.evaluator(node).connection(&first, self.steps);
+                let evaluation = self.evaluate(node, &first);
                 // An untracked packet keeps its destination.
                 let packet = &evaluation.request.packet;
                 let last = packet.translated_to.unwrap_or(packet.destination);
@@ -179,6 +179,15 @@ impl<'t, 'q> Search<'t, 'q> {
             }
         }
         Ok(())
+    }
+
+    fn evaluate(&self, node: &str, first: &Packet) -> ConnectionEvaluation<'t> {
+        let evaluator = self.tracer.evaluator(node);
+        if self.question.assumptions.limits_forwarding {
+            evaluator.connection(first, self.steps)
+        } else {
+            evaluator.connection_in_stages(first, self.steps)
+        }
     }
 
     /// The interfaces where the packet can arrive. `None` stands for a process of the host.

@@ -1,0 +1,114 @@
+//! Decides which packets a host forwards after its policy has allowed them, and what our NAT does with them.
+//!
+//! The node switches IPv4 forwarding on for its NAT, and drops all other packets that this would forward. The NAT comes from the policy,
+//! and `kernel_forwarding` has only the settings of the administrator. So the result also holds for a change that is not stored yet.
+
+use std::net::IpAddr;
+
+use appliance_resources::address::Family;
+use appliance_resources::nat;
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
+use appliance_resources::packet::{ConnectionState, Packet, Path, UNPOLICED};
+use appliance_resources::rule::verdict::Verdict;
+
+use super::Evaluator;
+use super::trace::{Evaluation, Reason};
+
+/// What our NAT does with a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OwnTranslation {
+    /// The connection gets an address of the host as its source.
+    Masquerade,
+    /// The connection gets another destination.
+    Forward {
+        /// `None` for the host itself.
+        address: Option<IpAddr>,
+        /// The port of the target.
+        port: u16,
+    },
+}
+
+impl Evaluator {
+    /// The same host, which also denies the packets that it loses because forwarding is off. A comparison of two states needs this, or
+    /// the removal of the last NAT rule would seem to open all paths.
+    #[must_use]
+    pub fn with_kernel_forwarding(mut self) -> Evaluator {
+        if let Some(forwarding) = &mut self.host.forwarding {
+            forwarding.denies_lost_packets = true;
+        }
+        self
+    }
+
+    /// The same host as if its administrator had switched all forwarding on.
+    pub(crate) fn with_all_forwarding(mut self) -> Evaluator {
+        self.host.forwarding = None;
+        self
+    }
+
+    /// What our NAT does with the connection that begins with this packet. The packet must have its translation.
+    pub fn own_translation(&self, first: &Packet) -> Option<OwnTranslation> {
+        let arriving = first.path.interface(InterfaceSide::Arriving);
+        let port = first.destination.port();
+        if first.translated_to.is_some()
+            && self.host.has_address(first.destination.ip())
+            && let Some(forward) =
+                nat::forward_for(&self.nat, arriving, first.source.ip(), first.protocol, port)
+        {
+            return Some(OwnTranslation::Forward {
+                address: forward.address,
+                port: forward.port.unwrap_or(port),
+            });
+        }
+
+        self.masquerades(first).then_some(OwnTranslation::Masquerade)
+    }
+
+    /// Whether the translation that a connection has in an earlier state ends or changes.
+    pub fn loses_nat_of(&self, before: &Evaluator, first: &Packet) -> bool {
+        let earlier = before.own_translation(first);
+
+        earlier.is_some() && earlier != self.own_translation(first)
+    }
+
+    /// Denies a packet that has passed all stages, if the host does not forward it.
+    pub(super) fn limit_forwarding(&self, evaluation: &mut Evaluation<'_>) {
+        if evaluation.verdict == Verdict::Allow
+            && let Some(reason) = self.why_not_forwarded(&evaluation.packet)
+        {
+            evaluation.deny(Stage::ForwardEgress, reason);
+        }
+    }
+
+    fn why_not_forwarded(&self, packet: &Packet) -> Option<Reason<'static>> {
+        let Path::Through { from, to } = &packet.path else { return None };
+        let kernel = self.host.forwarding.as_ref()?;
+        let family = Family::of_address(packet.source.ip());
+        if from == UNPOLICED || to == UNPOLICED || kernel.passes(family, from, to) {
+            return None;
+        }
+
+        if family == Family::V4 && self.nat.iter().any(|nat| nat.needs_forwarding(family)) {
+            (!self.is_for_nat(packet)).then_some(Reason::OnlyForNat)
+        } else {
+            kernel.denies_lost_packets.then_some(Reason::NotForwarded)
+        }
+    }
+
+    /// The kernel does not know which table has translated a packet, so each translation to the target of a forward counts.
+    fn is_for_nat(&self, packet: &Packet) -> bool {
+        let mut targets = self.nat.iter().filter_map(|nat| nat.forward()?.address);
+        let is_to_target = packet.translated_to.is_some_and(|to| targets.any(|target| target == to.ip()));
+
+        match packet.connection {
+            ConnectionState::Established => true,
+            ConnectionState::New => is_to_target || self.masquerades(packet),
+            ConnectionState::Invalid | ConnectionState::Untracked => false,
+        }
+    }
+
+    fn masquerades(&self, packet: &Packet) -> bool {
+        let Path::Through { from, to } = &packet.path else { return false };
+
+        self.nat.iter().any(|nat| nat.masquerades(from, to, packet.source.ip()))
+    }
+}

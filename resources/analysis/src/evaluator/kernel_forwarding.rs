@@ -1,0 +1,56 @@
+//! The settings for forwarding that the administrator of a host has made.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::address::Family;
+use appliance_resources::network::HostNetwork;
+
+/// What a host forwards without our NAT.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KernelForwarding {
+    ipv4: bool,
+    /// Unless this is empty, only the IPv4 packets that arrive at these interfaces are forwarded.
+    ipv4_only_at: BTreeSet<String>,
+    ipv6: bool,
+    /// A packet that arrives and leaves at one of these interfaces is bridged, and needs no forwarding.
+    bridges: BTreeSet<String>,
+    /// Whether a packet that the kernel discards without any rule counts as denied.
+    pub(super) denies_lost_packets: bool,
+}
+
+impl KernelForwarding {
+    /// `None` if the host has not described its network.
+    pub fn of(network: &HostNetwork) -> Option<KernelForwarding> {
+        if !network.is_described() {
+            return None;
+        }
+
+        let bridges = network.interfaces.iter().filter(|(_, interface)| interface.kind == "bridge");
+        Some(KernelForwarding {
+            ipv4: network.forwards_ipv4,
+            ipv4_only_at: network.forwards_ipv4_only_at.clone(),
+            ipv6: network.forwards_ipv6,
+            bridges: bridges.map(|(name, _)| name.clone()).collect(),
+            denies_lost_packets: false,
+        })
+    }
+
+    /// The same for connections whose interfaces are guessed from the routes. Conntrack can also list the connections within a
+    /// bridge to which no route leads. They seem to arrive and leave at the uplink, and `sever` must not end them.
+    pub fn for_open_connections(network: &HostNetwork) -> Option<KernelForwarding> {
+        let mut forwarding = KernelForwarding::of(network)?;
+        if !forwarding.bridges.is_empty() {
+            forwarding.bridges.extend(network.routing.uplinks(Family::V4).into_iter().map(str::to_owned));
+        }
+        Some(forwarding)
+    }
+
+    pub(super) fn passes(&self, family: Family, from: &str, to: &str) -> bool {
+        let is_routed = match family {
+            Family::V4 => self.ipv4 && (self.ipv4_only_at.is_empty() || self.ipv4_only_at.contains(from)),
+            Family::V6 => self.ipv6,
+        };
+
+        is_routed || (from == to && self.bridges.contains(from))
+    }
+}
