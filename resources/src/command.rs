@@ -98,6 +98,8 @@ object! {
         "allow" => allow: Vec<String>,
         /// For ports in allow, such as 443/tcp: the comment of a new rule. A rules file ignores it.
         "portComments" => port_comments: Labels,
+        /// The application profiles from which ports in allow come. A rules file ignores them.
+        "profiles" => profiles: Vec<ApplicationProfile>,
         /// The only addresses and networks that can reach SSH, or any.
         #[if_empty(Refuse)]
         "sshFrom" => ssh_from: Option<Vec<String>>,
@@ -217,6 +219,9 @@ object! {
         "comment" => comment: Option<String>,
         /// For ports such as 443/tcp: the comment if neither the command nor the stored rule has one. A rules file ignores it.
         "portComments" => port_comments: Labels,
+        /// The application profiles from which ports come. Their removal leaves the rules that other profiles need. A rules file
+        /// ignores them.
+        "profiles" => profiles: Vec<ApplicationProfile>,
         /// Ends the rule after this time.
         "forSeconds" => for_seconds: Option<u64>,
         /// Takes the rule back.
@@ -227,6 +232,16 @@ object! {
         "addresses" => addresses: Option<Vec<String>>,
         /// Keeps that list equal to the files at some URLs, instead of addresses.
         "download" => download: Option<DownloadSpec>,
+    }
+
+    /// A name that ufw or firewalld has for some ports.
+    pub struct ApplicationProfile {
+        /// Such as Nginx Full.
+        "name" => name: String,
+        /// Its ports, such as 443/tcp.
+        "ports" => ports: Vec<String>,
+        /// True if the command does not name this profile, which only shares a port with one that it names.
+        "other" => is_other: bool,
     }
 
     /// Port forwards, or masquerading.
@@ -366,6 +381,8 @@ object! {
         "message" => message: String,
         /// The same text, with its commands and hints as separate parts.
         "parts" => parts: Message,
+        /// True if the plan of the change has the same facts, so that a client can omit the warning beside it.
+        "inPlan" => is_in_plan: bool,
     }
 }
 
@@ -466,7 +483,7 @@ impl CommandWarning {
     /// A warning for clients of all versions.
     pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
         let parts = message.into();
-        CommandWarning { reason, message: parts.to_string(), parts }
+        CommandWarning { reason, message: parts.to_string(), parts, is_in_plan: false }
     }
 
     /// Adds the warning to a list, unless the list has it already, or has too many with its reason.

@@ -15,13 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use appliance_planner::ports::Ports;
+pub(crate) use appliance_planner::rule::profiles::key;
 use appliance_planner::suggestion::closest;
 use appliance_planner::text::quoted;
 use appliance_resources::Message;
+use appliance_resources::command::ApplicationProfile;
 use appliance_resources::protection::comment_text;
 use appliance_resources::services::{protocol_number, services};
 
-pub(crate) use self::profiles::key;
 use self::profiles::{Profile, Profiles};
 
 /// The ports of well-known profiles, for the advice on a machine that lacks their package.
@@ -48,6 +49,8 @@ pub(crate) struct Resolved {
     pub(crate) ports: Vec<Ports>,
     /// For each port that comes from a profile, the name of that profile.
     pub(crate) comments: BTreeMap<String, String>,
+    /// The profiles in the arguments, and the other ones that share a port with them.
+    pub(crate) profiles: Vec<ApplicationProfile>,
     /// Where the ports differ from what the names may promise.
     pub(crate) notes: Vec<String>,
 }
@@ -85,6 +88,7 @@ impl Services {
     ) -> Result<Resolved, Message> {
         let mut resolved = Resolved::default();
         let mut fixed_names = Vec::new();
+        let mut named = Vec::new();
         for (item, parsed) in Ports::parse_items(arguments, &self.system) {
             let why = match parsed {
                 Ok(ports) => {
@@ -96,19 +100,54 @@ impl Services {
             };
 
             let earlier = stored(item);
-            match self.profile(item, why) {
-                Ok((profile, ports)) => resolved.add_profile(profile, ports, &self.profiles().unread),
+            let (name, ports) = match self.profile(item, why) {
+                Ok((profile, ports)) => {
+                    resolved.add_profile(profile, ports, &self.profiles().unread);
+                    (profile.name.as_str(), [ports, &earlier].concat())
+                }
                 Err(why) if earlier.is_empty() => return Err(why),
-                Err(_) => {}
-            }
-            resolved.add(&earlier);
+                Err(_) => (item, earlier),
+            };
+            resolved.add(&ports);
+            named.push((name, ports));
         }
 
         for (name, ports) in fixed_names {
             let notes = self.notes_on_fixed_name(name, ports, &resolved.ports);
             resolved.notes.extend(notes);
+
+            // A port that the command also names itself does not depend on a profile.
+            named.iter_mut().for_each(|(_, of_profile)| of_profile.retain(|one| *one != ports));
         }
+        resolved.profiles = self.with_sharing_profiles(&named);
         Ok(resolved)
+    }
+
+    /// The `named` profiles and those that share a port with them, for the node.
+    fn with_sharing_profiles(&self, named: &[(&str, Vec<Ports>)]) -> Vec<ApplicationProfile> {
+        if named.is_empty() {
+            return Vec::new();
+        }
+        let spec = |name: &str, ports: &[Ports], is_other| ApplicationProfile {
+            name: comment_text(name),
+            ports: ports.iter().map(Ports::to_string).collect(),
+            is_other,
+        };
+        let is_shared = |one: &Ports| named.iter().any(|(_, ports)| ports.contains(one));
+
+        let mut specs = Vec::from_iter(named.iter().map(|(name, ports)| spec(name, ports, false)));
+        for other in &self.profiles().all {
+            let ports = other.usable_ports().unwrap_or_default();
+            let is_named = named.iter().any(|(name, _)| key(name) == key(&other.name));
+
+            // No command can add or remove a profile whose name has another meaning, such as `http`.
+            let is_usable = || !self.other_names(std::slice::from_ref(&other.name)).is_empty();
+            if !is_named && ports.iter().any(is_shared) && is_usable() {
+                specs.push(spec(&other.name, ports, true));
+            }
+        }
+        specs.retain(|spec| !spec.name.is_empty());
+        specs
     }
 
     /// The items in the arguments that only a profile can explain.
@@ -261,7 +300,6 @@ impl Resolved {
     }
 
     fn add_profile(&mut self, profile: &Profile, ports: &[Ports], unread: &[String]) {
-        self.add(ports);
         for ports in ports {
             self.comments.entry(ports.to_string()).or_insert_with(|| comment_text(&profile.name));
         }

@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use appliance_planner::ports::Ports;
+use appliance_planner::rule::profiles::key;
 use appliance_planner::text::quoted;
 use appliance_resources::text;
 
@@ -76,11 +77,6 @@ impl Profile {
         };
         Err(format!("cannot use the profile {} in {}: {why}", quoted(&self.name), self.file.display()))
     }
-}
-
-/// The spelling of a name for comparisons. It needs no quotes in a shell: `nginx-full`.
-pub(crate) fn key(name: &str) -> String {
-    name.to_lowercase().replace(' ', "-")
 }
 
 /// The text of a file, with `\n` as line end and without a byte order mark.

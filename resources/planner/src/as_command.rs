@@ -26,6 +26,7 @@ use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::rule::periods::{Periods, RuleOption};
+use crate::rule::profiles::Holders;
 use crate::rule_command::{RuleCommand, flag_words};
 use crate::text::{duration, quoted_words};
 
@@ -47,6 +48,8 @@ pub struct Line {
     /// The arguments after those of the subject.
     options: Vec<String>,
     end: Option<Time>,
+    /// A command can change only the profiles that need a rule.
+    holders: Holders,
 }
 
 /// What a command is about. Several objects can have the same one.
@@ -101,7 +104,8 @@ struct Group {
 impl Line {
     /// `None` for an object that no command writes.
     pub fn of(object: &AnyResource) -> Option<Line> {
-        let line = |subject, options| Some(Line { subject, options, end: object.expiries().next() });
+        let end = object.expiries().next();
+        let line = |subject, options| Some(Line { subject, options, end, holders: Holders::default() });
         match object {
             AnyResource::HostEndpoint(endpoint) if protection::is_own_endpoint(endpoint) => {
                 line(Subject::Host(endpoint.spec.node.clone()), Settings::of(endpoint).flags())
@@ -134,6 +138,7 @@ impl Line {
                     subject: Subject::Rule(id.arguments()),
                     options: rule_flags(object, option),
                     end,
+                    holders: Holders::recorded(object),
                 })
             }
         }

@@ -161,6 +161,21 @@ impl Plan {
         self.operation(key).is_some_and(|operation| *operation != Operation::Read)
     }
 
+    /// The version of an object that the plan writes or keeps.
+    pub(crate) fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        match self.operation(key)? {
+            Operation::Put(object) | Operation::Keep(object) => Some(object),
+            Operation::Delete | Operation::Read => None,
+        }
+    }
+
+    /// Says that a further version of the rule with this command is not written.
+    pub(crate) fn warn_of_second_version(&mut self, command: &str) {
+        let message =
+            format!("the command has the rule `{command}` in two versions, and only the first one is stored");
+        self.warn(WarningReason::Kept, message);
+    }
+
     /// What happens to an object.
     pub fn operation(&self, key: &ResourceKey) -> Option<&Operation> {
         self.positions.get(key).map(|position| &self.steps[*position].operation)

@@ -29,7 +29,9 @@ use crate::plan::{Plan, StatedRule};
 use crate::ports::Ports;
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::network::usable_interfaces;
-use crate::rule::{self, protocols, ssh};
+use crate::rule::profiles::Profiles;
+use crate::rule::write::{self, Wanted};
+use crate::rule::{protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::command;
 
@@ -48,6 +50,7 @@ pub struct Protect {
     pub(crate) allow: Vec<Ports>,
     /// The comments of new rules, by the text of their ports.
     pub(crate) port_comments: BTreeMap<String, String>,
+    pub(crate) profiles: Profiles,
     /// Empty for everybody.
     pub(crate) ssh_from: Option<BTreeSet<IpNet>>,
     /// Empty for all interfaces.
@@ -95,7 +98,8 @@ impl Protect {
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
                 let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
-                rule::add_unless_permanent(source, &mut plan, &id, &ends, comment, facts.now)?;
+                let wanted = Wanted::plain(comment, &self.profiles);
+                write::add_unless_permanent(source, &mut plan, &id, &ends, wanted, facts.now)?;
                 protocols::explain(&id, &mut plan);
                 plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
             }

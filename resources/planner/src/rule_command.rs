@@ -36,7 +36,7 @@ enum Argument<'a> {
 type Flags<'a> = Vec<(&'static str, Argument<'a>)>;
 
 impl RuleCommand {
-    /// The words as a person types them. The content of a list and the comments of profiles have no words.
+    /// The words as a person types them. The content of a list and the application profiles have no words.
     pub fn to_words(&self) -> Vec<String> {
         let (verb, ports, flags) = self.parts();
         let mut words = vec![verb.to_owned()];
@@ -70,7 +70,8 @@ impl RuleCommand {
         for (flag, argument) in flags {
             let with_flag = |value: &String| format!("{flag}={value}");
             match argument {
-                Argument::Switch(is_set) => words.extend(is_set.then(|| flag.to_owned())),
+                Argument::Switch(true) => words.push(flag.to_owned()),
+                Argument::Switch(false) => {}
                 Argument::Text(text) => words.extend(text.iter().map(with_flag)),
                 Argument::List(values) => words.extend(values.iter().flatten().map(with_flag)),
             }
@@ -165,6 +166,7 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
         reject,
         comment,
         port_comments: _,
+        profiles: _,
         for_seconds,
         remove,
         list,

@@ -111,6 +111,35 @@ fn rules_of_a_profile_are_removed_after_its_file_has_changed_or_gone() {
 }
 
 #[test]
+fn shared_port_stays_open_until_its_last_profile_is_removed() {
+    let shop = Shop::new();
+    shop.write("ufw/applications.d/plain", "[Shop Plain]\nports=8055/tcp");
+    let stays = "8055/tcp stays open, because the profile 'Shop Full' needs it";
+
+    for setup in [
+        "appliance allow shop-plain && appliance allow shop-full",
+        "appliance allow shop-full shop-plain --comment mine",
+        "appliance protect --yes --ssh-port 22 --allow shop-plain,shop-full",
+        // A rules file has only the comments.
+        "appliance allow 8055/tcp --comment 'Shop Plain' && appliance allow 8056/tcp --comment 'Shop Full'",
+    ] {
+        let _ = shop.run(setup).success();
+        assert_has(&shop.run("appliance delete allow 'Shop Plain' --wait").success(), &[stays]);
+        assert!(shop.bed.reaches(8055), "{setup}");
+
+        let _ = shop.run("appliance allow shop-full --remove").success();
+        assert_eq!(shop.rules(), [""; 0], "{setup}");
+    }
+
+    let _ = shop.run("appliance allow shop-full && appliance allow shop-plain 8055/tcp --remove").success();
+    assert_eq!(shop.rules(), ["allow 8056/tcp --comment 'Shop Full'"]);
+
+    let _ = shop.run("appliance allow shop-full shop-plain --local --for 1h").success();
+    assert_has(&shop.run("appliance allow shop-plain --local --remove").success(), &[stays]);
+    assert!(shop.bed.reaches(8055));
+}
+
+#[test]
 fn commands_that_read_take_the_name_of_a_profile() {
     let mut shop = Shop::new();
     let _ = shop.run("appliance allow till --wait && appliance trace 172.17.0.9 h1:till && appliance drops --port till").success();

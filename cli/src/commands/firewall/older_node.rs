@@ -98,6 +98,27 @@ pub(super) async fn run(
     }
 }
 
+/// Whether a released node has refused a command because of the field `profiles`.
+pub(super) fn refuses_profiles(error: &ClientError) -> bool {
+    let ClientError::Api(status) = error else { return false };
+
+    status.message.contains("unknown field") && status.message.contains(".profiles\"")
+}
+
+/// The command for such a node, which removes a rule even if another profile needs it.
+pub(super) fn without_profiles(spec: &CommandSpec) -> CommandSpec {
+    let mut spec = spec.clone();
+    let replaced = spec.instead_of.iter_mut().flat_map(|rule| [&mut rule.allow, &mut rule.deny]);
+
+    for rule in replaced.chain([&mut spec.allow, &mut spec.deny]).flatten() {
+        rule.profiles.clear();
+    }
+    if let Some(protect) = &mut spec.protect {
+        protect.profiles.clear();
+    }
+    spec
+}
+
 /// The node checks only the objects that a transaction has.
 fn check_open_trial(plan: &Plan, source: &dyn Source) -> Result<(), String> {
     let mut unchanged =

@@ -97,6 +97,7 @@ fn rule(args: &RuleFlags, resolved: Resolved) -> RuleSpec {
     RuleSpec {
         ports: port_texts(ports, &resolved.ports),
         port_comments: resolved.comments,
+        profiles: resolved.profiles,
         from: if_given(from),
         to: if_given(to),
         out: *out,
@@ -144,10 +145,11 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
     }
 
     let ports_of = |name: &str| {
-        let found = stored.iter().filter(|(comment, _)| *comment == services::key(name));
+        let found = stored.iter().filter(|(profile, _)| *profile == services::key(name));
         Vec::from_iter(found.map(|(_, ports)| *ports))
     };
-    Ok(Resolved { ports: services.resolve_with(&args.ports, ports_of)?.ports, ..Resolved::default() })
+    let Resolved { ports, profiles, .. } = services.resolve_with(&args.ports, ports_of)?;
+    Ok(Resolved { ports, profiles, ..Resolved::default() })
 }
 
 /// The numbers for the node, which does not have the names of this machine.

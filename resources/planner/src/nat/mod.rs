@@ -86,6 +86,13 @@ impl NatRules {
 
 fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&str>) -> Result<(), PlanError> {
     let key = rule.key();
+    if let Some(first) = plan.object(&key).and_then(NatRule::of)
+        && (first.nat.action != rule.nat.action || first.nat.end != rule.nat.end)
+    {
+        plan.warn_of_second_version(&first.command());
+        return Ok(());
+    }
+
     let stored = source.get(&key)?;
     if stored.as_ref().is_some_and(|stored| NatRule::of(stored).is_none()) {
         plan.warn(WarningReason::Replaced, format!("{key} was edited, and this command replaces it"));

@@ -11,7 +11,7 @@ use appliance_resources::protection::{Outgoing, check_label};
 use appliance_resources::{Action, Kind, Message, PolicyType};
 
 use super::values::{
-    check_comment, check_count, items, list_name, peers, port_comments, ports, single_blocks,
+    check_comment, check_count, items, list_name, peers, port_comments, ports, profiles, single_blocks,
 };
 use super::{FOR_SECONDS_MAX, Request};
 use crate::batch::Batch;
@@ -61,6 +61,7 @@ impl Parser<'_> {
             labels: spec.labels.clone(),
             allow: ports(&spec.allow)?,
             port_comments: port_comments(&spec.port_comments)?,
+            profiles: profiles(&spec.profiles)?,
             ssh_from: ssh_from.map(|from| from.nets),
             ssh_on: interfaces::parse("--ssh-on", spec.ssh_on.as_deref(), interfaces::ANY)?,
             ssh_ports: spec.ssh_ports.iter().copied().collect(),
@@ -154,6 +155,7 @@ impl Parser<'_> {
             removes: spec.remove,
             comment: spec.comment.clone(),
             port_comments: port_comments(&spec.port_comments)?,
+            profiles: profiles(&spec.profiles)?,
         })))
     }
 

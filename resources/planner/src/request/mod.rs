@@ -100,6 +100,7 @@ impl Request {
             .map_err(|why| Message::from("--instead-of: ").then(why.into_message()))?;
         if let (Request::Rules(added), Request::Rules(removed)) = (&mut self, &removed) {
             added.replaced = removed.ids()?.iter().map(RuleId::key).collect();
+            added.profiles.replaced.clone_from(&removed.profiles.named);
         }
         Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
     }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::command::ApplicationProfile;
 use appliance_resources::protection::{COMMENT_MAX, comment_text};
 
 use crate::peers::Peers;
 use crate::ports::Ports;
+use crate::rule::profiles::{Profile, Profiles};
 use crate::{list, nets};
 
 /// Upper limit for the ports, hosts, labels or single blocks that one command names.
@@ -43,6 +45,22 @@ pub(super) fn port_comments(comments: &BTreeMap<String, String>) -> Result<BTree
         ));
     }
     Ok(comments.clone())
+}
+
+pub(super) fn profiles(specs: &[ApplicationProfile]) -> Result<Profiles, String> {
+    check_count("profiles", specs.iter().map(|spec| items(&spec.ports).max(1)).sum())?;
+
+    let mut profiles = Profiles::default();
+    for spec in specs {
+        if spec.name.is_empty() || comment_text(&spec.name) != spec.name {
+            return Err(format!(
+                "the name of a profile must be one line of 1 to {COMMENT_MAX} characters, without control characters"
+            ));
+        }
+        let group = if spec.is_other { &mut profiles.others } else { &mut profiles.named };
+        group.push(Profile { name: spec.name.clone(), ports: ports(&spec.ports)? });
+    }
+    Ok(profiles)
 }
 
 pub(super) fn single_blocks(addresses: &[String]) -> Result<Vec<ipnet::IpNet>, String> {

@@ -1,42 +1,43 @@
 //! `allow` and `deny`.
 //!
-//! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says at which hosts and
+//! [`id`] has the name and the policy of one rule, [`periods`] its options over time, and [`profiles`] the application profiles that
+//! need it. `write` plans that policy. `warnings` says at which hosts and
 //! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. `network` compares it with the networks of
 //! its hosts. Whether another rule wins is a question for the evaluator, so a plan only lists its [`StatedRule`]s.
 
 pub mod id;
 pub(crate) mod network;
 pub mod periods;
+pub mod profiles;
 pub(crate) mod protocols;
 pub(crate) mod ssh;
 pub(crate) mod warnings;
+pub(crate) mod write;
 
 use std::collections::BTreeMap;
 
 use appliance_resources::command::WarningReason;
-use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{
-    COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER,
-};
+use appliance_resources::protection::{DENY_TIER, FORWARD_TIER, FORWARD_TIER_ORDER, LOCAL_TIER};
 use appliance_resources::rule::domain;
 use appliance_resources::{
-    Action, AnyResource, GlobalNetworkPolicy, Kind, Message, ObjectMeta, PolicyType, ResourceKey, Tier,
-    TierAction, TierSpec,
+    Action, AnyResource, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction, TierSpec,
 };
 
 use self::id::{Ends, RuleId};
 use self::network::NetworkCheck;
 use self::periods::{Periods, RuleOption};
+use self::profiles::Profiles;
 use self::warnings::Check;
+use self::write::{Wanted, add, policy, remove};
 use crate::facts::Facts;
 use crate::fleet::Fleet;
 use crate::list::{List, Purpose};
 use crate::peers::{Resolved, Unknown};
-use crate::plan::{Plan, StatedRule, metadata};
+use crate::plan::{Plan, StatedRule};
 use crate::ports::Ports;
 use crate::source::{PlanError, Source};
-use crate::text::{NAMED_MAX, first_names, quoted_words};
+use crate::text::{NAMED_MAX, first_names};
 
 /// A local rule must be able to correct any rule of the cluster.
 const LOCAL_TIER_ORDER: f64 = -1_000_000.0;
@@ -61,22 +62,9 @@ pub struct Rules {
     pub(crate) comment: Option<String>,
     /// The comments for rules that would have none, by the text of their ports.
     pub(crate) port_comments: BTreeMap<String, String>,
+    pub(crate) profiles: Profiles,
     /// The rules in `--instead-of`. One that the command adds again keeps neither its option nor its end.
     pub(crate) replaced: Vec<ResourceKey>,
-}
-
-/// What a command asks of a rule.
-#[derive(Clone, Copy)]
-struct Wanted<'a> {
-    /// `None` leaves the comment, and an empty text removes it.
-    comment: Option<&'a str>,
-    /// The comment if neither the command nor the stored rule has one.
-    default_comment: Option<&'a str>,
-    /// `None` leaves the option of an existing rule.
-    option: Option<RuleOption>,
-    end: Option<Time>,
-    /// Whether the option and the end of an existing rule are forgotten.
-    replaces: bool,
 }
 
 impl Rules {
@@ -91,6 +79,7 @@ impl Rules {
             removes: false,
             comment: None,
             port_comments: BTreeMap::new(),
+            profiles: Profiles::default(),
             replaced: Vec::new(),
         }
     }
@@ -107,7 +96,7 @@ impl Rules {
 
     /// Lists the rules whose effect the command announces.
     pub(crate) fn state(&self, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
-        for id in self.ids()? {
+        for id in self.announced(plan)? {
             if self.removes {
                 state_removal(&id, ends, plan);
             } else {
@@ -118,6 +107,15 @@ impl Rules {
         Ok(())
     }
 
+    /// The rules of the command, except those that a removal leaves for another profile.
+    fn announced(&self, plan: &Plan) -> Result<Vec<RuleId>, String> {
+        let mut ids = self.ids()?;
+        if self.removes {
+            ids.retain(|id| plan.object(&id.key()).is_none());
+        }
+        Ok(ids)
+    }
+
     /// Warns of the hosts, blocks and networks that change the effect.
     pub(crate) fn compare(
         &self,
@@ -126,7 +124,7 @@ impl Rules {
         ends: &Ends,
         plan: &mut Plan,
     ) -> Result<(), PlanError> {
-        let ids = self.ids()?;
+        let ids = self.announced(plan)?;
         if let Some(check) = Check::new(fleet, &ids, ends)? {
             if self.removes {
                 check.removed(plan);
@@ -165,7 +163,7 @@ impl Rules {
             },
         };
         if self.removes {
-            self.ids()?.iter().try_for_each(|id| remove(source, plan, id))?;
+            self.ids()?.iter().try_for_each(|id| remove(source, plan, id, &self.profiles, facts.now))?;
         } else {
             self.prepare(source, plan, &ends, facts)?;
             for id in self.ids()? {
@@ -175,6 +173,7 @@ impl Rules {
                     replaces: self.replaced.contains(&id.key()),
                     comment: self.comment.as_deref(),
                     default_comment: self.port_comments.get(&id.ports.to_string()).map(String::as_str),
+                    profiles: &self.profiles,
                 };
                 add(source, plan, &id, &ends, wanted, facts.now)?;
             }
@@ -286,133 +285,6 @@ impl Rules {
         }
         Ok(())
     }
-}
-
-/// Plans a rule of `protect --allow`. Scripts repeat that command, so it leaves a rule that a user has made narrower.
-pub(crate) fn add_unless_permanent(
-    source: &dyn Source,
-    plan: &mut Plan,
-    id: &RuleId,
-    ends: &Ends,
-    default_comment: Option<&str>,
-    now: Time,
-) -> Result<(), PlanError> {
-    let is_permanent =
-        |stored: &AnyResource| stored.expiries().next().is_none() || Periods::of(stored).is_permanent();
-    let Some(stored) = source.get(&id.key())?.filter(is_permanent) else {
-        return add(
-            source,
-            plan,
-            id,
-            ends,
-            Wanted { option: None, end: None, replaces: false, comment: None, default_comment },
-            now,
-        );
-    };
-    if stored.policy() != Some(&id.spec(ends, &Periods::of(&stored))?) {
-        plan.warn(WarningReason::Kept, format!("{} was edited, and stays as it is", stored.key()));
-    }
-    plan.keep(&stored);
-    Ok(())
-}
-
-/// Plans the policy of one rule.
-fn add(
-    source: &dyn Source,
-    plan: &mut Plan,
-    id: &RuleId,
-    ends: &Ends,
-    wanted: Wanted<'_>,
-    now: Time,
-) -> Result<(), PlanError> {
-    let key = id.key();
-    let stored = source.get(&key)?;
-    let mut periods = stored.as_ref().map(Periods::of).unwrap_or_default();
-    if wanted.replaces {
-        periods = Periods::default();
-    } else if let Some(stored) = &stored
-        && stored.policy() != Some(&id.spec(ends, &periods)?)
-    {
-        let command = id.command();
-        let cause = if RuleId::of_unedited(stored).is_some() {
-            "was written when a name in it had another meaning, as a host, a list or a name in DNS"
-        } else {
-            "was edited"
-        };
-        if wanted.end.is_some() && periods.is_permanent() {
-            return Err(format!(
-                "the rule `{command}` {cause}, and a rule with --for would replace it for good; edit it again, or omit --for"
-            )
-            .into());
-        }
-        let message = Message::from(format!("the rule `{command}` {cause}, and this command replaces it; "))
-            .mention("history")
-            .then(" has the old version");
-        plan.warn(WarningReason::Replaced, message);
-    }
-    periods.remove_ended(now);
-    if let Some(end) = periods.end()
-        && wanted.option.is_some()
-        && wanted.end.is_none()
-    {
-        plan.warn(
-            WarningReason::Replaced,
-            format!(
-                "the rule would have ended at {end}, and is permanent now, because the command has no --for"
-            ),
-        );
-    }
-    periods.set(wanted.option, wanted.end);
-
-    let has_comment = stored.as_ref().is_some_and(|stored| stored.meta().annotations.contains_key(COMMENT));
-    let comment = if has_comment { wanted.comment } else { wanted.comment.or(wanted.default_comment) };
-    let is_changed = plan.put(policy(id, ends, &periods, comment, stored.as_ref())?, stored.as_ref());
-    let action = if id.action == Action::Allow { ResultAction::Allow } else { ResultAction::Deny };
-    plan.report(ResultLine {
-        periods: periods.for_result(),
-        ..ResultLine::new(action, id.to_string(), is_changed)
-    });
-
-    if wanted.option.is_none()
-        && let Some(flag) = periods.flag_without_option()
-    {
-        plan.warn(
-            WarningReason::Kept,
-            Message::from("the rule keeps its option; to remove that: ")
-                .ctl(format!("{} {flag}", quoted_words(id.arguments()))),
-        );
-    }
-    Ok(())
-}
-
-/// The policy of a rule. Without a `comment`, that of the stored one stays, and an empty one removes it.
-pub(crate) fn policy(
-    id: &RuleId,
-    ends: &Ends,
-    periods: &Periods,
-    comment: Option<&str>,
-    stored: Option<&AnyResource>,
-) -> Result<AnyResource, String> {
-    let mut metadata = metadata(&id.key().name, stored);
-    metadata.annotations.insert(COMMAND.to_owned(), id.command());
-    if comment == Some("") {
-        metadata.annotations.remove(COMMENT);
-    } else if let Some(comment) = comment {
-        metadata.annotations.insert(COMMENT.to_owned(), comment.to_owned());
-    }
-    Ok(GlobalNetworkPolicy { metadata, spec: id.spec(ends, periods)? }.into())
-}
-
-/// A rule that does not exist is no error, so that a script can be repeated.
-fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanError> {
-    if let Some(stored) = source.get(&id.key())? {
-        plan.delete(&stored);
-        plan.report(ResultLine::new(ResultAction::Remove, id.command(), true));
-    } else {
-        plan.depend_on(id.key(), None);
-        plan.report(ResultLine::new(ResultAction::Remove, id.command(), false));
-    }
-    Ok(())
 }
 
 /// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.

@@ -95,6 +95,14 @@ impl Periods {
         self.join_equal();
     }
 
+    /// Makes the rule end at this time at the latest.
+    pub(crate) fn end_at(&mut self, end: Time) {
+        if let Some(last) = self.0.iter().position(|period| lasts(period.end, Some(end))) {
+            self.0.truncate(last + 1);
+            self.0[last].end = Some(end);
+        }
+    }
+
     /// Replaces or removes the period without an end. Those with an end stay.
     pub(crate) fn set_permanent(&mut self, option: Option<RuleOption>) {
         self.0.retain(|period| period.end.is_some());

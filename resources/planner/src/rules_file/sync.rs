@@ -25,7 +25,7 @@ use crate::plan::{Plan, StatedRule};
 use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::periods::{Periods, RuleOption};
-use crate::rule::{self, Rules, ssh};
+use crate::rule::{Rules, ssh, write};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
 use crate::{block, unprotect};
@@ -257,7 +257,7 @@ impl<'a> Planner<'a> {
         }
         periods.remove_ended(self.facts.now);
         periods.set_permanent(Some(wanted.option));
-        self.plan.put(rule::policy(id, ends, &periods, Some(wanted.comment), stored)?, stored);
+        self.plan.put(write::policy(id, ends, &periods, Some(wanted.comment), stored)?, stored);
         Ok(())
     }
 
@@ -271,7 +271,7 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let ends = id.ends_in(policy)?;
-        self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
+        self.plan.put(write::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
         Ok(())
     }
 
