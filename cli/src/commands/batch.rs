@@ -1,13 +1,20 @@
 //! Runs a command for every resource of the input, prints each result (`-v`) and the summary, and waits (`--wait`).
 //!
-//! The batch continues after an error, as in calicoctl. Only an unreachable node ends it.
+//! The batch continues after an error, as in calicoctl. Only an unreachable node ends it. At a terminal over SSH, the accepted resources
+//! are written in one revision, because a part of them could lock the operator out.
+
+use std::collections::BTreeMap;
 
 use appliance_resources::manifest::Source;
-use appliance_resources::{Message, ResourceKey};
+use appliance_resources::name_list::first_names;
+use appliance_resources::{Kind, Message, ResourceKey};
 
 use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
 use crate::client::Client;
+use crate::client::api_path::object_path;
+use crate::commands::forecast::Forecast;
+use crate::commands::gate::Session;
 use crate::commands::held_warnings::HeldWarnings;
 use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
@@ -17,10 +24,14 @@ use crate::commands::writer::{
 };
 use crate::enforcement::wait;
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::error::origin::Origin;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
+
+/// Resources that the warning about a partial write names.
+const WRITTEN_NAMED_MAX: usize = 20;
 
 /// Runs `create`, `apply`, `replace` or `validate` for each resource of the input.
 pub(crate) async fn run(
@@ -54,13 +65,30 @@ pub(crate) async fn run(
         return batch.commit(env, &client, &changes).await;
     }
     let client = env.client()?;
-    let planned = manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest));
-    let cuts_off = login_check::warn(env, &client, planned).await;
-    if cuts_off && flags.dry_run.is_none() && automatic::is_possible(env, &client) {
-        return automatic::run(env, &changes(verb, &manifests)?).await;
+    let mut planned = Vec::new();
+    let mut known = Forecast::default();
+    for (position, manifest) in manifests.iter().enumerate() {
+        planned.push(Change::of_manifest(verb.infinitive(), manifest).without_stored_fields());
+        if let Err(refusal) = check_before_transaction(verb.infinitive(), manifest) {
+            known.refused.insert(position, refusal);
+        }
     }
 
-    let writer = Writer::new(&client, flags.dry_run);
+    match batch.guard(env, &client, &planned, known, skip_exists).await? {
+        Some(exit) => Ok(exit),
+        None => write_each(batch, env, &client, &manifests, skip_exists).await,
+    }
+}
+
+async fn write_each(
+    mut batch: Batch<'_>,
+    env: &mut Environment,
+    client: &Client,
+    manifests: &[Manifest],
+    skip_exists: bool,
+) -> Result<ExitStatus, CommandError> {
+    let verb = batch.verb;
+    let writer = Writer::new(client, batch.flags.dry_run);
     let progress = env.console.progress();
     let activity = progress.begin("");
     let mut warnings = HeldWarnings::new(env.console.warnings());
@@ -76,9 +104,9 @@ pub(crate) async fn run(
             return Err(batch.interrupted(error, manifests.len()));
         }
     }
-    warnings.release(&client).await;
+    warnings.release(client).await;
     drop(activity);
-    batch.finish(env, Some(&client)).await
+    batch.finish(env, Some(client)).await
 }
 
 /// The changes of a transaction or a trial.
@@ -101,11 +129,84 @@ pub(crate) struct Batch<'a> {
     written: Vec<ResourceKey>,
     /// The lines with the positions of the errors. calicoctl's messages do not contain them.
     places: String,
+    /// Each object that this batch has changed, with the effect.
+    changed: Vec<String>,
+    /// What the check for a lock-out has assumed.
+    forecast: Option<Forecast>,
 }
 
 impl<'a> Batch<'a> {
     pub(crate) fn new(verb: Verb, flags: &'a WriteFlags) -> Batch<'a> {
-        Batch { verb, flags, results: Vec::new(), revision: 0, written: Vec::new(), places: String::new() }
+        Batch {
+            verb,
+            flags,
+            results: Vec::new(),
+            revision: 0,
+            written: Vec::new(),
+            places: String::new(),
+            changed: Vec::new(),
+            forecast: None,
+        }
+    }
+
+    /// Checks the changes for a lock-out, and makes them together if the operator needs that. `None` if the caller must write them one
+    /// by one. `known` has the changes that `ctl` refuses, and `skips` is the flag `--skip-exists` or `--skip-not-exists`.
+    pub(super) async fn guard(
+        &mut self,
+        env: &mut Environment,
+        client: &Client,
+        changes: &[Change],
+        known: Forecast,
+        skips: bool,
+    ) -> Result<Option<ExitStatus>, CommandError> {
+        let (risk, forecast) = login_check::of_batch(env, client, changes, known).await?;
+        if automatic::is_needed(env, client, &risk, self.flags.dry_run) {
+            let tried = for_trial(client, changes, &forecast.unwrap_or_default(), skips).await?;
+            return automatic::run(env, &risk, &tried).await.map(Some);
+        }
+
+        // The guards of the node treat the deletion of a Node specially, but only outside of a transaction.
+        let deletes_node =
+            self.verb == Verb::Delete && changes.iter().any(|change| change.target.kind == Kind::Node);
+        let can_stop_halfway = changes.len() > 1 && self.flags.dry_run.is_none();
+        match forecast {
+            Some(forecast)
+                if can_stop_halfway && !deletes_node && Session::of(env, client).is_ssh_terminal =>
+            {
+                self.commit_accepted(env, client, changes, &forecast, skips).await.map(Some)
+            }
+            forecast => {
+                self.forecast = forecast;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Writes exactly the checked objects, in one revision, and reports the others as refused or skipped.
+    async fn commit_accepted(
+        &mut self,
+        env: &mut Environment,
+        client: &Client,
+        changes: &[Change],
+        forecast: &Forecast,
+        skips: bool,
+    ) -> Result<ExitStatus, CommandError> {
+        let accepted = forecast.written(changes);
+        let mut written = BTreeMap::new();
+        if !accepted.is_empty() {
+            let results = transaction::commit(client, &accepted, false).await?;
+            written.extend(accepted.into_iter().map(|change| change.target).zip(results));
+        }
+
+        for (position, change) in changes.iter().enumerate() {
+            let result = match forecast.refused.get(&position) {
+                Some(_) if skips && can_skip(client, change).await => Ok(Written::local(Effect::Skipped)),
+                Some(refusal) => Err(WriteError::Refused(refusal.clone())),
+                None => Ok(written.remove(&change.target).unwrap_or(Written::local(Effect::Unchanged))),
+            };
+            self.add(env, &change.target, change.origin.as_ref(), result)?;
+        }
+        self.finish(env, Some(client)).await
     }
 
     /// Adds one result. `origin` is the position of the object, if it comes from a file.
@@ -122,13 +223,19 @@ impl<'a> Batch<'a> {
                 if written.revision > 0 && written.effect != Effect::Deleted {
                     self.written.push(target.clone());
                 }
+                if matches!(written.effect, Effect::Created | Effect::Configured | Effect::Deleted) {
+                    self.changed.push(format!("{} {target}", written.effect.as_str()));
+                }
                 Ok(written.effect)
             }
             Err(WriteError::Refused(cause)) => {
                 self.places.extend(origin.map(|origin| format!("  {}\n", origin.places(&cause))));
                 Err(if origin.is_some() { cause.text } else { cause.calicoctl_wording() })
             }
-            Err(WriteError::Unreachable(error)) => return Err(error.into()),
+            Err(WriteError::Unreachable(error)) => {
+                self.warn_of_partial_write(env, self.forecast.is_some());
+                return Err(error.into());
+            }
         };
         if self.flags.verbose {
             self.print_result(env, target, origin.map(|origin| &origin.source), &result);
@@ -144,9 +251,9 @@ impl<'a> Batch<'a> {
         client: &Client,
         changes: &[Change],
     ) -> Result<ExitStatus, CommandError> {
-        let cuts_off = login_check::warn(env, client, changes.iter().cloned()).await;
-        if cuts_off && self.flags.dry_run.is_none() && automatic::is_possible(env, client) {
-            return automatic::run(env, changes).await;
+        let risk = login_check::of_transaction(env, client, changes).await?;
+        if automatic::is_needed(env, client, &risk, self.flags.dry_run) {
+            return automatic::run(env, &risk, changes).await;
         }
 
         let results = transaction::commit(client, changes, self.flags.dry_run.is_some()).await?;
@@ -199,11 +306,14 @@ impl<'a> Batch<'a> {
 
     /// Prints the summary. With `--wait`, waits until every member enforces the last write.
     pub(crate) async fn finish(
-        self,
+        &self,
         env: &mut Environment,
         client: Option<&Client>,
     ) -> Result<ExitStatus, CommandError> {
         let summary = summarise(self.verb, &self.results, dry_run_suffix(self.flags.dry_run));
+        if summary.failed {
+            self.warn_of_partial_write(env, self.differs_from_forecast());
+        }
         env.console.out(&summary.out);
         env.console.err(&summary.err);
         env.console.err(&self.places);
@@ -213,6 +323,56 @@ impl<'a> Batch<'a> {
             wait::until_enforced(client, self.flags, self.revision, &self.written).await?;
         }
         Ok(if summary.failed { ExitStatus::Failure } else { ExitStatus::Success })
+    }
+
+    /// Names what was written, which calicoctl's summary does not. `is_unchecked` is whether the check has assumed other objects.
+    fn warn_of_partial_write(&self, env: &mut Environment, is_unchecked: bool) {
+        if self.changed.is_empty() || self.flags.dry_run.is_some() {
+            return;
+        }
+
+        let changed = first_names(&self.changed, WRITTEN_NAMED_MAX);
+        env.console.warn(format!("a part of the change was written: {changed}"));
+        if is_unchecked {
+            login_check::failed(env, ClientError::Local("the check has not covered this part alone".into()));
+        }
+    }
+
+    fn differs_from_forecast(&self) -> bool {
+        let Some(forecast) = &self.forecast else { return false };
+
+        self.results.iter().enumerate().any(|(position, entry)| {
+            matches!(entry.result, Err(_) | Ok(Effect::Skipped)) != forecast.refused.contains_key(&position)
+        })
+    }
+}
+
+/// A trial has all changes that are not skipped, so one refusal stops it.
+async fn for_trial(
+    client: &Client,
+    changes: &[Change],
+    forecast: &Forecast,
+    skips: bool,
+) -> Result<Vec<Change>, CommandError> {
+    let mut refused = Vec::new();
+    for (position, refusal) in &forecast.refused {
+        if !skips || !can_skip(client, &changes[*position]).await {
+            refused.push((*position, refusal.clone()));
+        }
+    }
+
+    if refused.is_empty() {
+        return Ok(forecast.written(changes));
+    }
+    let start = Message::from("nothing was changed, because the change needs a trial, and ");
+    Err(start.then(transaction::refusal(&refused, changes)).into())
+}
+
+/// Whether the object of a creation exists, or that of a deletion is missing.
+async fn can_skip(client: &Client, change: &Change) -> bool {
+    match client.get(&object_path(&change.target)).await {
+        Ok(_) => change.operation == "create",
+        Err(error) => change.operation == "delete" && error.is_not_found(&change.target),
     }
 }
 

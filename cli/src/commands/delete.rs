@@ -10,10 +10,11 @@ use crate::args::{Delete, DryRun};
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::commands::batch::Batch;
+use crate::commands::forecast::Forecast;
 use crate::commands::transaction::Change;
-use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{WriteError, Writer, Written};
-use crate::commands::{kind, kind_and_names, login_check};
+use crate::commands::trial::start;
+use crate::commands::writer::{WriteError, Writer, Written, check_allowed};
+use crate::commands::{kind, kind_and_names};
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::origin::Origin;
@@ -128,28 +129,29 @@ async fn delete_all(
     env: &mut Environment,
     client: Option<&Client>,
 ) -> Result<ExitStatus, CommandError> {
+    let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
     if let Some(duration) = args.trial.confirm {
         if args.skip_not_exists {
             return Err("--skip-not-exists cannot be combined with --confirm".into());
         }
-        let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
         return start::run_yaml(env, &args.trial, duration, &changes).await;
     }
     let mut batch = Batch::new(Verb::Delete, &args.write);
-    if let Some(client) = client.filter(|_| args.write.atomic) {
+    if let Some(client) = client
+        && args.write.atomic
+    {
         if args.skip_not_exists {
             return Err("--skip-not-exists cannot be combined with --atomic".into());
         }
-        let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
         return batch.commit(env, client, &changes).await;
     }
-    if let Some(client) = client {
-        let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
-        let cuts_off = login_check::warn(env, client, changes.iter().cloned()).await;
-        if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, client) {
-            return automatic::run(env, &changes).await;
-        }
+    if let Some(client) = client
+        && let Some(exit) =
+            batch.guard(env, client, &changes, forbidden(deletions), args.skip_not_exists).await?
+    {
+        return Ok(exit);
     }
+
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {
         let result = match client {
@@ -165,6 +167,12 @@ async fn delete_all(
         }
     }
     batch.finish(env, client).await
+}
+
+/// The deletions that `ctl` refuses by itself.
+fn forbidden(deletions: &[Deletion]) -> Forecast {
+    let checked = deletions.iter().map(|deletion| check_allowed("delete", &deletion.target)).enumerate();
+    Forecast { refused: checked.filter_map(|(position, result)| Some((position, result.err()?))).collect() }
 }
 
 /// Deletes an object and finds the revision of the deletion, for `--wait`.

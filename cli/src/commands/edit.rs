@@ -19,6 +19,7 @@ use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
+use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::origin::Origin;
 use crate::error::own_cause;
@@ -58,20 +59,22 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         }
 
         let parsed = parse(&edited, &target, &mut env.console);
-        let mut automatic_trial = None;
-        if let Ok(object) = &parsed {
-            let change = Change::new("replace", target.clone(), object.clone());
-            let cuts_off = login_check::warn(env, &client, [change]).await;
-            if cuts_off && args.trial.confirm.is_none() && automatic::is_possible(env, &client) {
-                automatic_trial = Some(automatic::announce(env, false));
-            }
-        }
+        let changes = parsed.iter().map(|object| Change::new("replace", target.clone(), object.clone()));
+        let changes = Vec::from_iter(changes);
+        let risk = match login_check::of_transaction(env, &client, &changes).await {
+            Ok(risk) => risk,
+            Err(error) => return Err(unsaved(error.into(), file)),
+        };
 
+        let mut automatic_trial = None;
+        if args.trial.confirm.is_none() && automatic::is_needed(env, &client, &risk, None) {
+            automatic_trial = Some(automatic::announce(env, &risk, false));
+        }
         let trial = automatic_trial.as_ref().unwrap_or(&args.trial);
         let result = match (parsed, trial.confirm) {
             (Ok(object), Some(duration)) => {
                 let change = Change::new("replace", target, with_status(object, &stored));
-                return match start::run_with(env, client, trial, duration, &[change]).await {
+                return match start::run_with(env, client, trial, duration, &risk, &[change]).await {
                     Ok(ExitStatus::Success) if !trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
                         env.console.err(keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
@@ -88,6 +91,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         };
         match result {
             Ok(_) => {
+                tick::check_command(&client).await;
                 env.console.out(&format!("Successfully edited 1 '{}' resource\n", target.kind.name()));
                 return Ok(ExitStatus::Success);
             }

@@ -1,23 +1,29 @@
 //! Asks the node before a write whether it cuts off the operator, because a warning in its response could come too late.
 //!
-//! A write in YAML gets the other warnings about its effect in the same way. The write itself reports all errors, so a check that
-//! fails has no result.
+//! A write in YAML gets the other warnings about its effect in the same way. If the check fails or takes too long, the risk is
+//! unknown, and a warning says so.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use appliance_analysis::tracer::KINDS;
-use appliance_protocol::queries::impact::{JoinImpact, LoginCheck};
+use appliance_protocol::queries::impact::JoinImpact;
+use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::{TrialSpec, parse_net};
+use appliance_resources::{Message, TrialSpec, parse_net};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::client::Client;
+use crate::commands::forecast::Forecast;
 use crate::commands::transaction::Change;
 use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::CommandError;
+use crate::object;
 use crate::response::decode;
 
 pub(super) const IMPACTS: &str = "/apis/appliance/v1/impacts";
@@ -27,6 +33,16 @@ const NETS_MAX: usize = 100_000;
 
 /// A check may use only this part of a trial, because the confirmation must still arrive.
 pub(super) const PARTS_OF_TRIAL: u32 = 10;
+
+/// How long a write waits for one step of its check. A node that is running gives up earlier, but needs more time in a build that is
+/// not optimised.
+const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 45 } else { 15 });
+
+/// The result of a check.
+struct Finding {
+    risk: Risk,
+    warnings: Vec<CommandWarning>,
+}
 
 /// The addresses that the check evaluates. A long list needs only its entries with these.
 pub(super) struct CheckedAddresses(BTreeSet<IpAddr>);
@@ -40,59 +56,131 @@ pub(super) fn impact_spec(changes: Vec<Change>) -> Value {
     json!({"objects": objects, "delete": delete})
 }
 
-/// Prints all warnings about a write in YAML. Returns whether the write cuts off the operator.
-pub(super) async fn warn(
+/// Prints all warnings about a write in YAML that stores all of its objects or none.
+pub(super) async fn of_transaction(
     env: &mut Environment,
     client: &Client,
-    changes: impl IntoIterator<Item = Change>,
-) -> bool {
-    let changes = about_packets(changes);
-    if has_long_lists(&changes) {
-        return warn_of_cut_off(env, client, changes).await;
-    }
-    if changes.is_empty() {
-        return false;
-    }
+    changes: &[Change],
+) -> Result<Risk, ClientError> {
+    let finding = with_effects(client, changes).await?;
 
-    let warnings =
-        warnings_of(ask_at(client, &format!("{IMPACTS}?effects=true"), impact_spec(changes)).await);
-    env.console.warn_of(&warnings);
-    warnings.iter().any(is_cut_off)
+    if finding.risk != Risk::None
+        && let Ok(forecast) = ask_forecast(env, client, changes, Forecast::default()).await
+        && !forecast.refused.is_empty()
+    {
+        return Ok(Risk::None);
+    }
+    Ok(finding.print(env))
 }
 
-/// Warns only if the changes cut off the operator, and returns whether they do.
-pub(super) async fn warn_of_cut_off(env: &mut Environment, client: &Client, changes: Vec<Change>) -> bool {
-    let mut changes = about_packets(changes);
+/// The same for a write that continues after a refused object. `known` has the objects that `ctl` refuses by itself. Also returns the
+/// forecast on which the risk depends, if there is one.
+pub(super) async fn of_batch(
+    env: &mut Environment,
+    client: &Client,
+    changes: &[Change],
+    known: Forecast,
+) -> Result<(Risk, Option<Forecast>), ClientError> {
+    let mut finding = with_effects(client, &known.written(changes)).await?;
+    let has_parts = changes.len() > 1 && client.knows_ssh() && changes.iter().any(is_about_packets);
+    if finding.risk == Risk::None && !has_parts {
+        return Ok((finding.print(env), None));
+    }
+
+    let known_refusals = known.refused.len();
+    match ask_forecast(env, client, changes, known).await {
+        Ok(forecast) => {
+            if forecast.refused.len() > known_refusals {
+                finding = with_effects(client, &forecast.written(changes)).await?;
+            }
+            Ok((finding.print(env), Some(forecast)))
+        }
+        Err(error) if error.is_connection() => Err(error),
+        Err(_) => match finding.print(env) {
+            Risk::None => {
+                let why = "the node cannot tell which of the resources it will accept";
+                Ok((Finding::unknown(why).print(env), None))
+            }
+            risk => Ok((risk, None)),
+        },
+    }
+}
+
+/// The same for updates that are repeated if another client has changed the object, so that their versions do not matter.
+pub(super) async fn of_updates(
+    env: &mut Environment,
+    client: &Client,
+    changes: &[Change],
+) -> Result<Risk, ClientError> {
+    let mut changes = changes.to_vec();
+    for change in &mut changes {
+        object::take_version(&mut change.object);
+    }
+
+    let (risk, _) = of_batch(env, client, &changes, Forecast::default()).await?;
+    Ok(risk)
+}
+
+/// Prints only the warnings about the operator, because a command gets the others with its response.
+pub(super) async fn of_command(env: &mut Environment, client: &Client, changes: Vec<Change>) -> Risk {
+    without_effects(client, changes).await.unwrap_or_else(Finding::failed).print(env)
+}
+
+/// The same for the confirmation of a trial.
+pub(super) async fn of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> Risk {
+    let spec = json!({"objects": trial.put, "delete": trial.delete});
+    let finding = within(trial.duration() / PARTS_OF_TRIAL, ask_for_risk(client, spec)).await;
+    finding.unwrap_or_else(Finding::failed).print(env)
+}
+
+/// Warns that an error has prevented the check.
+pub(super) fn failed(env: &mut Environment, error: ClientError) -> Risk {
+    Finding::failed(error).print(env)
+}
+
+/// Warns of what the labels of a host that has joined open or close through the existing rules.
+pub(super) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
+    let status: JoinImpact = ask(client, "", json!({"joined": host})).await.unwrap_or_default();
+    env.console.warn_of(&status.warnings);
+}
+
+/// Fails only if the write would not reach a node either.
+async fn with_effects(client: &Client, changes: &[Change]) -> Result<Finding, ClientError> {
+    let changes = Vec::from_iter(changes.iter().filter(|change| is_about_packets(change)).cloned());
+    let result = if changes.is_empty() || has_long_lists(&changes) {
+        without_effects(client, changes).await
+    } else {
+        ask(client, "?effects=true&risk=true", impact_spec(changes)).await.map(Finding::of)
+    };
+
+    match result {
+        Ok(finding) => Ok(finding),
+        // The node would have had no login to check.
+        Err(_) if !client.knows_ssh() => Ok(Finding::NONE),
+        Err(error) if error.is_connection() => Err(error),
+        Err(error) => Ok(Finding::failed(error)),
+    }
+}
+
+async fn without_effects(client: &Client, mut changes: Vec<Change>) -> Result<Finding, ClientError> {
+    changes.retain(is_about_packets);
     if changes.is_empty() || !client.knows_ssh() {
-        return false;
+        return Ok(Finding::NONE);
     }
 
     if has_long_lists(&changes) {
-        let Some(checked) = CheckedAddresses::ask(client).await else { return false };
+        let checked = CheckedAddresses::ask(client).await?;
         for change in &mut changes {
             if let Some(Value::Array(nets)) = change.object.pointer_mut("/spec/nets") {
                 checked.shorten(nets, |net| net.as_str().unwrap_or_default());
             }
         }
     }
-    print_cut_off(env, ask(client, impact_spec(changes)).await)
+    ask_for_risk(client, impact_spec(changes)).await
 }
 
-/// The same for the confirmation of a trial.
-pub(super) async fn warn_of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> bool {
-    let spec = json!({"objects": trial.put, "delete": trial.delete});
-    let status = timeout(trial.duration() / PARTS_OF_TRIAL, ask(client, spec)).await;
-    print_cut_off(env, status.unwrap_or_default())
-}
-
-/// Warns of what the labels of a host that has joined open or close through the existing rules.
-pub(super) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
-    let status: JoinImpact = ask_at(client, IMPACTS, json!({"joined": host})).await;
-    env.console.warn_of(&status.warnings);
-}
-
-fn about_packets(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
-    changes.into_iter().filter(|change| KINDS.contains(&change.target.kind)).collect()
+fn is_about_packets(change: &Change) -> bool {
+    KINDS.contains(&change.target.kind)
 }
 
 fn has_long_lists(changes: &[Change]) -> bool {
@@ -100,33 +188,88 @@ fn has_long_lists(changes: &[Change]) -> bool {
     lists.map(Vec::len).sum::<usize>() > NETS_MAX
 }
 
-async fn ask(client: &Client, spec: Value) -> LoginCheck {
-    ask_at(client, IMPACTS, spec).await
+/// Discards the warnings of the dry runs, because the write gets its own.
+async fn ask_forecast(
+    env: &mut Environment,
+    client: &Client,
+    changes: &[Change],
+    known: Forecast,
+) -> Result<Forecast, ClientError> {
+    env.console.print_warnings();
+    let forecast = within(TIME_LIMIT, known.ask(client, changes)).await;
+    env.console.warnings().withdraw();
+    forecast
 }
 
-async fn ask_at<Status: DeserializeOwned + Default>(client: &Client, path: &str, mut spec: Value) -> Status {
+async fn ask_for_risk(client: &Client, spec: Value) -> Result<Finding, ClientError> {
+    let mut finding = Finding::of(ask(client, "?risk=true", spec).await?);
+    if finding.risk != Risk::Unknown {
+        finding.warnings.retain(is_cut_off);
+    }
+    Ok(finding)
+}
+
+async fn ask<Status: DeserializeOwned>(
+    client: &Client,
+    query: &str,
+    mut spec: Value,
+) -> Result<Status, ClientError> {
     spec["sshOnly"] = true.into();
-    let response = client.create(path, &json!({"spec": spec})).await.unwrap_or_default();
-    decode(&response["status"]).unwrap_or_default()
+    let response =
+        within(TIME_LIMIT, client.create(&format!("{IMPACTS}{query}"), &json!({"spec": spec}))).await?;
+    decode(&response["status"])
 }
 
-fn print_cut_off(env: &mut Environment, check: LoginCheck) -> bool {
-    let mut warnings = warnings_of(check);
-    warnings.retain(is_cut_off);
-    env.console.warn_of(&warnings);
-    !warnings.is_empty()
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    let response = timeout(limit, Box::pin(request)).await;
+    response.map_err(|_| ClientError::Local("the node has not answered in time".into()))?
+}
+
+impl Finding {
+    const NONE: Finding = Finding { risk: Risk::None, warnings: Vec::new() };
+
+    /// An older node sends no risk, but warnings or logins.
+    fn of(LoginCheck { closed_logins, mut warnings, risk, .. }: LoginCheck) -> Finding {
+        if warnings.is_empty() {
+            warnings.extend(warning_of(&closed_logins));
+        }
+
+        let risk = match risk {
+            Some(risk) => risk,
+            None if warnings.iter().any(is_cut_off) => Risk::CutsOffOperator { other_hosts: BTreeSet::new() },
+            None => Risk::None,
+        };
+        Finding { risk, warnings }
+    }
+
+    fn unknown(why: impl Into<Message>) -> Finding {
+        Finding::of(LoginCheck::unknown(why))
+    }
+
+    fn failed(error: ClientError) -> Finding {
+        match error {
+            // The check is no write, so nothing can have changed.
+            ClientError::OutcomeUnknown(why) => Finding::failed(ClientError::ConnectionLost(why)),
+            error => Finding::unknown(CommandError::from(error).message),
+        }
+    }
+
+    fn print(self, env: &mut Environment) -> Risk {
+        env.console.warn_of(&self.warnings);
+        self.risk
+    }
 }
 
 fn is_cut_off(warning: &CommandWarning) -> bool {
     warning.reason == WarningReason::CutsOffOperator
 }
 
-/// The warnings of the node, or one for the logins that an older node has found.
-fn warnings_of(LoginCheck { closed_logins, warnings, .. }: LoginCheck) -> Vec<CommandWarning> {
-    if !warnings.is_empty() {
-        return warnings;
-    }
-    let Some(first) = closed_logins.first() else { return warnings };
+/// The warning for the logins that an older node has found.
+fn warning_of(closed_logins: &[Login]) -> Option<CommandWarning> {
+    let first = closed_logins.first()?;
 
     let of_client = closed_logins.iter().filter(|login| login.from == first.from);
     let servers: Vec<String> = of_client.map(|login| login.to.to_string()).collect();
@@ -136,14 +279,13 @@ fn warnings_of(LoginCheck { closed_logins, warnings, .. }: LoginCheck) -> Vec<Co
          with a rule",
         servers.join(", ")
     );
-    vec![CommandWarning::new(WarningReason::CutsOffOperator, message)]
+    Some(CommandWarning::new(WarningReason::CutsOffOperator, message))
 }
 
 impl CheckedAddresses {
-    /// `None` if there is nothing to check, or if the node is too old to tell.
-    pub(super) async fn ask(client: &Client) -> Option<CheckedAddresses> {
-        let addresses = ask(client, json!({})).await.checked_addresses;
-        (!addresses.is_empty()).then_some(CheckedAddresses(addresses))
+    pub(super) async fn ask(client: &Client) -> Result<CheckedAddresses, ClientError> {
+        let check: LoginCheck = ask(client, "", json!({})).await?;
+        Ok(CheckedAddresses(check.checked_addresses))
     }
 
     /// Removes the networks without one of the addresses. The last entry stays, because the node refuses an empty list.

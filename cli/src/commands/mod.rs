@@ -4,6 +4,8 @@
 //! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. Changes of single
 //! objects use `writer`, and those of many objects in one revision `transaction`. `trial` tries them for a limited time. `cluster` and
 //! `endpoint` have sub-commands. `firewall` has the commands that need no manifest. `past` reads the objects of an earlier revision.
+//!
+//! Before a write, `login_check` asks the node for its risk, and `gate` decides whether it becomes a trial.
 
 mod advice;
 mod batch;
@@ -20,6 +22,8 @@ mod edit;
 mod endpoint;
 mod explain;
 mod firewall;
+mod forecast;
+mod gate;
 mod get;
 mod held_warnings;
 mod history;
@@ -28,6 +32,7 @@ mod local_node;
 mod login_check;
 pub(crate) mod past;
 mod patch;
+mod plan;
 mod prune;
 mod rollback;
 mod sever;

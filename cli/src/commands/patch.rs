@@ -7,18 +7,19 @@ use appliance_analysis::tracer::KINDS;
 use appliance_resources::patch as patches;
 use appliance_resources::yaml::{self, Node};
 use appliance_resources::{
-    AnyResource, DecodeError, FailureCause, Message, Unknown, empty_conditions, manifest,
+    AnyResource, DecodeError, FailureCause, Message, ResourceKey, Unknown, empty_conditions, manifest,
 };
 use serde_json::Value;
 
 use crate::args::{DryRun, Patch, PatchType};
+use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
 use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{WriteError, Writer};
+use crate::commands::writer::{self, WriteError, Writer};
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::refusal;
@@ -53,11 +54,7 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
 
     let client = env.client()?;
     if let Some(duration) = args.trial.confirm {
-        let stored = client.get(&object_path(&target)).await;
-        let stored = stored.map_err(|error| patch_error(refusal("patch", &target, &error)))?;
-        // The version of the stored object stays, so that the patch replaces no newer one.
-        let object = change(&stored).map_err(patch_error)?;
-        let change = Change::new("replace", target, object);
+        let change = replacement(&client, &target, &change).await?;
         return start::run_yaml(env, &args.trial, duration, &[change]).await;
     }
     let mut revision = 0;
@@ -66,14 +63,11 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let stored = stored.map_err(|error| patch_error(refusal("patch", &target, &error)))?;
         check(change(&stored).map_err(patch_error)?).map_err(patch_error)?;
     } else {
-        if KINDS.contains(&kind)
-            && let Some(object) =
-                client.get(&object_path(&target)).await.ok().and_then(|stored| change(&stored).ok())
-        {
-            let changes = [Change::new("replace", target.clone(), object)];
-            let cuts_off = login_check::warn(env, &client, changes.clone()).await;
-            if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, &client) {
-                return automatic::run(env, &changes).await;
+        if KINDS.contains(&kind) {
+            let changes = [replacement(&client, &target, &change).await?];
+            let risk = login_check::of_updates(env, &client, &changes).await?;
+            if automatic::is_needed(env, &client, &risk, args.write.dry_run) {
+                return automatic::run(env, &risk, &changes).await;
             }
         }
         let result = Writer::new(&client, args.write.dry_run).change("patch", &target, &change).await;
@@ -87,6 +81,20 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     env.console.out(&format!("Successfully patched 1 '{}' resource{suffix}\n", kind.name()));
     wait::until_enforced(&client, &args.write, revision, &[target]).await?;
     Ok(ExitStatus::Success)
+}
+
+/// The patched object. The version of the stored object stays, so that a trial replaces no newer one.
+async fn replacement(
+    client: &Client,
+    target: &ResourceKey,
+    change: writer::Change<'_>,
+) -> Result<Change, CommandError> {
+    let stored = match client.get(&object_path(target)).await {
+        Ok(stored) => stored,
+        Err(error) if error.is_connection() => return Err(error.into()),
+        Err(error) => return Err(patch_error(refusal("patch", target, &error)).into()),
+    };
+    Ok(Change::new("replace", target.clone(), change(&stored).map_err(patch_error)?))
 }
 
 /// Undoes the normalising of values that the patch has not changed. A stored port `8000-9000` is a name, and must not become a range.

@@ -21,6 +21,16 @@ const PATH: &str = "/apis/appliance/v1/transactions";
 /// A node lists at most this many refused changes.
 const LISTED_MAX: usize = 100;
 
+/// The metadata that only a node writes, apart from the version.
+const STORED_METADATA: [&str; 6] = [
+    "uid",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "managedFields",
+];
+
 /// The change of one object.
 #[derive(Clone)]
 pub(crate) struct Change {
@@ -50,6 +60,24 @@ impl Change {
         let Manifest { target, object, origin, .. } = manifest;
         Change { operation, target: target.clone(), object: object.clone(), origin: Some(origin.clone()) }
     }
+
+    /// Whether the change can replace a stored object.
+    pub(crate) fn is_update(&self) -> bool {
+        matches!(self.operation, "apply" | "replace")
+    }
+
+    /// Removes the fields that the update of a single object takes from the stored one. A transaction would compare or write them.
+    pub(crate) fn without_stored_fields(mut self) -> Change {
+        if self.is_update()
+            && let Some(object) = self.object.as_object_mut()
+        {
+            object.shift_remove("status");
+            if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+                metadata.retain(|name, _| !STORED_METADATA.contains(&name.as_str()));
+            }
+        }
+        self
+    }
 }
 
 /// Makes all changes. Returns the effect on each object.
@@ -68,12 +96,7 @@ pub(crate) async fn commit_or(
     dry_run: bool,
     describe: impl FnOnce(Message) -> Message,
 ) -> Result<Vec<Written>, CommandError> {
-    let operations: Vec<Value> = changes
-        .iter()
-        .map(|change| json!({"operation": change.operation, "object": change.object}))
-        .collect();
-    let path = with_query(PATH, &[("fieldValidation", Some("Strict")), ("dryRun", dry_run.then_some("All"))]);
-    match client.create(&path, &json!({ "operations": operations })).await {
+    match send(client, changes, dry_run).await {
         Ok(answer) => {
             let Transaction { metadata, results, .. } = decode(&answer)?;
             let version = metadata.resource_version.unwrap_or_default();
@@ -92,8 +115,32 @@ pub(crate) async fn commit_or(
     }
 }
 
+/// The changes that a dry run refuses, with their positions. Fails if the node refuses the transaction as a whole.
+pub(crate) async fn refusals(
+    client: &Client,
+    changes: &[Change],
+) -> Result<Vec<(usize, Refusal)>, ClientError> {
+    match send(client, changes, true).await {
+        Ok(_) => Ok(Vec::new()),
+        Err(ClientError::Api(error)) => match refused(changes, &error) {
+            refused if refused.is_empty() => Err(ClientError::Api(error)),
+            refused => Ok(refused),
+        },
+        Err(error) => Err(error),
+    }
+}
+
+async fn send(client: &Client, changes: &[Change], dry_run: bool) -> Result<Value, ClientError> {
+    let operations: Vec<Value> = changes
+        .iter()
+        .map(|change| json!({"operation": change.operation, "object": change.object}))
+        .collect();
+    let path = with_query(PATH, &[("fieldValidation", Some("Strict")), ("dryRun", dry_run.then_some("All"))]);
+    client.create(&path, &json!({ "operations": operations })).await
+}
+
 /// Lists the changes with these positions, each with its reason.
-fn refusal(refused: &[(usize, Refusal)], changes: &[Change]) -> Message {
+pub(crate) fn refusal(refused: &[(usize, Refusal)], changes: &[Change]) -> Message {
     let line = |(index, refusal): &(usize, Refusal)| match &changes[*index] {
         Change { origin: Some(origin), .. } => origin.lines(refusal),
         Change { target, .. } => Message::from(format!("{target}: ")).then(&refusal.text),

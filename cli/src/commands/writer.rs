@@ -290,7 +290,7 @@ fn invalid(path: &str, value: &str, reason: &str) -> Refusal {
 
 /// Refuses what calicoctl refuses, with its messages. Nodes allow changes of ClusterInformation, because Calico's programs
 /// write it when they start.
-fn check_allowed(verb: &str, target: &ResourceKey) -> Result<(), Refusal> {
+pub(crate) fn check_allowed(verb: &str, target: &ResourceKey) -> Result<(), Refusal> {
     let name = &target.name;
     let why = match (target.kind, verb) {
         (Kind::ClusterInformation, "create") => {

@@ -63,8 +63,8 @@ pub(super) struct State {
     pub(super) expire: bool,
     /// The reasons for which the next decisions about trials are refused, the last one first.
     pub(super) refused_decisions: Vec<&'static str>,
-    /// The `status` of an Impact with `sshOnly`. That request meets no fault, and is not recorded.
-    pub(super) findings: Value,
+    /// The `status` for the `spec` of an Impact with `sshOnly`. That request meets no fault, and is not recorded.
+    pub(super) findings: Option<fn(&Value) -> Value>,
 }
 
 /// The node. It runs on its own thread until the process ends.
@@ -152,7 +152,9 @@ impl FakeApi {
         let body: Value = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).ok()? };
         let mut state = self.state();
         if body["spec"]["sshOnly"] == true {
-            return Some(reply(StatusCode::CREATED, json!({"status": state.findings}).to_string()));
+            let status =
+                state.findings.map_or_else(|| json!({"closedLogins": []}), |find| find(&body["spec"]));
+            return Some(reply(StatusCode::CREATED, json!({"status": status}).to_string()));
         }
         state.requests.push(format!("{} {}", parts.method, parts.uri));
         let authorization = parts.headers.get("authorization").and_then(|value| value.to_str().ok());

@@ -62,8 +62,10 @@ fn answer_decides_about_the_change() {
 /// A node that says of each change that it cuts off the operator, and has another effect.
 fn node_with_findings() -> (TestNode, String) {
     let (node, file) = node();
-    node.api.state().findings = json!({"closedLogins": [], "warnings": [
-        {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]});
+    node.api.state().findings = Some(|_| {
+        json!({"closedLogins": [], "warnings": [
+        {"reason": "CutsOffOperator", "message": "cut off"}, {"reason": "ClosesMore", "message": "more"}]})
+    });
     (node, file)
 }
 
@@ -120,7 +122,8 @@ fn confirmation_asks_if_the_trial_cuts_off_the_new_login() {
 #[test]
 fn closed_logins_of_an_older_node_become_a_warning_with_a_reason() {
     let (node, file) = node();
-    node.api.state().findings = json!({"closedLogins": [{"from": "192.0.2.1", "to": "192.0.2.2:22"}]});
+    node.api.state().findings =
+        Some(|_| json!({"closedLogins": [{"from": "192.0.2.1", "to": "192.0.2.2:22"}]}));
 
     let applied = in_session(&node, &format!("apply -f {file} --json"), "");
     let warnings = &serde_json::from_str::<Value>(&applied.out).unwrap()["warnings"];

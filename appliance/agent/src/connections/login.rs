@@ -13,7 +13,7 @@ use appliance_dataplane::dns::Names;
 use appliance_host::interfaces::Interfaces;
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_planner::as_command;
-use appliance_protocol::queries::impact::{Login, LoginCheck};
+use appliance_protocol::queries::login_check::{Login, LoginCheck};
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::HostNetwork;

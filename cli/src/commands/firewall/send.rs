@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, PATH, RuleSpec, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::{Kind, Message, ResourceKey, yaml};
@@ -13,14 +14,17 @@ use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::api_path::{object_path, with_query};
-use crate::commands::login_check::{self, CheckedAddresses, IMPACTS};
+use crate::commands::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
+use crate::commands::login_check::{self, CheckedAddresses};
+use crate::commands::plan::{PlanRequest, Planned};
 use crate::commands::transaction::Change;
-use crate::commands::trial::automatic;
+use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
-use crate::enforcement::wait;
+use crate::enforcement::{tick, wait};
 use crate::environment::Environment;
 use crate::error::{ClientError, plain_refusal};
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::lagging::Intent;
 use crate::response::decode;
 use crate::views::change::Made;
 use crate::{object, output, views};
@@ -28,14 +32,22 @@ use crate::{object, output, views};
 /// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
 const SHORT_LIST_MAX: usize = 10_000;
 
+const NARROWS_SSH: &str = "nothing was changed, because this narrows SSH. Add --confirm 2m, so that the change ends unless you can \
+                           log in again, or --now";
+
 pub(crate) struct Command {
     pub(crate) client: Client,
     pub(crate) spec: CommandSpec,
     /// The value of `--now`. `None` if the command lacks that flag.
     pub(crate) now: Option<bool>,
+    pub(crate) kind: WriteKind,
+    /// Whether the caller has found that fewer clients can reach SSH afterwards.
+    pub(super) narrows_ssh: bool,
     preview: Option<CommandStatus>,
+    /// Whether the caller has the result of [`Command::plan`], which `--impact` must not repeat.
+    has_plan: bool,
     /// The result of [`Command::check_logins`].
-    cuts_off: Option<bool>,
+    risk: Option<Risk>,
 }
 
 impl Command {
@@ -44,7 +56,18 @@ impl Command {
         if env.now >= EARLIEST {
             spec.now = Some(Time::from(env.now).to_string());
         }
-        Ok(Command { client: env.client()?, spec, now: None, preview: None, cuts_off: None })
+        env.console.outcome().record().intent = Intent::of(&spec);
+
+        Ok(Command {
+            client: env.client()?,
+            spec,
+            now: None,
+            kind: WriteKind::Ordinary,
+            narrows_ssh: false,
+            preview: None,
+            has_plan: false,
+            risk: None,
+        })
     }
 
     /// Makes the change, or tries it, and prints the result.
@@ -53,30 +76,56 @@ impl Command {
         env: &mut Environment,
         flags: &ChangeFlags,
     ) -> Result<ExitStatus, CommandError> {
-        self.spec.show_objects = flags.output.is_some();
-        if flags.trial.confirm.is_some() {
-            return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
-        }
-        if self.may_become_trial(env, flags) && self.check_logins(env).await? {
-            let trial = automatic::announce(env, self.now.is_some());
-            return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
+        self.spec.show_objects = flags.objects().is_some();
+        match self.allowed_mode(env, flags).await? {
+            WriteMode::RequestedTrial => {
+                return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
+            }
+            WriteMode::TrialForRisk => {
+                let risk = self.check_logins(env).await?;
+                let trial = automatic::announce(env, &risk, self.now.is_some());
+                return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
+            }
+            WriteMode::UsualTrial => return self.try_protection(env, flags).await,
+            WriteMode::Direct | WriteMode::Refuse => {}
         }
 
         self.spec.show_objects |= flags.impact;
+        env.console.omits_plan_warnings |= flags.impact && env.console.screen().is_some();
         let status = self.write(env, flags.is_dry_run()).await?;
-        print(env, flags, &status);
+        self.report(env, flags, &status).await?;
         if flags.impact {
-            self.print_impact(env, &status).await?;
-        }
-        // The node responds to a local command only when it enforces the change.
-        let is_stored = !flags.is_dry_run() && !self.spec.local;
-        if is_stored {
-            let has_written = status.changed == Some(true) || self.client.has_lost_response();
-            let revision = if has_written { status.revision } else { 0 };
-            let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
-            wait::until_enforced(&self.client, &waiting, revision, &[]).await?;
+            self.print_impact(env, &status, flags.is_wide()).await?;
         }
         check_unblocked(&status).map(|()| ExitStatus::Success)
+    }
+
+    /// Prints the result of a command that is no trial, and waits for the hosts.
+    pub(super) async fn report(
+        &self,
+        env: &mut Environment,
+        flags: &ChangeFlags,
+        status: &CommandStatus,
+    ) -> Result<(), CommandError> {
+        // The node responds to a local command only when it enforces the change.
+        if flags.is_dry_run() || self.spec.local {
+            print(env, flags, status);
+            return Ok(());
+        }
+
+        let has_written = status.changed == Some(true) || self.client.has_lost_response();
+        let revision = if has_written { status.revision } else { 0 };
+        let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
+        let enforced = wait::until_enforced(&self.client, &waiting, revision, &[]);
+
+        // A script reads at once that the change is stored. A tick says that it is in force.
+        if env.console.screen().is_none() {
+            print(env, flags, status);
+            return enforced.await;
+        }
+        let result = enforced.await;
+        print(env, flags, status);
+        result
     }
 
     /// Prints what the objects of a dry run would do.
@@ -84,11 +133,35 @@ impl Command {
         &self,
         env: &mut Environment,
         status: &CommandStatus,
+        is_wide: bool,
     ) -> Result<(), CommandError> {
         if self.spec.local {
             return Err("--impact is not for a command with --local".into());
         }
-        print_impact(env, &self.client, changes(status)).await
+        if !self.has_plan {
+            self.plan_request(changes(status), is_wide).print_impact(env, &self.client).await?;
+        }
+        Ok(())
+    }
+
+    /// The plan for a terminal, unless nothing changes. An error of the dry run is left to the write.
+    pub(crate) async fn plan(&mut self, env: &mut Environment, is_wide: bool) -> Option<Planned> {
+        env.console.screen()?;
+        let changes = changes(self.preview().await.ok()?);
+        if changes.is_empty() {
+            return None;
+        }
+
+        let planned = self.plan_request(changes, is_wide).for_terminal(env, &self.client).await;
+        self.has_plan = planned.is_some();
+        planned
+    }
+
+    fn plan_request(&self, changes: Vec<Change>, is_wide: bool) -> PlanRequest {
+        let mut request = PlanRequest::of(changes);
+        request.wants_advice = self.spec.protect.is_some();
+        request.is_wide = is_wide;
+        request
     }
 
     /// The result of a dry run, with its objects.
@@ -102,30 +175,60 @@ impl Command {
         Ok(self.preview.insert(status))
     }
 
-    fn may_become_trial(&self, env: &Environment, flags: &ChangeFlags) -> bool {
-        let is_direct = self.now == Some(true) || self.spec.local || flags.is_dry_run();
-        !is_direct && automatic::is_possible(env, &self.client)
+    /// The decision of the gate for a command with these flags. A refusal is an error.
+    pub(super) async fn allowed_mode(
+        &mut self,
+        env: &mut Environment,
+        flags: &ChangeFlags,
+    ) -> Result<WriteMode, CommandError> {
+        let choice = Choice {
+            is_dry_run: flags.is_dry_run(),
+            now: self.now == Some(true),
+            confirm: flags.trial.confirm.is_some(),
+        };
+
+        match self.mode(env, choice).await? {
+            WriteMode::Refuse => Err(NARROWS_SSH.into()),
+            mode => Ok(mode),
+        }
     }
 
-    /// Warns if the command cuts off the operator, and returns whether it does. The node is asked only once.
-    pub(super) async fn check_logins(&mut self, env: &mut Environment) -> Result<bool, ClientError> {
-        if let Some(cuts_off) = self.cuts_off {
-            return Ok(cuts_off);
+    /// The decision of the gate.
+    pub(crate) async fn mode(
+        &mut self,
+        env: &mut Environment,
+        choice: Choice,
+    ) -> Result<WriteMode, ClientError> {
+        let kind = if self.spec.local { WriteKind::Local } else { self.kind };
+        let session = Session::of(env, &self.client);
+
+        // The objects of a trial can differ from those of a direct write, so a command that is a trial in any case is checked later.
+        let known = if self.narrows_ssh { Risk::NarrowsSsh } else { Risk::None };
+        match write_mode(&known, kind, session, choice) {
+            WriteMode::Direct => Ok(write_mode(&self.check_logins(env).await?, kind, session, choice)),
+            mode => Ok(mode),
         }
-        if !self.client.knows_ssh() || self.needs_no_check().await {
-            return Ok(false);
+    }
+
+    /// Warns if the command can cut off the operator. The node is asked only once.
+    pub(super) async fn check_logins(&mut self, env: &mut Environment) -> Result<Risk, ClientError> {
+        if let Some(risk) = &self.risk {
+            return Ok(risk.clone());
         }
 
         let is_large = self.rule().is_some_and(|rule| rule.download.is_some() || has_long_list(rule));
-        let changes = if self.preview.is_none() && (is_large || self.spec.refresh.is_some()) {
-            self.changes_of_list().await.unwrap_or_default()
+        let risk = if !self.client.knows_ssh() || self.needs_no_check().await {
+            Risk::None
+        } else if self.preview.is_none() && (is_large || self.spec.refresh.is_some()) {
+            match self.changes_of_list().await {
+                Ok(changes) => login_check::of_command(env, &self.client, changes).await,
+                Err(error) => login_check::failed(env, error),
+            }
         } else {
-            changes(self.preview().await?)
+            let changes = changes(self.preview().await?);
+            login_check::of_command(env, &self.client, changes).await
         };
-
-        let cuts_off = login_check::warn_of_cut_off(env, &self.client, changes).await;
-        self.cuts_off = Some(cuts_off);
-        Ok(cuts_off)
+        Ok(self.risk.insert(risk).clone())
     }
 
     /// Whether the command only opens, or only changes blocks. The node refuses a block that cuts off the operator.
@@ -148,9 +251,9 @@ impl Command {
         self.spec.allow.as_ref().or(self.spec.deny.as_ref())
     }
 
-    /// The changes of a command with a long or a downloaded list, as far as the check needs them. An error is left to the command
-    /// itself, because the node records only a failed download that is no dry run.
-    async fn changes_of_list(&self) -> Option<Vec<Change>> {
+    /// The changes of a command with a long or a downloaded list, as far as the check needs them. An error does not end the
+    /// command, because the node records only a failed download that is no dry run.
+    async fn changes_of_list(&self) -> Result<Vec<Change>, ClientError> {
         let checked = CheckedAddresses::ask(&self.client).await?;
         let mut spec = CommandSpec { show_objects: true, ..self.spec.clone() };
 
@@ -159,7 +262,7 @@ impl Command {
         {
             checked.shorten(addresses, String::as_str);
         }
-        Some(changes(&post(&self.client, &spec, true).await.ok()?))
+        Ok(changes(&post(&self.client, &spec, true).await?))
     }
 
     /// Makes the change without a trial. A warning about a lock-out comes first, because it may not arrive afterwards.
@@ -182,6 +285,29 @@ impl Command {
             views::change::summarise_imported_rules(&mut status);
         }
         status
+    }
+
+    /// The usual trial of `protect` and `import`. A script does not wait for the decision.
+    async fn try_protection(
+        self,
+        env: &mut Environment,
+        flags: &ChangeFlags,
+    ) -> Result<ExitStatus, CommandError> {
+        let trial = TrialFlags { confirm: Some(DURATION), detach: !env.interactive, ..TrialFlags::default() };
+        let report = |env: &mut Environment, status: &CommandStatus| {
+            print(env, flags, status);
+            if trial.detach
+                && let Some(name) = &status.trial
+            {
+                let warning =
+                    Message::from(format!("this is only a trial, which ends in {}s. ", DURATION.as_secs()))
+                        .then("To keep the protection, log in again and run ")
+                        .mention(format!("trial confirm {name}"))
+                        .then(". With --now, protect needs no confirmation");
+                env.console.warn(warning);
+            }
+        };
+        self.try_out(env, &trial, report).await
     }
 
     /// Starts a trial, and waits for the decision. Calls `report` when the trial is in force, or if there is nothing to try.
@@ -216,6 +342,7 @@ impl Command {
 
         let status = self.without_listed_rules(env, status);
         let Some(name) = status.trial.clone() else {
+            tick::check_command(&self.client).await;
             report(env, &status);
             return check_unblocked(&status).map(|()| ExitStatus::Success);
         };
@@ -225,26 +352,11 @@ impl Command {
             duration,
             objects: status.written.len() + status.deleted.len(),
         };
-        let exit = start::follow(env, &self.client, flags, &started, |env| report(env, &status)).await?;
+        let risk = self.risk.unwrap_or(Risk::None);
+        let exit =
+            start::follow(env, &self.client, flags, &started, &risk, |env| report(env, &status)).await?;
         check_unblocked(&status).map(|()| exit)
     }
-}
-
-/// Prints what these changes would do.
-pub(crate) async fn print_impact(
-    env: &mut Environment,
-    client: &Client,
-    changes: Vec<Change>,
-) -> Result<(), CommandError> {
-    let response = client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes)})).await?;
-    let impact = decode(&response["status"])?;
-
-    match env.console.screen() {
-        Some(screen) => env.console.show(views::impact::render(screen, &impact)),
-        None => env.console.out(&output::impact::render(&impact)),
-    }
-    client.outcome().record().impact = Some(impact);
-    Ok(())
 }
 
 fn is_import(spec: &CommandSpec) -> bool {
@@ -291,7 +403,12 @@ async fn post_to_any_version(
         return older_node::run(client, spec, is_dry_run).await;
     }
     let path = with_query(PATH, &[("dryRun", is_dry_run.then_some("All"))]);
-    match client.create(&path, &json!({"spec": spec})).await {
+    let mut response = client.create(&path, &json!({"spec": spec})).await;
+    if response.as_ref().is_err_and(older_node::refuses_profiles) {
+        response = client.create(&path, &json!({"spec": older_node::without_profiles(spec)})).await;
+    }
+
+    match response {
         // A cluster with older members cannot store a very long list in one revision.
         Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
             older_node::run(client, spec, is_dry_run).await
@@ -343,12 +460,13 @@ pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &Command
     if flags.impact {
         env.console.outcome().note_preview(&views::change::preview(status, env.now.into()).join("\n"));
     }
-    if let (Some(screen), None) = (env.console.screen(), flags.output) {
-        return env.console.show(views::change::results(screen, status, made, env.now.into()));
+    if let (Some(screen), None) = (env.console.screen(), flags.objects()) {
+        let missing = env.console.outcome().take_missing();
+        return env.console.show(views::change::results(screen, status, made, missing, env.now.into()));
     }
 
     let text: String = status.messages.iter().map(|line| format!("{line}{}\n", made.suffix())).collect();
-    let Some(format) = flags.output else { return env.console.out(&text) };
+    let Some(format) = flags.objects() else { return env.console.out(&text) };
     env.console.err(&text);
     env.console.out(&match format {
         ObjectFormat::Yaml => status.objects.iter().map(yaml::write).collect::<Vec<_>>().join("---\n"),

@@ -1,12 +1,16 @@
-//! The trial that a change becomes by itself if it cuts off the operator.
+//! The trial that a change becomes by itself if it can cut off the operator.
 //!
 //! If such a trial cannot start, the command fails and changes nothing. So its announcement says how to do without it.
 
 use std::time::Duration;
 
-use super::start;
+use appliance_protocol::queries::login_check::Risk;
+
+use super::{danger, start};
+use crate::args::DryRun;
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
+use crate::commands::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
 use crate::commands::transaction::Change;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -14,23 +18,28 @@ use crate::exit::{CommandError, ExitStatus};
 /// The time for a new login.
 pub(crate) const DURATION: Duration = Duration::from_secs(120);
 
-/// Whether a person in an SSH session reads the output and can decide. A script would not know that it must confirm its change,
-/// and an operator at the console needs no SSH.
-pub(crate) fn is_possible(env: &Environment, client: &Client) -> bool {
-    env.interactive && env.console.terminal && client.has_session()
+/// Whether the gate makes a trial of a write in YAML.
+pub(crate) fn is_needed(env: &Environment, client: &Client, risk: &Risk, dry_run: Option<DryRun>) -> bool {
+    let choice = Choice { is_dry_run: dry_run.is_some(), ..Choice::default() };
+    write_mode(risk, WriteKind::Ordinary, Session::of(env, client), choice) == WriteMode::TrialForRisk
 }
 
 /// Says that the change is a trial, and returns its flags. `has_now` is whether the command has the flag `--now`.
-pub(crate) fn announce(env: &mut Environment, has_now: bool) -> TrialFlags {
+pub(crate) fn announce(env: &mut Environment, risk: &Risk, has_now: bool) -> TrialFlags {
     let direct = if has_now { "add --now" } else { "run the command without a terminal, as with </dev/null" };
     env.console
-        .err(format!("The change can lock you out, so it is a trial. To make it at once, {direct}.\n"));
+        .err(format!("The change {}, so it is a trial. To make it at once, {direct}.\n", danger(risk)));
 
     TrialFlags { confirm: Some(DURATION), ..TrialFlags::default() }
 }
 
 /// Tries a write in YAML.
-pub(crate) async fn run(env: &mut Environment, changes: &[Change]) -> Result<ExitStatus, CommandError> {
-    let flags = announce(env, false);
-    start::run(env, &flags, DURATION, changes).await
+pub(crate) async fn run(
+    env: &mut Environment,
+    risk: &Risk,
+    changes: &[Change],
+) -> Result<ExitStatus, CommandError> {
+    let flags = announce(env, risk, false);
+    let client = start::checked_client(env, &flags)?;
+    start::run_with(env, client, &flags, DURATION, risk, changes).await
 }

@@ -14,8 +14,10 @@ mod state;
 mod stopped_flows;
 
 use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::trial::AT_CONSOLE;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{Kind, Message, TrialPhase, TrialStatus};
 use serde_json::json;
 
@@ -27,6 +29,7 @@ use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::commands::cluster::render;
 use crate::commands::login_check;
+use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::impact::flow_count;
@@ -48,11 +51,13 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 let flows = stopped_flows::find(&client, &trial).await;
                 let stops_flows = stopped_flows::warn(env, flows.as_ref());
                 // A login through a tunnel that is older than the trial works although the trial closes that tunnel.
-                let cuts_off =
-                    client.is_ssh_session() && login_check::warn_of_trial(env, &client, &trial.spec).await;
+                let mut risk = Risk::None;
+                if client.is_ssh_session() {
+                    risk = login_check::of_trial(env, &client, &trial.spec).await;
+                }
 
-                if cuts_off && !args.force && automatic::is_possible(env, &client) {
-                    ask_to_keep(env, "it can lock you out")?;
+                if !args.force && automatic::is_needed(env, &client, &risk, None) {
+                    ask_to_keep(env, &format!("it {}", danger(&risk)))?;
                 } else if args.ask && stops_flows {
                     ask_to_keep(env, "it denies flows that worked")?;
                 } else if args.ask && flows.is_none() {
@@ -61,7 +66,7 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             }
             let trial = RunningTrial::new(&client, &trial);
             let ended = if args.force { trial.force().await? } else { trial.confirm().await? };
-            Ok(report(env, &trial, ended))
+            Ok(report(env, &client, &trial, ended).await)
         }
         Trial::Abort(args) => {
             let client = env.client()?;
@@ -76,9 +81,28 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                     );
                     Ok(ExitStatus::Success)
                 }
-                other => Ok(report(env, &trial, other)),
+                other => Ok(report(env, &client, &trial, other).await),
             }
         }
+    }
+}
+
+/// What a change with this risk can do, as the predicate of a sentence.
+fn danger(risk: &Risk) -> String {
+    match other_hosts(risk) {
+        Some(hosts) => format!("can lock you out of {hosts}"),
+        None if *risk == Risk::Unknown => "could not be checked for a lock-out".to_owned(),
+        None => "can lock you out".to_owned(),
+    }
+}
+
+/// The endangered hosts besides that of the session.
+fn other_hosts(risk: &Risk) -> Option<String> {
+    match risk {
+        Risk::CutsOffOperator { other_hosts } if !other_hosts.is_empty() => {
+            Some(first_names(other_hosts, NAMED_MAX))
+        }
+        _ => None,
     }
 }
 
@@ -232,9 +256,12 @@ fn count(count: usize) -> String {
 }
 
 /// Prints how a trial has ended.
-fn report(env: &mut Environment, trial: &RunningTrial<'_>, ended: Ended) -> ExitStatus {
+async fn report(env: &mut Environment, client: &Client, trial: &RunningTrial<'_>, ended: Ended) -> ExitStatus {
     match ended {
         Ended::Confirmed { revision } => {
+            if let Ok(revision) = revision.parse() {
+                tick::check_revision(client, revision).await;
+            }
             note_end(env, &revision, true);
             env.console.say_either(
                 &format!("Kept as revision {revision}.\n"),

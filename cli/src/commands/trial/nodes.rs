@@ -12,7 +12,9 @@ use crate::client::Client;
 use crate::client::api_path::collection_path;
 use crate::cluster_status;
 use crate::enforcement::node_reports::Report;
+use crate::enforcement::tick;
 use crate::exit::CommandError;
+use crate::facts::lagging::NotInForce;
 use crate::output::first_names;
 use crate::views::words::many;
 
@@ -39,6 +41,9 @@ pub(super) struct Nodes {
     /// The nodes that never enforce policy.
     disabled: Vec<String>,
     pub(super) silent: Vec<String>,
+    /// How many of the silent nodes have no connection.
+    #[serde(skip)]
+    disconnected: usize,
 }
 
 fn released_texts<S: serde::Serializer>(messages: &[Message], serializer: S) -> Result<S::Ok, S::Error> {
@@ -52,7 +57,7 @@ pub(super) async fn wait(client: &Client, trial: &State) -> Result<Nodes, Comman
     loop {
         let is_late = started.elapsed() >= BEGIN_TIMEOUT;
         match tokio::time::timeout(BEGIN_TIMEOUT, read(client, trial)).await {
-            Ok(Ok(nodes)) if (nodes.silent.is_empty() && nodes.skipped.is_empty()) || is_late => {
+            Ok(Ok(nodes)) if nodes.is_final(client) || is_late => {
                 return Ok(nodes);
             }
             Ok(Ok(nodes)) => activity.update(format_args!("trial {} is {}", trial.name, nodes.for_people())),
@@ -104,9 +109,9 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &St
             (_, Some(Known(EnforcementState::Disabled))) => nodes.disabled.push(name.to_string()),
             (Some(Known(TrialState::InForce)), _) => {
                 nodes.in_force += 1;
-                nodes
-                    .refused
-                    .extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}").into()));
+                if !reason.is_empty() {
+                    nodes.refused.push(format!("{name} cannot enforce {reason}").into());
+                }
             }
             (Some(Known(TrialState::Returned)), _) => {
                 nodes.refused.push(format!("its time is over on {name}").into())
@@ -114,13 +119,37 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &St
             _ if report.is_some_and(|report| report.revision >= created) => {
                 nodes.skipped.push(name.to_string());
             }
-            _ => nodes.silent.push(name.to_string()),
+            _ => {
+                nodes.silent.push(name.to_string());
+                nodes.disconnected += usize::from(report.is_none());
+            }
         }
     }
     nodes
 }
 
 impl Nodes {
+    /// Whether no further answer is worth waiting for. A person does not wait for hosts that are known to be down.
+    fn is_final(&self, client: &Client) -> bool {
+        let skips_down = client.outcome().record().is_for_person && client.has_silent_hosts() == Some(true);
+        let not_awaited = if skips_down { self.disconnected } else { 0 };
+        self.silent.len() == not_awaited && self.skipped.is_empty()
+    }
+
+    /// Notes in the outcome if a host lacks the trial that began in this revision.
+    pub(super) async fn check_tick(&self, client: &Client, revision: u64) {
+        if self.in_force < self.total {
+            tick::check_revision(client, revision).await;
+        }
+
+        // Such a node reports the revision, although it does not enforce the trial.
+        let is_untried = !self.refused.is_empty() || !self.skipped.is_empty();
+        let mut record = client.outcome().record();
+        if is_untried && record.is_for_person {
+            record.missing.get_or_insert(NotInForce::Untried);
+        }
+    }
+
     /// `in force on 4 of 5 nodes; host5 did not answer`.
     pub(super) fn summary(&self) -> Message {
         Message::from(format!("in force on {} of {} nodes", self.in_force, self.total)).then(self.problems())

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
@@ -12,12 +13,15 @@ use super::decision::Prompt;
 pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
-use super::{client, count, decision, nodes, note_end, probe, report, stopped_flows, warn_of_open_trial};
+use super::{
+    client, count, decision, nodes, note_end, other_hosts, probe, report, stopped_flows, warn_of_open_trial,
+};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
+use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -43,7 +47,8 @@ pub(crate) async fn run(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
-    run_with(env, client, flags, duration, changes).await
+    let risk = login_check::of_command(env, &client, changes.to_vec()).await;
+    run_with(env, client, flags, duration, &risk, changes).await
 }
 
 /// The same for a write in YAML, which first gets the warnings about its effect.
@@ -54,8 +59,8 @@ pub(crate) async fn run_yaml(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
-    login_check::warn(env, &client, changes.iter().cloned()).await;
-    run_with(env, client, flags, duration, changes).await
+    let risk = login_check::of_transaction(env, &client, changes).await?;
+    run_with(env, client, flags, duration, &risk, changes).await
 }
 
 /// The same for a command that has a [`checked_client`] already.
@@ -64,11 +69,13 @@ pub(crate) async fn run_with(
     client: Client,
     flags: &TrialFlags,
     duration: Duration,
+    risk: &Risk,
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     check_probes(flags).await?;
     let changes = to_try(&client, changes).await?;
     if changes.is_empty() {
+        tick::check_command(&client).await;
         env.console.say_either(
             "Nothing differs from the stored objects, so there is nothing to try.\n",
             "Nothing would change, so there is nothing to try.\n",
@@ -77,7 +84,7 @@ pub(crate) async fn run_with(
         return Ok(ExitStatus::Success);
     }
     match create(&client, duration, &changes).await {
-        Ok(started) => follow(env, &client, flags, &started, |_| ()).await,
+        Ok(started) => follow(env, &client, flags, &started, risk, |_| ()).await,
         Err(error) => {
             client.outcome().forget_change();
             failed(env, error)
@@ -119,6 +126,7 @@ pub(crate) async fn follow(
     client: &Client,
     flags: &TrialFlags,
     started: &Started,
+    risk: &Risk,
     in_force: impl FnOnce(&mut Environment),
 ) -> Result<ExitStatus, CommandError> {
     let created = State::open(&started.name, started.revision, started.duration);
@@ -126,7 +134,7 @@ pub(crate) async fn follow(
     client.outcome().record().trial = Some(started.name.clone());
     client.outcome().record().note_revision(started.revision);
     let Ok(nodes) = nodes::wait(client, &created).await else {
-        return Ok(report(env, &trial, Ended::NoAnswer { may_be_confirmed: false }));
+        return Ok(report(env, client, &trial, Ended::NoAnswer { may_be_confirmed: false }).await);
     };
     if nodes.in_force == 0 {
         trial.abort().await?;
@@ -135,7 +143,10 @@ pub(crate) async fn follow(
             .context("the change is ")
             .then("; the trial was ended, and nothing was changed"));
     }
+    nodes.check_tick(client, started.revision).await;
     in_force(env);
+    env.console.print_missing();
+
     let (name, seconds) = (trial.name(), started.duration.as_secs());
     env.console.say_either(
         &format!(
@@ -148,14 +159,7 @@ pub(crate) async fn follow(
     if flags.detach || !flags.probe.is_empty() {
         env.console.say_either("", format!("{}\n", trial.countdown()));
     }
-    if flags.detach || client.is_ssh_session() {
-        env.console.say_either(
-            &format!("To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"),
-            Message::from("To keep it, log in again and run: ")
-                .ctl(format!("trial confirm {name}"))
-                .then("\n"),
-        );
-    }
+    ask_for_login(env, client, flags, name, risk);
     if flags.detach {
         return Ok(ExitStatus::Success);
     }
@@ -173,7 +177,25 @@ pub(crate) async fn follow(
         }
         probes => decide_by_probes(env, &trial, probes).await?,
     };
-    Ok(report(env, &trial, ended))
+    Ok(report(env, client, &trial, ended).await)
+}
+
+/// Says which new login proves that the change is safe.
+fn ask_for_login(env: &mut Environment, client: &Client, flags: &TrialFlags, name: &str, risk: &Risk) {
+    if let Some(hosts) = other_hosts(risk) {
+        env.console.err(format!(
+            "Log in to {hosts} before you keep the change. A login to this host is not enough.\n"
+        ));
+    }
+
+    if flags.detach || client.is_ssh_session() {
+        env.console.say_either(
+            &format!("To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"),
+            Message::from("To keep it, log in again and run: ")
+                .ctl(format!("trial confirm {name}"))
+                .then("\n"),
+        );
+    }
 }
 
 /// The client for a trial. Fails if the operator could not decide about it.
