@@ -148,6 +148,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
     });
     let status = dispatch(args, env);
     env.console.print_warnings();
+    env.console.print_missing();
     env.console.print_outcome(&status);
     match status {
         Ok(ExitStatus::Success) => 0,
@@ -182,6 +183,8 @@ fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandErro
         // A question would not be visible.
         env.interactive = false;
     }
+    env.console.outcome().record().is_for_person = env.console.screen().is_some() || terminal::is_for_page();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| CommandError::from(format!("cannot start the async runtime: {error}")))?;

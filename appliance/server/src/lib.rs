@@ -22,6 +22,7 @@ pub mod api;
 pub(crate) mod auth;
 pub(crate) mod call;
 pub(crate) mod commands;
+pub mod enforcement;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
 pub(crate) mod health;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use appliance_cluster::VERSION;
 use appliance_cluster::access::caller::{Caller, Identity};
-use appliance_protocol::header::{NODE_HEADER, VERSION_HEADER};
+use appliance_protocol::header::{NODE_HEADER, SILENT_HOSTS_HEADER, VERSION_HEADER};
 use appliance_registry::error::ApiError;
 use appliance_registry::write::admission;
 use appliance_resources::message::Flag;
@@ -27,7 +27,7 @@ use crate::response::{add_warning_parts, compression, error_response, warn};
 use crate::verbs::{
     create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
 };
-use crate::{admin, commands, health, leader_proxy};
+use crate::{admin, commands, enforcement, health, leader_proxy};
 
 impl Api {
     /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.
@@ -66,6 +66,10 @@ impl Api {
         if !is_anonymous && let Ok(name) = HeaderValue::try_from(&self.options.node_name) {
             response.headers_mut().insert(NODE_HEADER, name);
             response.headers_mut().insert(VERSION_HEADER, HeaderValue::from_static(VERSION));
+        }
+        if !is_anonymous && call.ctl_version().is_some() && self.has_live_reports().unwrap_or(false) {
+            let value = if enforcement::knows_silent_host(self.cluster()) { "true" } else { "false" };
+            response.headers_mut().insert(SILENT_HOSTS_HEADER, HeaderValue::from_static(value));
         }
         let (verb, resource) = labels(target.as_ref());
         self.options.metrics.request(verb, resource, response.status().as_u16(), started.elapsed());

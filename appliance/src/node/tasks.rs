@@ -19,6 +19,7 @@ use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
 use appliance_registry::{failing_tests, handover};
+use appliance_server::enforcement::silence_recorder;
 use appliance_server::listen::unix_listener::SOCKET;
 
 use super::{boot_copy, queued_bans};
@@ -95,6 +96,7 @@ pub(super) fn of_policy(
         tasks.spawn("list downloads", appliance_lists::task::run(cluster.clone(), registry.clone()));
     }
     tasks.spawn_with("handover", Lifetime::Finite, handover::run(cluster.clone(), registry.clone()));
+    tasks.spawn("silent hosts", silence_recorder::run(cluster.clone(), registry.clone()));
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
     tasks.spawn("local rules", registry.local_rules().clone().remove_expired());

@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 use appliance_client::{Body, Sender};
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::header::{
-    LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
-    SSH_PORTS_HEADER, TUN_PORTS_HEADER,
+    LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SILENT_HOSTS_HEADER,
+    SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::message::Flag;
@@ -71,6 +71,8 @@ pub(crate) struct Client {
     idle: Mutex<Option<Sender>>,
     node: OnceLock<String>,
     has_lost_response: AtomicBool,
+    /// The value of [`SILENT_HOSTS_HEADER`] in the last response that had it.
+    has_silent_hosts: OnceLock<AtomicBool>,
 }
 
 /// What the requests of a command have in common.
@@ -120,6 +122,7 @@ impl Client {
             idle: Mutex::new(None),
             node: OnceLock::new(),
             has_lost_response: AtomicBool::new(false),
+            has_silent_hosts: OnceLock::new(),
         })
     }
 
@@ -253,6 +256,11 @@ impl Client {
     /// Whether a request had an unknown outcome, so that its retry may have found its work done.
     pub(crate) fn has_lost_response(&self) -> bool {
         self.has_lost_response.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node knows of a host that is down. `None` for an older node.
+    pub(crate) fn has_silent_hosts(&self) -> Option<bool> {
+        self.has_silent_hosts.get().map(|known| known.load(Ordering::Relaxed))
     }
 
     /// Sends the next request on a new connection.
@@ -446,6 +454,11 @@ impl Client {
             Ok(Ok(response)) => {
                 if let Some(node) = response.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
                     self.node.get_or_init(|| node.to_owned());
+                }
+                if let Some(value) = response.headers().get(SILENT_HOSTS_HEADER) {
+                    self.has_silent_hosts
+                        .get_or_init(AtomicBool::default)
+                        .store(value == "true", Ordering::Relaxed);
                 }
                 self.warnings.add(warnings::of(response.headers()));
                 self.warnings.mark_as_state(warnings::of_state(response.headers()));

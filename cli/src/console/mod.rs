@@ -54,6 +54,8 @@ pub(crate) struct Console {
     pub(crate) screens: Screens,
     /// Errors and warnings lose their hints about these flags.
     pub(crate) lacking_flags: &'static [Flag],
+    /// Whether the command shows a plan, so that the warnings which repeat its rows are left out.
+    pub(crate) omits_plan_warnings: bool,
 }
 
 /// What the two streams can show.
@@ -102,6 +104,7 @@ impl Console {
             terminal: false,
             screens: Screens::PIPES,
             lacking_flags: &[],
+            omits_plan_warnings: false,
         }
     }
 
@@ -169,9 +172,26 @@ impl Console {
         self.screens.out = None;
     }
 
+    /// Whether the command has `--json`.
+    pub(crate) fn collects_output(&self) -> bool {
+        self.collects_output
+    }
+
     /// Where a command notes what it has changed.
     pub(crate) fn outcome(&self) -> Outcome {
         self.outcome.clone()
+    }
+
+    /// Names the hosts that lack the change of the command, unless its view has done so.
+    pub(crate) fn print_missing(&mut self) {
+        let Some((missing, intent)) = self.outcome.take_missing() else { return };
+        let lines = missing.lines(intent);
+
+        if self.collects_output && self.outcome.record().is_for_person {
+            self.outcome.record().not_in_force = lines;
+        } else {
+            lines.into_iter().for_each(|line| self.warn(line));
+        }
     }
 
     /// Prints the result for `--json`, if the command has that flag.
@@ -198,15 +218,21 @@ impl Console {
         self.print_err(&message.for_people(), |page| page.prose(message));
     }
 
-    /// Prints the error with which a command ends.
+    /// Prints the error with which a command ends, with exactly one line break after it.
     pub(crate) fn report(&mut self, error: &CommandError) {
-        let end_of_line = if error.message.for_people().ends_with('\n') { "" } else { "\n" };
-        self.err(error.message.clone().then(end_of_line));
+        self.print_warnings();
+
+        let message = self.fitting(&error.message);
+        let text = self.err_text(&message.for_people(), |page| page.prose(message));
+        self.write_err(&format!("{}\n", text.trim_end_matches('\n')));
     }
 
     /// Prints those warnings of a node that are not printed yet, and notes their reasons for `--json`.
     pub(crate) fn warn_of<'a>(&mut self, warnings: impl IntoIterator<Item = &'a CommandWarning>) {
         for warning in warnings {
+            if warning.is_in_plan && self.omits_plan_warnings {
+                continue;
+            }
             self.outcome
                 .record()
                 .note_warning(warning.reason, &self.warnings.located(warning.text()).to_string());
@@ -250,20 +276,26 @@ impl Console {
     }
 
     fn print_err(&mut self, in_pipe: &str, on_terminal: impl FnOnce(&mut Page)) {
-        let text = if self.screens.err == Screen::PLAIN {
+        self.write_err(&self.err_text(in_pipe, on_terminal));
+    }
+
+    fn err_text(&self, in_pipe: &str, on_terminal: impl FnOnce(&mut Page)) -> String {
+        if self.screens.err == Screen::PLAIN {
             without_control_characters(in_pipe).into_owned()
         } else {
             let mut page = Page::new(self.screens.err);
             on_terminal(&mut page);
             page.finish()
-        };
+        }
+    }
 
+    fn write_err(&mut self, text: &str) {
         match &mut self.sink {
             Sink::Process => {
                 let print = || io::stderr().lock().write_all(text.as_bytes());
                 self.closed |= self.progress.interrupt(print).is_err();
             }
-            Sink::Captured { err, .. } => err.push_str(&text),
+            Sink::Captured { err, .. } => err.push_str(text),
         }
     }
 
@@ -377,5 +409,14 @@ impl Warnings {
     fn take(&self) -> Vec<Message> {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut list.unprinted).into_iter().map(|text| list.origins.locate(text)).collect()
+    }
+}
+
+#[test]
+fn error_ends_with_exactly_one_line_break() {
+    for text in ["a\n\nb", "a\n\nb\n", "a\n\nb\n\n"] {
+        let mut console = Console::captured();
+        console.report(&text.into());
+        assert_eq!(console.take().1, "a\n\nb\n", "{text:?}");
     }
 }

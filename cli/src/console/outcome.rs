@@ -1,15 +1,18 @@
-//! What a command has changed, for `--json`.
+//! What a command has changed, for `--json` and for its tick.
 //!
 //! Each way to write notes its effect here: a Command, a transaction, a single object, a trial and the admin API. So a command needs
 //! no code of its own for the flag.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
+use appliance_resources::command_result::ResultAction;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::lagging::{Intent, NotInForce};
 use crate::output::summary::Effect;
 
 /// All clones share one record.
@@ -36,6 +39,20 @@ pub(crate) struct Record {
     /// What the command prints without the flag.
     pub(crate) output: String,
     pub(crate) error: Option<String>,
+    /// Only for the page: the sentences about the hosts that lack the change.
+    #[serde(default, rename = "notInForce", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_in_force: Vec<String>,
+    /// Whether a person waits for the result, at a terminal or on the page.
+    #[serde(skip)]
+    pub(crate) is_for_person: bool,
+    /// The first and the last revision that the command has written, if they are known.
+    #[serde(skip)]
+    pub(crate) stored: Option<RangeInclusive<u64>>,
+    #[serde(skip)]
+    pub(crate) intent: Intent,
+    /// Why the change is not in force, until that is printed.
+    #[serde(skip)]
+    pub(crate) missing: Option<NotInForce>,
 }
 
 impl Outcome {
@@ -48,6 +65,18 @@ impl Outcome {
         record.changed |= status.changed == Some(true);
         record.difference.extend(status.difference.iter().cloned());
         record.note_revision(status.revision);
+
+        // The node corrects stored blocks in further revisions, of which it names only the last.
+        let has_one_revision = status.results.iter().all(|result| result.action != ResultAction::TakeOut);
+        if status.changed == Some(true) && has_one_revision {
+            record.note_stored(status.revision);
+        }
+    }
+
+    /// Why the change is not in force, and what it would do. The caller prints that.
+    pub(crate) fn take_missing(&self) -> Option<(NotInForce, Intent)> {
+        let mut record = self.record();
+        Some((record.missing.take()?, record.intent))
     }
 
     pub(crate) fn note_preview(&self, text: &str) {
@@ -80,6 +109,7 @@ impl Outcome {
             _ => return,
         };
         record.changed = true;
+        record.note_stored(revision);
         record.difference.push(format!("{sign} {key}"));
     }
 }
@@ -89,6 +119,13 @@ impl Record {
     pub(crate) fn note_revision(&mut self, revision: u64) {
         if revision != 0 {
             self.revision = self.revision.max(Some(revision));
+        }
+    }
+
+    fn note_stored(&mut self, revision: u64) {
+        if revision != 0 {
+            let first = self.stored.as_ref().map_or(revision, |earlier| *earlier.start());
+            self.stored = Some(first..=revision);
         }
     }
 

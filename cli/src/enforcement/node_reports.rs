@@ -174,7 +174,7 @@ pub(crate) fn uncovered(report: &Report) -> Option<String> {
         .then(|| format!("{} accepts all traffic on {open}: no endpoint applies there", report.node))
 }
 
-fn node_of(endpoint: &Value) -> &str {
+pub(super) fn node_of(endpoint: &Value) -> &str {
     endpoint["spec"]["node"].as_str().unwrap_or_default()
 }
 

@@ -1,12 +1,14 @@
 //! `--wait`: waits until every member reports that it enforces a revision, and checks the written objects.
 //!
 //! If enforcement is switched off on a member (`Disabled`, `Disarmed`), the wait ends at once with an error. A member that two
-//! machines claim to be does not count as enforcing, because its report speaks for only one of them.
+//! machines claim to be does not count as enforcing, because its report speaks for only one of them. A member without a
+//! connection counts if the node says that none of the changes which it lacks can affect it.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::enforcement::EnforcementQuery;
 use appliance_protocol::path;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
@@ -15,15 +17,12 @@ use appliance_resources::{Kind, ResourceKey};
 use crate::args::WriteFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
-use crate::enforcement::node_reports::{NotEnforced, Report, has_endpoint, not_enforced};
+use crate::enforcement::node_reports::{NotEnforced, Report, has_endpoint, node_of, not_enforced};
+use crate::enforcement::tick;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::output::first_names;
 use crate::{cluster_status, object};
-
-/// The pause between two requests for the reports grows with the time of waiting, because most changes need only milliseconds.
-const POLL_MIN: Duration = Duration::from_millis(10);
-const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// The name of a member that does not enforce a revision, and the reason.
 type Behind = (String, String);
@@ -38,6 +37,8 @@ enum Progress {
     Blocked(Vec<Behind>),
 }
 
+/// Ends a command that writes, with the check for its [`tick`].
+///
 /// With `--wait`, waits until every member enforces `revision`. The error names the members that do not, or the
 /// `written` objects that a member does not enforce.
 ///
@@ -48,9 +49,28 @@ pub(crate) async fn until_enforced(
     revision: u64,
     written: &[ResourceKey],
 ) -> Result<(), CommandError> {
-    if !flags.wait || flags.dry_run.is_some() {
+    if flags.dry_run.is_some() {
         return Ok(());
     }
+    if !flags.wait {
+        tick::check_command(client).await;
+        return Ok(());
+    }
+
+    let result = wait(client, flags, revision, written).await;
+    let is_for_person = client.outcome().record().is_for_person;
+    if result.is_err() && is_for_person {
+        tick::check_command(client).await;
+    }
+    result
+}
+
+async fn wait(
+    client: &Client,
+    flags: &WriteFlags,
+    revision: u64,
+    written: &[ResourceKey],
+) -> Result<(), CommandError> {
     let revision = match revision {
         0 => cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision,
         written => Some(written),
@@ -64,8 +84,9 @@ pub(crate) async fn until_enforced(
         let status = cluster_status::read(&client.get(path::STATUS).await?)?;
         let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
         let reports = &Report::read_list(&reports);
-        match progress(&status.members, reports, revision) {
-            Progress::Enforced => return check_written(client, written, reports).await,
+        let unaffected = unaffected(client, &status.members, reports, revision).await;
+        match progress(&status.members, reports, &unaffected, revision) {
+            Progress::Enforced => return check_written(client, written, reports, &unaffected).await,
             Progress::Blocked(members) => {
                 let members = with_reasons(&members);
                 return Err(format!(
@@ -90,10 +111,34 @@ pub(crate) async fn until_enforced(
                     first_names(names, 3)
                 ));
 
-                tokio::time::sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await
+                tokio::time::sleep(tick::pause_after(started.elapsed())).await
             }
         }
     }
+}
+
+/// The members without a connection that lack no change which can affect them. There are none if the node cannot tell.
+async fn unaffected<'a>(
+    client: &Client,
+    members: &'a [MemberStatus],
+    reports: &[Report],
+    revision: u64,
+) -> BTreeSet<&'a str> {
+    let mut silent = BTreeSet::from_iter(members.iter().map(|member| member.name.as_str()));
+    for report in reports.iter().filter(|report| report.disconnected.is_none()) {
+        silent.remove(report.node.as_str());
+    }
+    if silent.is_empty() || client.has_silent_hosts().is_none() {
+        return BTreeSet::new();
+    }
+
+    // All earlier changes count too, because scripts rely on their last `--wait`.
+    let query = EnforcementQuery { revision: Some(revision), ..EnforcementQuery::default() };
+    let Ok(enforcement) = tick::ask(client, query).await else { return BTreeSet::new() };
+    for host in &enforcement.lagging {
+        silent.remove(host.name.as_str());
+    }
+    silent
 }
 
 fn with_reasons(members: &[Behind]) -> String {
@@ -105,6 +150,7 @@ async fn check_written(
     client: &Client,
     written: &[ResourceKey],
     reports: &[Report],
+    unaffected: &BTreeSet<&str>,
 ) -> Result<(), CommandError> {
     let not_enforced = not_enforced(reports);
     let mut problems = Vec::new();
@@ -114,7 +160,10 @@ async fn check_written(
         let is_endpoint = matches!(target.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint);
         if is_endpoint && !has_endpoint(reports, &id) {
             let endpoint = client.get(&object_path(target)).await?;
-            problems.push(NotEnforced::without_member(id, &endpoint).to_string());
+            // A new leader has no report of a member that was silent before the election.
+            if !unaffected.contains(node_of(&endpoint)) {
+                problems.push(NotEnforced::without_member(id, &endpoint).to_string());
+            }
         }
     }
     match problems.as_slice() {
@@ -148,7 +197,12 @@ pub(crate) async fn deletion_revision(
     Err(ClientError::ConnectionLost("the watch ended before the deletion event".to_string()))
 }
 
-fn progress(members: &[MemberStatus], reports: &[Report], revision: u64) -> Progress {
+fn progress(
+    members: &[MemberStatus],
+    reports: &[Report],
+    unaffected: &BTreeSet<&str>,
+    revision: u64,
+) -> Progress {
     // A node without a connection cannot withdraw what it has reported.
     let current = reports.iter().filter(|report| report.disconnected.is_none());
     let contested: BTreeSet<&String> = current.flat_map(|report| &report.contested_members).collect();
@@ -170,6 +224,7 @@ fn progress(members: &[MemberStatus], reports: &[Report], revision: u64) -> Prog
                 "two machines claim to be this host; see `appliance cluster check`".to_owned()
             }
             Some(Report { state: Known(Enforcing), .. }) if reached >= revision => continue,
+            _ if unaffected.contains(name.as_str()) => continue,
             Some(report) if report.disconnected.is_some() => format!("not connected, at revision {reached}"),
             Some(report) if report.lost_changes.is_some() => {
                 String::from("the cluster has lost changes; see `appliance ctl cluster resume --help`")
@@ -202,7 +257,7 @@ mod tests {
             name: name.to_owned(),
             ..MemberStatus::default()
         };
-        progress(&["a", "b"].map(member), reports, revision)
+        progress(&["a", "b"].map(member), reports, &BTreeSet::new(), revision)
     }
 
     fn only(name: &str, reason: &str) -> Vec<Behind> {

@@ -12,6 +12,9 @@ use crate::views::screen::{Screen, UNLIMITED};
 /// Chooses the form where no flag does.
 const FORM_VARIABLE: &str = "APPLIANCE_OUTPUT";
 
+/// The dashboard sets this for its commands, because a person reads their result although it is JSON.
+pub(crate) const PAGE_VARIABLE: &str = "APPLIANCE_FOR_PAGE";
+
 /// On a narrower terminal, wrapping would leave room for hardly a word.
 const WIDTH_MIN: usize = 40;
 
@@ -37,6 +40,11 @@ pub(crate) fn form_of_variable() -> Result<Option<Form>, String> {
         "plain" => Ok(Some(Form::Plain)),
         _ => Err(format!("{FORM_VARIABLE} is {value:?}, and is ignored; set it to pretty or plain")),
     }
+}
+
+/// Whether the dashboard runs this command.
+pub(crate) fn is_for_page() -> bool {
+    variable(PAGE_VARIABLE).is_some()
 }
 
 /// Whether the terminal can move its cursor.

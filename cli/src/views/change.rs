@@ -7,6 +7,7 @@ use appliance_resources::expiry::Time;
 use super::page::{INDENT, Page, Span};
 use super::screen::{Mark, Screen, Tone};
 use super::words::left;
+use crate::facts::lagging::{Intent, NotInForce};
 
 /// Whether a change is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,8 +28,17 @@ impl Made {
     }
 }
 
-/// What a command has done.
-pub(crate) fn results(screen: Screen, status: &CommandStatus, made: Made, now: Time) -> Page {
+/// What a command has done. It gets its tick unless its change is `missing` on a host.
+pub(crate) fn results(
+    screen: Screen,
+    status: &CommandStatus,
+    made: Made,
+    missing: Option<(NotInForce, Intent)>,
+    now: Time,
+) -> Page {
+    let mark = if missing.is_some() { Mark::Attention } else { Mark::Done };
+    let share = missing.as_ref().map(|(missing, _)| missing.share()).unwrap_or_default();
+
     let mut page = Page::new(screen);
     for (index, message) in status.messages.iter().enumerate() {
         // An older node sends only the messages.
@@ -39,10 +49,14 @@ pub(crate) fn results(screen: Screen, status: &CommandStatus, made: Made, now: T
 
         let text = sentence(result, made, now).unwrap_or_else(|| message.clone());
         if made != Made::DryRun && verbs(result).is_some() {
-            done_line(&mut page, &(text + made.suffix()));
+            page.paragraph(0, &[page.mark(mark), Span::plain(text + &share + made.suffix())]);
         } else {
             page.message(0, text, Tone::Plain);
         }
+    }
+
+    for line in missing.iter().flat_map(|(missing, intent)| missing.lines(*intent)) {
+        page.message(INDENT, line, Tone::Warning);
     }
     page
 }
@@ -121,11 +135,6 @@ pub(crate) fn summarise_imported_rules(status: &mut CommandStatus) {
     }
 }
 
-/// One sentence about something that has succeeded.
-pub(crate) fn done_line(page: &mut Page, text: &str) {
-    page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
-}
-
 /// The commands that end (`-`), begin (`+`) and change (`~`).
 pub(crate) fn difference(page: &mut Page, status: &CommandStatus) {
     // An older node sends only the text.
@@ -158,7 +167,7 @@ mod tests {
     const IN_AN_HOUR: Option<Time> = Some(Time(NOW.0 + 3_601));
 
     fn shown(status: &CommandStatus, made: Made) -> String {
-        results(Screen::PLAIN, status, made, NOW).finish()
+        results(Screen::PLAIN, status, made, None, NOW).finish()
     }
 
     fn check(result: ResultLine, made: Made, expected: &str) {
@@ -166,6 +175,20 @@ mod tests {
         status.report(result);
 
         assert_eq!(shown(&status, made), format!("{expected}\n"));
+    }
+
+    #[test]
+    fn change_that_a_host_lacks_has_no_tick() {
+        let mut status = CommandStatus::default();
+        status.report(ResultLine::new(Block, "192.0.2.1", true));
+        let silent = json!({"name": "db2", "cause": "Silent", "silentSeconds": 10_800});
+        let response = json!({"revision": 7, "enforcing": 1, "lagging": [silent]});
+        let missing = NotInForce::Change(serde_json::from_value(response).unwrap());
+
+        assert_eq!(
+            results(Screen::PLAIN, &status, Made::Stored, Some((missing, Intent::Closes)), NOW).finish(),
+            "! Blocked 192.0.2.1, on 1 of 2 hosts\n  db2 has not answered for 3 h. What this closes stays open until it returns.\n"
+        );
     }
 
     #[test]

@@ -1,23 +1,11 @@
 //! The words that all views share: times and counts.
 
-use appliance_analysis::remedy::{Remedy, RemedyKind};
-use appliance_resources::Message;
 use appliance_resources::expiry::{EARLIEST, Time};
+
+pub(crate) use crate::facts::duration::duration;
 
 /// Ages below this are "now".
 const NOW_SECONDS: u64 = 5;
-
-/// `40 s`, `5 min`, `3 h` or `2 d`, as on the web page.
-pub(crate) fn duration(seconds: u64) -> String {
-    let rounded = |unit: u64| seconds.saturating_add(unit / 2) / unit;
-
-    match seconds {
-        0..60 => format!("{seconds} s"),
-        60..3_570 => format!("{} min", rounded(60)),
-        3_570..172_800 => format!("{} h", rounded(3_600)),
-        _ => format!("{} d", rounded(86_400)),
-    }
-}
 
 /// `now`, or `5 min`.
 pub(crate) fn age(seconds: u64) -> String {
@@ -67,19 +55,6 @@ pub(crate) fn many(count: impl TryInto<u64>, one: &str, several: &str) -> String
 /// `1,669`.
 pub(crate) fn number(value: u64) -> String {
     if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
-}
-
-/// The sentence with the command that the node proposes for a denied connection. An older node sends only its `text`, and
-/// does not say whether that command alone allows the connection.
-pub(crate) fn advice(connection: &str, text: &str, remedy: Option<&Remedy>) -> Message {
-    let start = Message::from(format!("To allow {connection}"));
-    match remedy {
-        Some(Remedy { kind: RemedyKind::RemoveDeny, command, .. }) => {
-            start.then(", it needs an allow rule, and this deny must go: ").ctl(command)
-        }
-        Some(remedy) => start.then(": ").ctl(&remedy.command),
-        None => start.then(", begin with: ").shell(text),
-    }
 }
 
 fn is_set(time: Time) -> bool {

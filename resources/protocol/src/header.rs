@@ -28,5 +28,7 @@ pub const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revis
 pub const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");
 /// In a response: the positions of the `Warning` headers whose cause a later write can remove, from 0 and separated by commas.
 pub const STATE_WARNINGS_HEADER: HeaderName = HeaderName::from_static("appliance-state-warnings");
+/// In a response to `ctl`: `true` if the node knows of a host that is down, else `false`. Such a node serves `/cluster/enforcement`.
+pub const SILENT_HOSTS_HEADER: HeaderName = HeaderName::from_static("appliance-silent-hosts");
 /// In a response to `ctl`: all `Warning` headers once more, as a JSON list of messages with their parts.
 pub const WARNING_PARTS_HEADER: HeaderName = HeaderName::from_static("appliance-warning-parts");

@@ -9,6 +9,7 @@
 
 pub mod ca;
 pub mod credentials;
+pub mod enforcement;
 pub mod header;
 pub mod kubeconfig;
 pub mod members;

@@ -4,6 +4,8 @@
 pub const STATUS: &str = "/cluster/status";
 /// `GET`: what each node has reported last, for other nodes.
 pub const HOSTS: &str = "/cluster/hosts";
+/// `GET`: the hosts that lack a change which can affect them.
+pub const ENFORCEMENT: &str = "/cluster/enforcement";
 /// `GET`: the addresses that hosts report for their interfaces.
 pub const ADDRESSES: &str = "/cluster/addresses";
 /// `GET` and `POST`: join tokens. `DELETE` on `/ID` revokes one.

@@ -34,6 +34,7 @@ mod replica_connections;
 mod replicas;
 mod restricted;
 mod reverts;
+mod silent_hosts;
 mod snapshots;
 mod stays_closed;
 mod stolen;

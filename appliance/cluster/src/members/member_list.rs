@@ -8,10 +8,10 @@ use crate::records::{MEMBERS, MemberRecord};
 
 /// The last list, and a watch from before it.
 #[derive(Default)]
-pub(super) struct MemberList(Option<(Watcher, Vec<MemberRecord>)>);
+pub struct MemberList(Option<(Watcher, Vec<MemberRecord>)>);
 
 impl MemberList {
-    pub(super) fn read(&mut self, store: &RecordStore) -> Result<&[MemberRecord], RecordStoreError> {
+    pub fn read(&mut self, store: &RecordStore) -> Result<&[MemberRecord], RecordStoreError> {
         self.0.take_if(|(watcher, _)| watcher.changed().now_or_never().is_some());
         let current = match self.0.take() {
             Some(unchanged) => unchanged,

@@ -8,7 +8,7 @@ pub mod cluster_handle;
 pub(crate) mod leader_cleanup;
 pub mod leader_reports;
 pub mod lost_nodes;
-mod member_list;
+pub mod member_list;
 pub mod membership;
 pub(crate) mod raft_group;
 pub mod raise_feature_level;

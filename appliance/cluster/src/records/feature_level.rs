@@ -70,6 +70,9 @@ const SHARED_NAT_NAMES: u32 = 14;
 /// From this level on, a block can be limited to one host. An older member would enforce it too.
 const HOST_BLOCKS: u32 = 14;
 
+/// From this level on, the leader records the hosts without a connection. An older leader would not delete such a record.
+pub const SILENT_HOSTS: u32 = 14;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },

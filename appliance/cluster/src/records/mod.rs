@@ -14,6 +14,7 @@ mod members;
 pub mod proposal;
 pub mod record_store;
 pub mod reported_addresses;
+pub mod silent_hosts;
 
 use std::collections::BTreeMap;
 
@@ -42,6 +43,9 @@ pub const REMOVED: &str = "/appliance/v1/removed/";
 
 /// The [`MemberRecord`] of a host that has not returned after a recovery, by member id. It is no member until it joins again.
 pub const ABSENT: &str = "/appliance/v1/absent/";
+
+/// [`silent_hosts::SilentRecord`], by member id.
+pub const SILENT: &str = "/appliance/v1/silent/";
 
 /// The last administrative action; see [`self::audit`].
 pub const AUDIT: &str = "/appliance/v1/audit";

@@ -203,7 +203,7 @@ fn check_node_exists(store: &Store, name: &str) -> Result<(), OperatorError> {
 /// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
 fn left_out(is_backup: bool) -> Vec<Key> {
     let tokens = [records::TOKENS, records::CREDENTIALS].into_iter().filter(|_| is_backup);
-    let members = [records::NAMES].into_iter().chain(tokens).map(Key::from);
+    let members = [records::NAMES, records::SILENT].into_iter().chain(tokens).map(Key::from);
     // No host enforces the open trial of the old cluster, and the history begins again.
     let old = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
     let old = old.map(|kind| Key::from(ResourceKey::prefix(kind, None)));

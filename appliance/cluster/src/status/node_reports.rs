@@ -80,6 +80,9 @@ pub struct HostStatus {
     pub host_state: Option<HostState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_changes: Option<Box<LostChanges>>,
+    /// The ids of the members for which the node has recently seen two machines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub contested_members: Vec<String>,
 }
 
 /// The alarm about the members that keep their last rules because the cluster has lost changes.
@@ -109,6 +112,7 @@ struct LatestReport {
     alarm_parts: Vec<Message>,
     host_state: Option<HostState>,
     lost_changes: Option<Box<LostChanges>>,
+    contested_members: Vec<String>,
     /// A [`NodeReportStatus`].
     status: Vec<u8>,
     received: Instant,
@@ -231,10 +235,16 @@ impl NodeReports {
             alarm_parts: report.alarm_parts.clone(),
             host_state: report.host_state.clone(),
             lost_changes: report.lost_changes.clone(),
+            contested_members: report.contested_members.clone(),
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
         lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect()
+    }
+
+    /// Whether a node has lost its connection since its last report.
+    pub fn has_disconnected(&self) -> bool {
+        lock(&self.received).latest.values().any(|report| report.disconnected_since().is_some())
     }
 
     /// Sets the nodes with which the leader has no contact now, and the time since the last contact.
@@ -317,6 +327,7 @@ impl NodeReports {
                     alarm_parts,
                     host_state,
                     lost_changes,
+                    contested_members,
                     ..
                 })) => {
                     let status = report.unwrap_or_default();
@@ -334,6 +345,7 @@ impl NodeReports {
                             alarm_parts,
                             host_state,
                             lost_changes,
+                            contested_members,
                             status,
                             received,
                             disconnected: None,

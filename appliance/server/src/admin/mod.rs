@@ -49,8 +49,8 @@ use self::lifetime::lifetime;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::cluster_route::{self, Access, ClusterTarget};
-use crate::response;
 use crate::response::body::{self, ApiBody, RequestBody};
+use crate::{enforcement, queries, response};
 
 /// Enough for a certificate request. Unauthenticated clients can send requests to join.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
@@ -90,6 +90,10 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::RevokeCredentials => credentials::revoke_several(api, call, &body).await,
         ClusterTarget::Status => status::get(api, call).await,
         ClusterTarget::Hosts => status::get_hosts(api, call).await,
+        ClusterTarget::Enforcement => {
+            queries::authorise(call)?;
+            enforcement::get(api, call).await
+        }
         ClusterTarget::Addresses => {
             let reported = reported_addresses::all(api.cluster().records.reader())?;
             Ok(response::json(StatusCode::OK, &reported))

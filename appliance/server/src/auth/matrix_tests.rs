@@ -41,7 +41,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             "read the cluster status and NodeReports",
             all("GET /cluster/status; GET /cluster/hosts; GET /cluster/addresses; GET /apis/appliance/v1/nodereports"),
         ),
-        ("read objects and history", [of_kinds("GET", "", &|kind| kind != Kind::NodeReport), all("GET /api/v1/nodes")].concat()),
+        ("read objects and history", [of_kinds("GET", "", &|kind| kind != Kind::NodeReport), all("GET /api/v1/nodes; GET /cluster/enforcement")].concat()),
         (
             "run `trace`, `test` and `diff --impact`",
             all("POST /apis/appliance/v1/traces; POST /apis/appliance/v1/testruns; POST /apis/appliance/v1/impacts; POST /apis/appliance/v1/exposures"),

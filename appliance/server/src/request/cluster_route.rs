@@ -14,6 +14,8 @@ pub(crate) enum ClusterTarget {
     Status,
     /// What each node has reported last, for other nodes.
     Hosts,
+    /// The hosts that lack a change which can affect them.
+    Enforcement,
     /// The addresses that hosts report for their interfaces.
     Addresses,
     /// Add a new node, or a node that has lost its data.
@@ -82,7 +84,7 @@ impl ClusterTarget {
         match self {
             ClusterTarget::Join => Access::Anyone,
             ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses => Access::Reader,
-            ClusterTarget::Ping => Access::Unrestricted,
+            ClusterTarget::Ping | ClusterTarget::Enforcement => Access::Unrestricted,
             ClusterTarget::Reseed | ClusterTarget::Switch | ClusterTarget::Open => Access::Owner,
             ClusterTarget::Questions => Access::Node,
             _ => Access::Admin,
@@ -94,6 +96,7 @@ impl ClusterTarget {
         match self {
             ClusterTarget::Status
             | ClusterTarget::Hosts
+            | ClusterTarget::Enforcement
             | ClusterTarget::Addresses
             | ClusterTarget::ListTokens
             | ClusterTarget::Snapshot
@@ -136,6 +139,7 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
     match segments[..] {
         ["status"] => only("GET", Status),
         ["hosts"] => only("GET", Hosts),
+        ["enforcement"] => only("GET", Enforcement),
         ["addresses"] => only("GET", Addresses),
         ["join"] => only("POST", Join),
         ["tokens"] => list_or_create(ListTokens, CreateToken),

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use appliance_protocol::enforcement::EnforcementQuery;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{DeleteOptions, FieldValidation, Freshness, WriteOptions};
 use appliance_registry::selection::Selection;
@@ -218,9 +219,53 @@ pub(crate) fn takes_names(query: &str) -> bool {
     Query(query).flag("names").unwrap_or(false)
 }
 
+/// Whether the client of a trace asks for the hosts that lack the current rules.
+pub(crate) fn takes_lagging(query: &str) -> bool {
+    Query(query).flag("lagging").unwrap_or(false)
+}
+
 /// Whether the client reads the `advice` of a flow. Version 0.5.0 refuses a flow with an unknown field that is no string.
 pub(crate) fn takes_advice(query: &str) -> bool {
     Query(query).flag("advice").unwrap_or(false)
+}
+
+pub(crate) fn enforcement_query(query: &str) -> Result<EnforcementQuery, ApiError> {
+    let query = Query(query);
+    let revision = |name| {
+        let number = query.get(name).map(|text| text.parse::<u64>()).transpose();
+        number.map_err(|_| unreadable(format!("{name} must be the number of a revision")))
+    };
+
+    let only_silent = query.flag("onlySilent") == Some(true);
+    Ok(EnforcementQuery { after: revision("after")?, revision: revision("revision")?, only_silent })
+}
+
+/// Whether the client reads the fields of an Exposure that repeat other ones in the form that a view needs.
+pub(crate) fn takes_view_fields(query: &str) -> bool {
+    Query(query).flag("view").unwrap_or(false)
+}
+
+/// Whether the client asks for the table of access of each host in an Exposure.
+pub(crate) fn takes_access(query: &str) -> bool {
+    Query(query).flag("access").unwrap_or(false)
+}
+
+/// Whether the response to an Impact has a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WantedPlan {
+    None,
+    /// Beside the other parts.
+    Also,
+    /// In place of the verdicts, the connections and the flows.
+    Only,
+}
+
+pub(crate) fn wanted_plan(query: &str) -> WantedPlan {
+    match Query(query).get("plan").as_deref() {
+        Some("only") => WantedPlan::Only,
+        Some(value) if is_true(value) => WantedPlan::Also,
+        _ => WantedPlan::None,
+    }
 }
 
 pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, ApiError> {

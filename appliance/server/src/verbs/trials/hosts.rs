@@ -13,6 +13,7 @@ use appliance_storage::Revision;
 use tokio::time::timeout;
 
 use super::first_of;
+use crate::enforcement::silent_hosts;
 
 /// Time limit for the answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +35,8 @@ impl Hosts {
         cluster: &ClusterHandle,
         trial: &Versioned<OpenTrial>,
     ) -> Result<Hosts, ApiError> {
-        let (answers, silent) = ask(cluster, trial.revision).await?;
+        let still_down = &silent_hosts(cluster)? & &trial.value.absent;
+        let (answers, silent) = ask(cluster, trial.revision, &still_down).await?;
         let lost = answers.is_some().then(|| silent.difference(&trial.value.absent).cloned().collect());
         let not_tried = answers
             .unwrap_or_default()
@@ -65,7 +67,7 @@ impl Hosts {
 
 /// The hosts that do not answer before a trial begins. Empty if the question fails, because then nothing is known.
 pub(crate) async fn absent(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
-    let (answers, silent) = ask(cluster, Revision::ZERO).await?;
+    let (answers, silent) = ask(cluster, Revision::ZERO, &silent_hosts(cluster)?).await?;
     Ok(if answers.is_some() { silent } else { BTreeSet::new() })
 }
 
@@ -73,14 +75,16 @@ pub(crate) async fn absent(cluster: &ClusterHandle) -> Result<BTreeSet<String>, 
 type Answers = BTreeMap<String, Option<String>>;
 
 /// Asks about the trial that a revision created. Returns the answers unless the question fails, and the hosts without an answer.
+/// It does not wait for the hosts that are `down`.
 async fn ask(
     cluster: &ClusterHandle,
     created: Revision,
+    down: &BTreeSet<String>,
 ) -> Result<(Option<Answers>, BTreeSet<String>), ApiError> {
     let mut nodes: BTreeSet<String> =
         cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
     let ask =
-        AskNodes { question: Question::Trial(created.0), nodes: nodes.clone(), time_limit: ANSWER_TIMEOUT };
+        AskNodes { question: Question::Trial(created.0), nodes: &nodes - down, time_limit: ANSWER_TIMEOUT };
     let answers: Option<Answers> = timeout(TOTAL_TIMEOUT, ask.send(cluster)).await.ok().and_then(Result::ok);
     nodes.retain(|node| answers.as_ref().is_none_or(|answers| !answers.contains_key(node)));
     Ok((answers, nodes))

@@ -1,0 +1,185 @@
+//! Searches the history for a change that a host lacks and that can affect it.
+//!
+//! Each change counts by itself, because a host can have received a change, but not the one that undid it. A change that the history
+//! lacks, or that cannot be decoded, affects every host.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use appliance_analysis::tracer::KINDS;
+use appliance_cluster::records::{self, MEMBERS, MemberRecord, reported_addresses};
+use appliance_dataplane::policy::relevance::{HostNames, Relevance};
+use appliance_protocol::enforcement::{LagCause, LaggingHost};
+use appliance_registry::error::ApiError;
+use appliance_registry::parallel::{self, MayContinue};
+use appliance_registry::policy_cache::prepared::{self, Prepared};
+use appliance_registry::registry::Registry;
+use appliance_registry::{bans, stored};
+use appliance_resources::expiry::Time;
+use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, TrialSpec};
+use appliance_storage::{Event, Fatal, Reader, Record, Revision};
+use tokio::sync::Semaphore;
+
+use super::standing::Standing;
+
+/// Upper limit for concurrent searches. They are short, so they do not wait behind traces and previews.
+static SEARCHES: Semaphore = Semaphore::const_new(2);
+
+/// The hosts that can be affected by a change after their own revision, and up to `last`.
+pub(super) async fn affected(
+    registry: &Registry,
+    hosts: Vec<Standing>,
+    last: u64,
+) -> Result<Vec<LaggingHost>, ApiError> {
+    if hosts.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // A program can ban many addresses each second, and a ban is judged without the policy.
+    let reader = registry.reader().clone();
+    let lacks_only_last =
+        |host: &Standing| host.up_to_date >= last.checked_sub(1) && host.lag.cause != LagCause::Disabled;
+    let is_only_ban = hosts.iter().all(lacks_only_last) && is_ban(&reader, Revision(last))?;
+    let policy = if is_only_ban { Arc::default() } else { registry.policy().await? };
+
+    let permit = SEARCHES.acquire().await;
+    let search = move |may_continue: MayContinue<'_>| {
+        let _permit = permit;
+        let objects = KINDS.into_iter().flat_map(|kind| policy.tracer.of_kind(kind));
+        let relevance = Relevance::new(objects, hosts.iter().map(|host| host.lag.name.as_str()).collect());
+        Search { reader: &reader, policy: &policy, relevance, last, now: prepared::now(&reader) }
+            .run(&hosts, may_continue)
+    };
+    Ok(parallel::calculate(search).await??)
+}
+
+fn is_ban(reader: &Reader, revision: Revision) -> Result<bool, Fatal> {
+    let Some(change) = reader.past_change(revision)? else { return Ok(false) };
+    let mut versions = change.events.iter().flat_map(|event| event.before.iter().chain(&event.after));
+    Ok(versions.all(|record| bans::records::decode(&record.key, &record.value).is_some()))
+}
+
+struct Search<'a> {
+    reader: &'a Reader,
+    policy: &'a Prepared,
+    relevance: Relevance<'a>,
+    last: u64,
+    now: Time,
+}
+
+impl<'a> Search<'a> {
+    fn run(&self, hosts: &[Standing], may_continue: MayContinue<'_>) -> Result<Vec<LaggingHost>, Fatal> {
+        let mut affected = Vec::new();
+        let mut undecided = Vec::new();
+        for Standing { up_to_date, lag } in hosts {
+            match up_to_date {
+                // Such a member only serves the API, so nobody expects it to enforce a block.
+                _ if lag.cause == LagCause::Disabled && !self.relevance.has_endpoint(&lag.name) => {}
+                Some(revision) => undecided.push((*revision, lag)),
+                None => affected.push(lag.clone()),
+            }
+        }
+
+        // A change after `last` can have taken a label from a host, so that the policy hides an earlier change for it.
+        let end = self.last.max(self.policy.revision.0);
+        let mut searched = 0;
+        while let Some(oldest) = undecided.iter().map(|(revision, _)| *revision).min()
+            && searched.max(oldest) < end
+        {
+            searched = searched.max(oldest) + 1;
+            let names = if may_continue() {
+                self.of_revision(Revision(searched))?
+            } else {
+                self.relevance.all_hosts()
+            };
+
+            let found = undecided
+                .extract_if(.., |(revision, lag)| *revision < searched && names.contains(lag.name.as_str()));
+            affected.extend(found.map(|(_, lag)| lag.clone()));
+        }
+        Ok(affected)
+    }
+
+    fn of_revision(&self, revision: Revision) -> Result<HostNames<'a>, Fatal> {
+        let Some(change) = self.reader.past_change(revision)? else { return Ok(self.relevance.all_hosts()) };
+
+        let of_event =
+            |event: &Arc<Event>| self.of_event(event).unwrap_or_else(|| self.relevance.all_hosts());
+        Ok(change.events.iter().flat_map(of_event).collect())
+    }
+
+    /// `None` if a record cannot be decoded.
+    fn of_event(&self, event: &Event) -> Option<HostNames<'a>> {
+        if let Some(node) = reported_addresses::node_of(&event.key) {
+            return Some(self.relevance.of_addresses(node));
+        }
+        if event.key.as_bytes().starts_with(MEMBERS.as_bytes()) {
+            return self.of_member(event);
+        }
+
+        let key = event.key.as_str().and_then(ResourceKey::parse);
+        let Some(key) = key.filter(|key| key.kind == Kind::Trial || stored::is_enforced(&event.key)) else {
+            return Some(HostNames::new());
+        };
+        let versions = decode_versions(event, |record| stored::decode(&key, &record.value).ok())?;
+
+        if key.kind == Kind::Trial {
+            let open = versions.iter().flatten().find_map(|version| match version {
+                AnyResource::Trial(trial) if trial.status.phase == Some(TrialPhase::Open) => {
+                    Some(&trial.spec)
+                }
+                _ => None,
+            });
+            return open.map_or(Some(HostNames::new()), |trial| self.of_trial(trial));
+        }
+
+        let [before, after] =
+            versions.map(|version| version.filter(|object| !self.is_idle_block(object, event)));
+        Some(self.relevance.of_change(before.as_ref(), after.as_ref()))
+    }
+
+    /// The kernel ends a timed block by itself. A block after `last` is not asked for, and hides no other change.
+    fn is_idle_block(&self, object: &AnyResource, event: &Event) -> bool {
+        object.block().is_some()
+            && (event.revision.0 > self.last || object.expiries().any(|end| end <= self.now))
+    }
+
+    fn of_member(&self, event: &Event) -> Option<HostNames<'a>> {
+        let [before, after] = decode_versions(event, |record| {
+            let member = records::decode::<MemberRecord>(&record.value).ok()?;
+            Some((BTreeSet::from_iter(member.socket_addresses()), member.seen, member.restricted))
+        })?;
+        Some(if before == after { HostNames::new() } else { self.relevance.of_member() })
+    }
+
+    /// The beginning and the end of a trial affect the same hosts as its objects would.
+    fn of_trial(&self, trial: &TrialSpec) -> Option<HostNames<'a>> {
+        let mut hosts = HostNames::new();
+        for object in &trial.put {
+            let object = stored::decode_unstored(object.clone().into()).ok()?;
+            hosts.extend(self.of_unstored(&object.key(), Some(&object))?);
+        }
+        for deletion in &trial.delete {
+            hosts.extend(self.of_unstored(&ResourceKey::of_deletion(deletion)?, None)?);
+        }
+        Some(hosts)
+    }
+
+    fn of_unstored(&self, key: &ResourceKey, object: Option<&AnyResource>) -> Option<HostNames<'a>> {
+        let path = key.path().into();
+        if !stored::is_enforced(&path) {
+            return Some(HostNames::new());
+        }
+
+        let record = self.reader.get(&path).ok()?;
+        let stored = record.map(|record| stored::decode(key, &record.value)).transpose().ok()?;
+        Some(self.relevance.of_change(stored.as_ref(), object))
+    }
+}
+
+/// The values before and after an event. `None` if one of them cannot be decoded.
+fn decode_versions<T>(event: &Event, decode: impl Fn(&Record) -> Option<T>) -> Option<[Option<T>; 2]> {
+    let version =
+        |record: &Option<Record>| record.as_ref().map_or(Some(None), |record| decode(record).map(Some));
+    Some([version(&event.before)?, version(&event.after)?])
+}

@@ -1,0 +1,90 @@
+//! Decides which hosts lack a change that can affect them: for the tick of a command, for `--wait` and for traces.
+//!
+//! `standing` says up to which revision each host is known to be up to date, and why it is no further. `missed_changes` searches the
+//! history after that revision. [`silence_recorder`] keeps this knowledge about silent hosts for the other members and later leaders.
+
+mod missed_changes;
+pub mod silence_recorder;
+mod standing;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::SILENT;
+use appliance_protocol::enforcement::{Enforcement, EnforcementQuery, LaggingHost};
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_storage::Key;
+use http::StatusCode;
+
+use self::standing::Standing;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::request::options::enforcement_query;
+use crate::response::json;
+
+/// `GET /cluster/enforcement`.
+pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
+    let query = enforcement_query(call.query)?;
+    let reader = api.registry.reader();
+
+    // The client may have written through another member.
+    if query.revision > Some(reader.revision().0) {
+        api.cluster().records.catch_up().await?;
+    }
+
+    let query = EnforcementQuery { revision: query.revision.or(Some(reader.revision().0)), ..query };
+    let hosts = if query.only_silent {
+        standing::of_silent(api.cluster())?
+    } else {
+        standing::of_members(api, |_| true).await?
+    };
+    Ok(json(StatusCode::OK, &decide(&api.registry, hosts, query).await?))
+}
+
+/// Those of these hosts that lack any change which can affect them. This needs no quorum.
+pub(crate) async fn lagging_among(api: &Api, names: &BTreeSet<String>) -> Result<Vec<LaggingHost>, ApiError> {
+    let query = EnforcementQuery {
+        revision: Some(api.registry.reader().revision().0),
+        ..EnforcementQuery::default()
+    };
+    let hosts = standing::of_members(api, |name| names.contains(name)).await?;
+    Ok(decide(&api.registry, hosts, query).await?.lagging)
+}
+
+/// The names of the hosts that this node knows to be down, so that a request need not wait for them.
+pub(crate) fn silent_hosts(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
+    Ok(standing::of_silent(cluster)?.into_iter().map(|host| host.lag.name).collect())
+}
+
+/// Whether this node knows of a host that is down. Each response to `ctl` says so, and therefore this reads only memory.
+pub(crate) fn knows_silent_host(cluster: &ClusterHandle) -> bool {
+    cluster.records.reader().has_any(&Key::from(SILENT))
+        || (cluster.reports.has_disconnected() && cluster.records.raft().status().is_leader())
+}
+
+async fn decide(
+    registry: &Registry,
+    hosts: Vec<Standing>,
+    query: EnforcementQuery,
+) -> Result<Enforcement, ApiError> {
+    let revision = query.revision.unwrap_or(registry.reader().revision().0);
+
+    let mut behind = hosts.clone();
+    behind.retain(|host| host.up_to_date < Some(revision));
+    for host in &mut behind {
+        host.up_to_date = host.up_to_date.max(query.after);
+    }
+    let mut lagging = missed_changes::affected(registry, behind, revision).await?;
+    lagging.sort_by(|one, other| one.name.cmp(&other.name));
+
+    let mut enforcing = 0;
+    if query.after.is_some() && !query.only_silent && !lagging.is_empty() {
+        let before_change = hosts.into_iter().map(|host| Standing { up_to_date: query.after, ..host });
+        let concerned = missed_changes::affected(registry, before_change.collect(), revision).await?;
+        enforcing = concerned.len().saturating_sub(lagging.len());
+    }
+    Ok(Enforcement { revision, lagging, enforcing })
+}

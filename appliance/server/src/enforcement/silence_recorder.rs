@@ -1,0 +1,164 @@
+//! The leader writes a [`SilentRecord`] for each member that has lost its connection, and deletes it when the member returns.
+//!
+//! While no change can affect such a host, the leader raises the revision in its record now and then. So a search for missed changes
+//! stays short, and does not need the history that has been compacted since.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::member_list::MemberList;
+use appliance_cluster::records::feature_level::SILENT_HOSTS;
+use appliance_cluster::records::silent_hosts::{self, SilentRecord};
+use appliance_cluster::records::{MemberId, MemberRecord, Other, author, record_store};
+use appliance_cluster::status::node_reports::HostStatus;
+use appliance_consensus::{LeaderTask, Pace};
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_storage::Op;
+
+use super::missed_changes;
+use super::standing::Standing;
+use crate::host_reports;
+
+/// Between two passes.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A shorter interruption, such as the restart of a node, causes no write.
+const SILENCE_MIN_MS: u64 = 2_000;
+
+/// After an election or a join, a member has so many passes to send its first report.
+const PASSES_FOR_REPORT: u32 = 8;
+
+/// The revision in a record is raised after so many further revisions.
+const RAISE_AFTER_REVISIONS: u64 = 250;
+
+/// Upper limit for the records that one transaction changes.
+const BATCH_MAX: usize = 256;
+
+type Records = BTreeMap<MemberId, SilentRecord>;
+
+/// Runs on every member; only the leader does anything.
+pub async fn run(cluster: ClusterHandle, registry: Registry) {
+    let raft = registry.raft().clone();
+    raft.repeat_as_leader(Recorder { cluster, registry }).await;
+}
+
+pub(super) struct Recorder {
+    pub(super) cluster: ClusterHandle,
+    pub(super) registry: Registry,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    members: MemberList,
+    /// For each member without a report, the passes that have missed it.
+    unreported: BTreeMap<MemberId, u32>,
+    /// The revision of the last attempt to raise the records. A new leader makes one at once.
+    raised_at: Option<u64>,
+}
+
+impl LeaderTask for Recorder {
+    type State = State;
+
+    const PACE: Pace = Pace::Interval(INTERVAL);
+
+    async fn step(&mut self, state: &mut State) {
+        if let Err(error) = self.pass(state).await {
+            tracing::debug!("cannot record the hosts without a connection: {error}");
+        }
+    }
+}
+
+impl Recorder {
+    pub(super) async fn pass(&self, state: &mut State) -> Result<(), ApiError> {
+        let store = &self.cluster.records;
+        if !store.has_level(SILENT_HOSTS)? || !store.raft().status().has_quorum() {
+            return Ok(());
+        }
+
+        let members = state.members.read(store)?;
+        let reports = host_reports::received(&self.cluster);
+        let stored = silent_hosts::all(store)?;
+        let unreported = std::mem::take(&mut state.unreported);
+
+        let mut wanted = Records::new();
+        for member in members.iter().filter(|member| member.id != self.cluster.member) {
+            let report = reports.get(&member.id);
+            let passes = unreported.get(&member.id).map_or(1, |passes| passes.saturating_add(1));
+            if report.is_none() {
+                state.unreported.insert(member.id, passes);
+            }
+            if let Some(record) = wanted_record(member, report, stored.get(&member.id), passes) {
+                wanted.insert(member.id, record);
+            }
+        }
+
+        let revision = store.reader().revision().0;
+        if state.raised_at.is_none_or(|last| revision >= last + RAISE_AFTER_REVISIONS) {
+            state.raised_at = Some(revision);
+            self.raise(&mut wanted, members, revision).await?;
+        }
+        self.write(&stored, &wanted).await
+    }
+
+    /// Sets the revision of each host that no change up to it can affect.
+    async fn raise(
+        &self,
+        records: &mut Records,
+        members: &[MemberRecord],
+        revision: u64,
+    ) -> Result<(), ApiError> {
+        let standing = |member: &MemberRecord| {
+            Some(Standing::new(&member.name, None, Some(records.get(&member.id)?), 0))
+        };
+        let hosts = members.iter().filter_map(standing).collect();
+        let lagging = missed_changes::affected(&self.registry, hosts, revision).await?;
+        let lagging = BTreeSet::from_iter(lagging.into_iter().map(|host| host.name));
+
+        for member in members.iter().filter(|member| !lagging.contains(&member.name)) {
+            records.entry(member.id).and_modify(|record| record.up_to_date = Some(revision));
+        }
+        Ok(())
+    }
+
+    async fn write(&self, stored: &Records, wanted: &Records) -> Result<(), ApiError> {
+        let mut changes = Vec::new();
+        for id in stored.keys().filter(|id| !wanted.contains_key(id)) {
+            changes.push(Op::Delete { key: silent_hosts::key(*id) });
+        }
+        for record in wanted.values().filter(|record| stored.get(&record.id) != Some(record)) {
+            changes.push(record_store::put(silent_hosts::key(record.id), record)?);
+        }
+
+        for batch in changes.chunks(BATCH_MAX) {
+            let author = author::node(&self.cluster.node_name, "hosts without a connection");
+            self.cluster.records.txn(author, Vec::new(), batch.to_vec()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// `None` if the member does not count as silent. `passes` is how long its report has been missing.
+fn wanted_record(
+    member: &MemberRecord,
+    report: Option<&HostStatus>,
+    stored: Option<&SilentRecord>,
+    passes: u32,
+) -> Option<SilentRecord> {
+    let is_silent = match report {
+        Some(report) => !report.connected && (stored.is_some() || report.age_ms >= SILENCE_MIN_MS),
+        None => stored.is_some() || passes >= PASSES_FOR_REPORT,
+    };
+    if !is_silent {
+        return None;
+    }
+
+    let now_ms = author::now_ms();
+    let up_to_date = Standing::new(&member.name, report, stored, now_ms).up_to_date;
+    let since_ms = report.map(|report| now_ms.saturating_sub(report.age_ms));
+    Some(match stored {
+        Some(stored) => SilentRecord { up_to_date, ..stored.clone() },
+        None => SilentRecord { id: member.id, up_to_date, since_ms, other: Other::new() },
+    })
+}

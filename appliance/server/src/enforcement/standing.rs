@@ -1,0 +1,133 @@
+//! How far each host is known to be, from its last report and from the record of its silence.
+
+use std::collections::BTreeSet;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::silent_hosts::{self, SilentRecord};
+use appliance_cluster::records::{self, MemberRecord, author};
+use appliance_cluster::status::node_reports::HostStatus;
+use appliance_protocol::enforcement::{LagCause, LaggingHost};
+use appliance_registry::error::ApiError;
+use appliance_resources::EnforcementState;
+
+use crate::api::Api;
+use crate::host_reports::{self, Hosts};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Standing {
+    /// Up to this revision, the host enforces every change that can affect it. `None` if no such revision is known.
+    pub(super) up_to_date: Option<u64>,
+    /// What a client is told if a later change can affect the host.
+    pub(super) lag: LaggingHost,
+}
+
+impl Standing {
+    pub(super) fn new(
+        name: &str,
+        report: Option<&HostStatus>,
+        record: Option<&SilentRecord>,
+        now_ms: u64,
+    ) -> Standing {
+        let recorded = record.and_then(|record| record.up_to_date);
+        let standing = |cause, up_to_date, silent_ms: Option<u64>| Standing {
+            up_to_date,
+            lag: LaggingHost {
+                name: name.to_owned(),
+                cause,
+                silent_seconds: silent_ms.map(|time| time / 1_000),
+            },
+        };
+
+        match (report, record) {
+            (Some(report), _) if report.connected => standing(cause(report), enforced(report), None),
+            (Some(report), _) => {
+                let up_to_date = enforced(report).map(|revision| revision.max(recorded.unwrap_or(0)));
+                standing(LagCause::Silent, up_to_date, Some(report.age_ms))
+            }
+            (None, Some(record)) => standing(
+                LagCause::Silent,
+                recorded,
+                record.since_ms.and_then(|since| now_ms.checked_sub(since)),
+            ),
+            (None, None) => standing(LagCause::Unknown, None, None),
+        }
+    }
+}
+
+/// The members with a wanted name. The leader is asked unless only this host is wanted.
+pub(super) async fn of_members(
+    api: &Api,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<Standing>, ApiError> {
+    let cluster = api.cluster();
+    let mut members = cluster.records.members_local()?;
+    members.retain(|member| is_wanted(&member.name));
+
+    let mut reports = Hosts::new();
+    if members.iter().any(|member| member.id != cluster.member) {
+        reports = host_reports::of_leader(cluster).await?.unwrap_or_default();
+    }
+    reports.insert(cluster.member, own_report(api));
+
+    // A node without a connection cannot withdraw what it has reported.
+    let connected = reports.values().filter(|report| report.connected);
+    let contested: BTreeSet<&String> = connected.flat_map(|report| &report.contested_members).collect();
+
+    let silent = silent_hosts::all(&cluster.records)?;
+    let now_ms = author::now_ms();
+    let standing = |MemberRecord { id, name, .. }: &MemberRecord| {
+        let mut standing = Standing::new(name, reports.get(id), silent.get(id), now_ms);
+        if contested.contains(&id.to_string()) {
+            standing.up_to_date = None;
+            standing.lag.cause = LagCause::Contested;
+        }
+        standing
+    };
+    Ok(members.iter().map(standing).collect())
+}
+
+/// The members that this node knows to be down, without a request to the leader.
+pub(super) fn of_silent(cluster: &ClusterHandle) -> Result<Vec<Standing>, ApiError> {
+    let silent = silent_hosts::all(&cluster.records)?;
+    let is_leader = cluster.records.raft().status().is_leader();
+    let reports = if is_leader { host_reports::received(cluster) } else { Hosts::new() };
+
+    let mut ids = BTreeSet::from_iter(silent.keys().chain(reports.keys()));
+    ids.retain(|id| **id != cluster.member && reports.get(id).is_none_or(|report| !report.connected));
+
+    let mut hosts = Vec::new();
+    for id in ids {
+        if let Some(member) = cluster.records.get_local::<MemberRecord>(&records::member_key(*id))? {
+            hosts.push(Standing::new(&member.value.name, reports.get(id), silent.get(id), author::now_ms()));
+        }
+    }
+    Ok(hosts)
+}
+
+/// This node knows its own state earlier than the leader does.
+fn own_report(api: &Api) -> HostStatus {
+    let report = api.options.report.borrow();
+    HostStatus {
+        state: report.state,
+        revision: report.revision,
+        connected: true,
+        lost_changes: report.lost_changes.clone(),
+        contested_members: api.cluster().reports.contested(),
+        ..HostStatus::default()
+    }
+}
+
+/// The revision that the kernel of a host has.
+fn enforced(report: &HostStatus) -> Option<u64> {
+    (report.state == EnforcementState::Enforcing && report.lost_changes.is_none()).then_some(report.revision)
+}
+
+fn cause(report: &HostStatus) -> LagCause {
+    match report.state {
+        EnforcementState::Disabled => LagCause::Disabled,
+        EnforcementState::Disarmed => LagCause::Disarmed,
+        _ if report.lost_changes.is_some() => LagCause::KeepsRules,
+        EnforcementState::Failed => LagCause::Failing,
+        EnforcementState::Enforcing | EnforcementState::WaitingForSync => LagCause::Behind,
+    }
+}

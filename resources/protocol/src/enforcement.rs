@@ -1,0 +1,69 @@
+//! `GET /cluster/enforcement`: the hosts that lack a change which can affect them.
+
+use serde::{Deserialize, Serialize};
+
+/// The changes and the hosts that a client asks about. The fields are query parameters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EnforcementQuery {
+    /// `after`: only the changes after this revision count. Without it, all earlier changes count too.
+    pub after: Option<u64>,
+    /// `revision`: the last change that counts. The default is the newest one.
+    pub revision: Option<u64>,
+    /// `onlySilent`: only the hosts count that the node knows to be down, so it need not ask the leader.
+    pub only_silent: bool,
+}
+
+/// How far the hosts are with some changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Enforcement {
+    /// The last change that counts.
+    pub revision: u64,
+    /// The hosts that lack one of the changes and can be affected by it, in the order of their names.
+    pub lagging: Vec<LaggingHost>,
+    /// How many other hosts can be affected. They are counted only for a query with `after`, and only if a host lags.
+    pub enforcing: usize,
+}
+
+/// A host that lacks a change which can affect it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LaggingHost {
+    /// The name of its node.
+    pub name: String,
+    /// Why it lacks the change.
+    pub cause: LagCause,
+    /// How long a silent host has not answered, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_seconds: Option<u64>,
+}
+
+/// Why a host does not enforce a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LagCause {
+    /// The host has no connection to the cluster.
+    Silent,
+    /// The host is connected, and has not reported the change yet.
+    Behind,
+    /// Its kernel has refused the rules.
+    Failing,
+    /// An operator has opened the host with `disarm`.
+    Disarmed,
+    /// Its node runs with `--no-enforce`.
+    Disabled,
+    /// The history guard keeps the last rules of the host.
+    KeepsRules,
+    /// Two machines claim to be the host, and its report speaks for only one of them.
+    Contested,
+    /// There is no report, for example without a leader. A cause of a later version has this value too.
+    #[serde(other)]
+    Unknown,
+}
+
+impl LagCause {
+    /// Whether the host may enforce the change in a moment, so that a short wait is worthwhile.
+    pub fn may_end_soon(self) -> bool {
+        // A failure can be that of an earlier change, which this one repairs.
+        matches!(self, LagCause::Behind | LagCause::Failing | LagCause::Unknown)
+    }
+}

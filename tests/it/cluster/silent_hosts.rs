@@ -1,0 +1,95 @@
+//! What a command says while a host is down: its tick, the warning for a script, and `--wait`.
+
+use appliance_tests::cluster::{Cluster, Options};
+use appliance_tests::ctl::{self, CommandOutput};
+use appliance_tests::eventually::eventually;
+use appliance_tests::node::Node;
+use appliance_tests::prerequisites::appliance;
+use appliance_tests::replicas::add_replicas;
+use appliance_tests::rng::seed;
+use serde_json::Value;
+
+const SILENT: &str = "h3 has not answered for";
+
+fn script(node: &Node, line: &str) -> CommandOutput {
+    node.ctl(&Vec::from_iter(line.split(' ')))
+}
+
+/// The leader h1, the replica h2, and the replica h3, which both know to be down.
+fn with_silent_host() -> Cluster {
+    let mut cluster = Cluster::form_with(1, Options { seed: seed(), enforce: true, ..Options::default() });
+    add_replicas(&mut cluster, 2);
+    let _ =
+        script(&cluster.nodes[0], "protect --all --allow 80/tcp --ssh-port 22 --yes --now --wait").success();
+
+    cluster.nodes[2].stop();
+    wait_until_known(&cluster.nodes[1], true);
+    cluster
+}
+
+/// Waits until a member that does not lead knows whether a host is down.
+fn wait_until_known(node: &Node, is_down: bool) {
+    // With a revision that nobody has, every silent host lags.
+    let path = format!("/cluster/enforcement?onlySilent=true&revision={}", u64::MAX);
+    let lagging = || node.api().ask("GET", &path, None).ok()?.body["lagging"].as_array().map(Vec::len);
+    eventually("the record of the silent host", lagging, |count| *count == Some(usize::from(is_down)));
+}
+
+#[test]
+fn commands_name_a_silent_host_if_they_concern_it() {
+    let mut cluster = with_silent_host();
+    let node = &cluster.nodes[1];
+
+    let denied = node.view("deny 80/tcp --from 192.0.2.1 --to all").success();
+    assert!(denied.starts_with("! Denied") && denied.contains(", on 2 of 3 hosts\n"), "{denied}");
+    assert!(denied.contains(SILENT) && denied.contains("stays open until it returns"), "{denied}");
+
+    let unrelated = node.view("allow 81/tcp --to h1").success();
+    assert_eq!(unrelated, "* Allowed 81/tcp from anywhere to h1\n");
+    assert_eq!(script(node, "allow 82/tcp --to h1").err, "");
+
+    for line in [
+        "deny 80/tcp --from 192.0.2.1 --to all",
+        "label h3 role=db",
+        "undo --now",
+        "allow 83/tcp --to all --confirm 1h --detach --at-console",
+        "trial confirm --at-console",
+    ] {
+        let CommandOutput { out, err, code } = node.view(line);
+        assert!(
+            code == 0 && !out.contains("* ") && format!("{out}{err}").contains(SILENT),
+            "{line}: {out}{err}"
+        );
+    }
+
+    let ban = script(node, "block 192.0.2.2 --by jail");
+    assert!(ban.err.contains(SILENT), "{ban:?}");
+    assert_eq!(ban.success(), "Blocked: 192.0.2.2\n");
+
+    let mut for_page = std::process::Command::new(appliance());
+    for_page
+        .env("APPLIANCE_FOR_PAGE", "1")
+        .args(["ctl", "block", "192.0.2.3", "--json", "--socket"])
+        .arg(node.socket());
+    let result: Value = serde_json::from_str(&ctl::run(&mut for_page, "").success()).expect("JSON");
+    assert!(result["notInForce"].to_string().contains(SILENT), "{result}");
+
+    cluster.nodes[2].run();
+    wait_until_known(&cluster.nodes[1], false);
+    assert_eq!(cluster.nodes[1].view("block 192.0.2.4").success(), "* Blocked 192.0.2.4\n");
+}
+
+#[test]
+fn wait_ignores_an_unaffected_host_after_a_restart_of_the_leader_but_covers_earlier_commands() {
+    let mut cluster = with_silent_host();
+    let leader = &mut cluster.nodes[0];
+    let _ = script(leader, "allow 81/tcp --to h1 --wait").success();
+
+    leader.stop();
+    leader.run();
+    let _ = script(leader, "label h2 role=web --wait").success();
+
+    let _ = script(leader, "allow 82/tcp --to h3").success();
+    let error = script(leader, "allow 83/tcp --to h1 --wait --timeout 0").failure();
+    assert!(error.contains("not yet enforced") && error.contains("h3 ("), "{error}");
+}
