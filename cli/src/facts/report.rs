@@ -1,9 +1,8 @@
-//! The rows of `report`: each open port of a host, with who opened it, why and when, and its last use.
+//! The rows of `report` for scripts: each rule that opens a port of a host, with who wrote it, why and when, and its last use.
 
 use std::time::Duration;
 
 use appliance_analysis::exposure::{HostExposure, LastChange, RuleExposure, RuleUsage};
-use appliance_analysis::words::ANYONE;
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::admission;
 use appliance_resources::packet::TCP;
@@ -40,13 +39,6 @@ pub(crate) struct Row {
     /// Whether the command `allow` has written the rule.
     #[serde(skip)]
     pub(crate) is_from_allow: bool,
-    /// For people: the rule in their words, its clients without its options, and its end.
-    #[serde(skip)]
-    pub(crate) title: String,
-    #[serde(skip)]
-    pub(crate) clients: String,
-    #[serde(skip)]
-    pub(crate) end: Option<Time>,
 }
 
 pub(crate) fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
@@ -59,14 +51,11 @@ pub(crate) fn of_host(host: &HostExposure, now: OffsetDateTime) -> Vec<Row> {
     let mut rows = Vec::new();
     if state.can_bypass_policy() {
         for gap in &state.gaps {
-            let title = gap.text().for_people();
-            rows.push(Row { title, ..Row::new(host, "any", Some("partly open"), &gap.message) });
+            rows.push(Row::new(host, "any", Some("partly open"), &gap.message));
         }
     }
     for open in &exposure.failsafes {
-        let mut row =
-            Row::new(host, &port_text(open.protocol, open.port), open.net.as_deref(), "failsafe port");
-        row.title = exposure.purpose_of(open).to_owned();
+        let row = Row::new(host, &port_text(open.protocol, open.port), open.net.as_deref(), "failsafe port");
         rows.push(row.on(open.interface.as_slice()).with_change(host.failsafe_change.as_ref()));
     }
     for port in &exposure.cluster_ports {
@@ -103,9 +92,7 @@ impl Row {
             host: host.name.clone(),
             port: port.to_owned(),
             source: clients.unwrap_or(ANYWHERE).to_owned(),
-            clients: clients.unwrap_or(ANYONE).to_owned(),
             rule: rule.to_owned(),
-            title: rule.to_owned(),
             ..Row::default()
         }
     }
@@ -126,9 +113,6 @@ impl Row {
             watched_seconds: usage.map(|usage| usage.watched_seconds),
             usage: *usage,
             is_from_allow: command.is_some() && admission::nat_name(&policy.name).is_none(),
-            title: listed.name(),
-            clients: rule_cells::peers(rule, PolicyType::Ingress, ANYONE),
-            end: rule.options().expires,
             ..row.with_change(change.as_ref())
         }
     }
@@ -136,9 +120,7 @@ impl Row {
     /// Limits the clients to some interfaces. An empty list stands for all.
     fn on(mut self, interfaces: &[String]) -> Row {
         if !interfaces.is_empty() {
-            let place = format!(" on {}", interfaces.join(","));
-            self.source += &place;
-            self.clients += &place;
+            self.source += &format!(" on {}", interfaces.join(","));
         }
         self
     }

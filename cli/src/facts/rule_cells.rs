@@ -12,7 +12,7 @@ pub(crate) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
     }
 
     let action = [vec![action], options(rule, direction)].concat().join(" ");
-    [service, action, peers(rule, direction, ANYWHERE)]
+    [service, action, peers(rule, direction)]
 }
 
 /// The addresses of the host to which the rule is limited.
@@ -39,10 +39,10 @@ pub(super) fn options(rule: &Rule, direction: PolicyType) -> Vec<String> {
     words
 }
 
-/// The other end. `everybody` is the word for all clients.
-pub(super) fn peers(rule: &Rule, direction: PolicyType, everybody: &str) -> String {
+/// The other end.
+fn peers(rule: &Rule, direction: PolicyType) -> String {
     let mut peers = match direction {
-        PolicyType::Ingress => peers_text(&rule.source, everybody),
+        PolicyType::Ingress => peers_text(&rule.source, ANYWHERE),
         PolicyType::Egress => format!("to {}", peers_text(&rule.destination, ANYWHERE)),
     };
 

@@ -1,24 +1,22 @@
 //! `status --all`: one row for each host, those with problems first.
 
-use appliance_analysis::exposure::{HostExposure, Service};
+use appliance_analysis::exposure::HostExposure;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::Message;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::Protection;
-use appliance_resources::name_list::first_names;
-use appliance_resources::packet::TCP;
 
 use super::page::{INDENT, Page, Span};
-use super::port_rows::{admits_anyone, place};
+use super::port_cells::state_cell;
 use super::screen::{Screen, Tone};
 use super::status::{cluster_facts, labels, state};
 use super::table::{Cell, cell, plain};
 use super::words::duration;
-use crate::facts::{host, service_lines};
+use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
+use crate::facts::{host, port_rows};
 
-/// The ports in one cell and the blocks, unless the view is wide.
-const PORTS_MAX: usize = 6;
+/// The blocks, unless the view is wide.
 const BLOCKS_MAX: usize = 5;
 
 const HEADINGS: [&str; 7] = ["HOST", "STATE", "ADDRESS", "SEEN", "OPEN TO ANYONE", "OPEN TO SOME", "LABELS"];
@@ -62,6 +60,9 @@ pub(crate) fn render(
                 Tone::Bad,
             );
         }
+        for doubt in host.access.iter().flat_map(port_rows::doubts) {
+            page.message(INDENT, format!("Unknown on {}: {doubt}", host.name), Tone::Warning);
+        }
     }
 
     let facts = cluster_facts(status, now, limit(BLOCKS_MAX));
@@ -85,34 +86,10 @@ fn row(page: &Page, host: &HostExposure, member: Option<&MemberStatus>, ports_ma
         None => plain(""),
     };
 
-    let [to_anyone, to_some] = if host.state().is_unprotected() {
-        [cell("all ports", Tone::Bad), Cell::new()]
-    } else if host.answered {
-        [true, false].map(|is_for_anyone| plain(ports(host, is_for_anyone, ports_max)))
-    } else {
-        [cell("not known", Tone::Warning), Cell::new()]
-    };
+    let ports = OpenPorts::of(host, ports_max);
+    let to_anyone = state_cell(&ports.to_anyone, ports.state);
+    let to_some = if ports.state == port_rows::PortState::Open { plain(ports.to_some) } else { Cell::new() };
 
     let state = vec![page.mark(mark), Span::new(word, mark.tone())];
     vec![cell(&host.name, Tone::Strong), state, plain(address), seen, to_anyone, to_some, plain(labels(host))]
-}
-
-/// The open ports of a host, without those of the cluster. TCP goes without saying.
-fn ports(host: &HostExposure, is_for_anyone: bool, limit: usize) -> String {
-    let exposure = &host.exposure;
-    let is_listed = |service: &&Service| {
-        let is_of_cluster = service.protocol == TCP && exposure.cluster_ports.contains(&service.port);
-        service.is_open && !is_of_cluster && admits_anyone(service) == is_for_anyone
-    };
-    let name = |service: &Service| {
-        let is_tcp_port = service.protocol == TCP && service.port != 0;
-        let port = if is_tcp_port { service.port.to_string() } else { service_lines::name(service) };
-        port + &place(service) + if service.open_on.is_empty() { " (clients not known)" } else { "" }
-    };
-
-    let mut names: Vec<String> =
-        exposure.services.iter().chain(&exposure.protocols).filter(is_listed).map(name).collect();
-    // A port can be published at several addresses.
-    names.dedup();
-    first_names(names, limit)
 }

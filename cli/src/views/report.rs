@@ -1,48 +1,45 @@
-//! `report`: for each host, its open ports with their clients, rules, authors and last use.
+//! `report`: the table of `status` without its closed ports, and with the author and the last use of each rule.
 
-use appliance_analysis::exposure::RuleUsage;
+use appliance_analysis::access::AccessTable;
+use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};
 use appliance_resources::expiry::Time;
 
-use super::page::{Page, Span};
-use super::screen::{Screen, Tone};
-use super::table::{Cell, cell, plain};
-use super::words::{ago, duration, ending, since};
-use crate::facts::report::Row;
+use super::page::{INDENT, Page, Span};
+use super::port_cells::{lines, reason_cell, state_cell};
+use super::screen::Tone;
+use super::table::{Cell, plain};
+use super::words::{ago, duration, since};
+use crate::facts::port_rows::{self, PortState};
+use crate::facts::reason::Reason;
 
-pub(crate) fn render(screen: Screen, rows: &[Row], now: Time) -> Page {
-    let mut page = Page::new(screen);
-    for rows in rows.chunk_by(|one, next| one.host == next.host) {
-        page.separate();
-        page.paragraph(0, &[Span::new(&rows[0].host, Tone::Strong)]);
-
-        let cells: Vec<_> = rows.iter().map(|row| cells(row, now)).collect();
-        page.table(&["PORT", "OPEN TO", "LAST USE", "RULE"], &cells);
+pub(crate) fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable, now: Time) {
+    let mut all = Vec::new();
+    for row in port_rows::of(host, table, true).iter().filter(|row| row.state != PortState::Closed) {
+        let start = vec![plain(&row.port), state_cell(&row.clients, row.state)];
+        all.extend(lines(start, row.reasons.iter().map(|reason| cells(reason, now))));
     }
-    page
+
+    page.separate();
+    page.paragraph(0, &[Span::new(&host.name, Tone::Strong)]);
+    page.table(&["PORT", "OPEN TO", "LAST USE", "RULE"], &all);
+    for doubt in port_rows::doubts(table) {
+        page.message(INDENT, format!("Unknown: {doubt}"), Tone::Warning);
+    }
 }
 
-fn cells(row: &Row, now: Time) -> Vec<Cell> {
-    let last_use = match row.usage {
+fn cells(reason: &Reason, now: Time) -> Vec<Cell> {
+    let last_use = match reason.usage {
         Some(RuleUsage { last_seconds_ago: Some(seconds), .. }) => ago(seconds.into()),
         Some(RuleUsage { watched_seconds, .. }) => format!("none in {}", duration(watched_seconds.into())),
         None => String::new(),
     };
 
-    let mut rule = cell(&row.title, if row.is_from_allow { Tone::Command } else { Tone::Plain });
-    if !row.comment.is_empty() {
-        rule.push(Span::new(format!("  # {}", row.comment), Tone::Faint));
+    let mut rule = reason_cell(reason, now);
+    if let Some(LastChange { time, author, person, reason, .. }) = &reason.change {
+        let person = if person.is_empty() { author } else { person };
+        let why = if reason.is_empty() { String::new() } else { format!(", \"{reason}\"") };
+        rule.push(Span::new(format!("  (by {person}, {}{why})", since(time, now)), Tone::Faint));
     }
 
-    let mut remarks = Vec::from_iter(row.end.map(|end| ending(end, now)));
-    if !row.person.is_empty() {
-        remarks.push(format!("by {}, {}", row.person, since(&row.date, now)));
-    }
-    if !row.reason.is_empty() {
-        remarks.push(format!("\"{}\"", row.reason));
-    }
-    if !remarks.is_empty() {
-        rule.push(Span::new(format!("  ({})", remarks.join(", ")), Tone::Faint));
-    }
-
-    vec![plain(&row.port), plain(&row.clients), plain(last_use), rule]
+    vec![plain(last_use), rule]
 }

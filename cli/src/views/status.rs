@@ -1,5 +1,8 @@
 //! `status` of one host: its state and its defaults, what is open to whom, and what is blocked.
 
+use std::collections::BTreeMap;
+
+use appliance_analysis::access::{Cause, Ports, Unknown};
 use appliance_analysis::exposure::{Block, Exemption, Exposure, HostExposure, ListedNat, RuleExposure};
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_resources::Message;
@@ -10,12 +13,14 @@ use appliance_resources::name_list::first_names;
 use appliance_resources::protection::{self, Outgoing, PROTECTED};
 
 use super::page::{INDENT, Page, Span};
-pub(crate) use super::port_rows::Context;
-use super::port_rows::{self, groups, is_default, is_forwarded, rule_cell};
+use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Mark, Screen, Tone};
+use super::table::{Cell, plain};
 use super::words::{countdown, left, many, since};
 use crate::facts::fact::{Fact, FactKind};
 use crate::facts::host;
+use crate::facts::port_rows::{self, NOT_KNOWN, PortRow, PortState};
+use crate::facts::reason::{Reason, groups, incoming_rules, is_default, is_forwarded};
 use crate::facts::service_lines::ServiceLines;
 
 /// The rows of a table and the blocks, unless the view is wide.
@@ -25,12 +30,15 @@ const BLOCKS_MAX: usize = 5;
 /// The default of a direction that `protect` has closed.
 const CLOSED: &str = "closed unless allowed";
 
+/// The sampled packets that a host has denied in the last hour, by protocol and port.
+pub(crate) type DeniedPackets = BTreeMap<(u8, u16), u64>;
+
 /// A wide view shortens no list.
 pub(crate) fn of_one_host(
     screen: Screen,
     status: &ExposureStatus,
     host: &HostExposure,
-    context: &Context,
+    denied: &DeniedPackets,
     now: Time,
     is_wide: bool,
 ) -> Page {
@@ -38,15 +46,21 @@ pub(crate) fn of_one_host(
     let mut page = Page::new(screen);
     head(&mut page, host);
 
-    let (rows, more) = port_rows::of(host, context, now, limit(ROWS_MAX));
+    let all = host.access.iter().flat_map(|table| port_rows::of(host, table, is_wide));
+    let (standard, mut rows): (Vec<_>, Vec<_>) = all.partition(|row| row.is_standard);
+    let more = port_rows::shorten(&mut rows, limit(ROWS_MAX));
     if !rows.is_empty() {
+        let cells = Vec::from_iter(rows.iter().flat_map(|row| lines_of(row, denied, now)));
         page.separate();
-        page.table(&["PORT", "PROGRAM", "OPEN TO", "RULE"], &rows);
+        page.table(&["PORT", "PROGRAM", "OPEN TO", "RULE"], &cells);
     }
     say_more(&mut page, more);
+    for doubt in host.access.iter().flat_map(port_rows::doubts) {
+        page.message(INDENT, format!("Unknown: {doubt}"), Tone::Warning);
+    }
     other_rules(&mut page, host, now, limit(ROWS_MAX));
 
-    let mut facts = open_without_row(host, is_wide);
+    let mut facts = open_without_row(host, &standard, is_wide);
     if host.answered {
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
@@ -57,6 +71,27 @@ pub(crate) fn of_one_host(
 
     advice(&mut page, host);
     page
+}
+
+fn lines_of(row: &PortRow<'_>, denied: &DeniedPackets, now: Time) -> Vec<Vec<Cell>> {
+    let mut reasons = Vec::from_iter(row.reasons.iter().map(|reason| reason_cell(reason, now)));
+
+    // Denied packets are worth a remark only if the user may have forgotten a rule.
+    if row.state == PortState::Closed
+        && let Some(Reason { text, is_command: false, .. }) = row.reasons.last()
+        && let Some(last) = reasons.last_mut()
+    {
+        last[0] = Span::new(text, Tone::Faint);
+
+        let own = denied.iter().filter(|((protocol, port), _)| row.source_with(*protocol, *port).is_some());
+        if let Some(packets) = own.map(|(_, packets)| *packets).reduce(u64::saturating_add) {
+            let packets = many(packets, "packet", "packets");
+            last.push(Span::new(format!("  (at least {packets} denied in the last hour)"), Tone::Warning));
+        }
+    }
+
+    let start = vec![plain(&row.port), plain(&row.program), state_cell(&row.clients, row.state)];
+    lines(start, reasons.into_iter().map(|reason| vec![reason]))
 }
 
 /// On a protected host, the tables already have the commands for NAT.
@@ -163,13 +198,16 @@ fn head(page: &mut Page, host: &HostExposure) {
 
 /// What happens to a connection that no rule names, in each direction.
 fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
-    let Exposure { endpoints, forwarding, nat, .. } = &host.exposure;
+    let Exposure { endpoints, forwarding, .. } = &host.exposure;
     let state = host.state();
     let is_forwarding_closed = forwarding.as_ref().map(|forwarding| forwarding.is_closed);
 
+    let has_unknown_rules =
+        !host.answered || host.access.iter().any(|table| table.unknown.contains(&Unknown::OtherRules));
     let closed = if state.can_bypass_policy() { "partly open" } else { CLOSED };
 
     let [incoming, outgoing, forwarded] = match &endpoints[..] {
+        _ if has_unknown_rules => [NOT_KNOWN; 3],
         _ if state.is_unprotected() => ["open"; 3],
         [own] if own.labels.contains_key(PROTECTED) => [
             closed,
@@ -178,12 +216,14 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
                 Outgoing::Observed => "open, observed",
                 Outgoing::Closed => closed,
             },
-            is_forwarding_closed.map_or("not known", |is_closed| if is_closed { closed } else { "open" }),
+            is_forwarding_closed.map_or(NOT_KNOWN, |is_closed| if is_closed { closed } else { "open" }),
         ],
         _ => ["by its policies"; 3],
     };
-    let forwards_only_for_nat =
-        forwarding.as_ref().is_some_and(|forwarding| forwarding.ip_versions.is_empty()) && !nat.is_empty();
+
+    let causes = || host.access.iter().flat_map(|table| &table.rows).flat_map(port_rows::causes);
+    let forwards_only_for_nat = causes().any(|cause| *cause == Cause::OnlyForNat)
+        && forwarding.as_ref().is_some_and(|forwarding| forwarding.ip_versions.is_empty());
 
     let forwarded = if forwards_only_for_nat { "only for NAT" } else { forwarded };
     let tone = if state.is_unprotected() { Tone::Bad } else { Tone::Plain };
@@ -193,7 +233,7 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
 /// The rules that have no row in the table.
 fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize) {
     let endpoints = || host.exposure.endpoints.iter();
-    let incoming = port_rows::incoming_rules(&host.exposure).filter(|_| host.state().is_unprotected());
+    let incoming = incoming_rules(&host.exposure).filter(|_| host.state().is_unprotected());
     let forwarded = endpoints().flat_map(|endpoint| &endpoint.rules).filter(|listed| is_forwarded(listed));
     let outgoing = endpoints().flat_map(|endpoint| &endpoint.outgoing);
 
@@ -204,8 +244,11 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
     ];
     for (heading, rules) in sections {
         let groups = groups(rules.into_iter().filter(|listed| !is_default(listed)));
-        let rows: Vec<_> =
-            groups.iter().take(rules_max).map(|group| vec![rule_cell(group[0], now)]).collect();
+        let rows: Vec<_> = groups
+            .iter()
+            .take(rules_max)
+            .map(|group| vec![reason_cell(&Reason::of_rules(group), now)])
+            .collect();
 
         if !rows.is_empty() {
             page.separate();
@@ -222,7 +265,7 @@ fn say_more(page: &mut Page, more: usize) {
 }
 
 /// What passes although the table does not have it. Outgoing exceptions matter only if that direction is restricted.
-fn open_without_row(host: &HostExposure, is_wide: bool) -> Vec<Fact> {
+fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool) -> Vec<Fact> {
     let exposure = &host.exposure;
     if host.state().is_unprotected() {
         return Vec::new();
@@ -232,7 +275,7 @@ fn open_without_row(host: &HostExposure, is_wide: bool) -> Vec<Fact> {
     };
 
     let mut incoming = Vec::new();
-    if port_rows::incoming_rules(exposure).any(|listed| is_default(listed) && !listed.is_hidden) {
+    if standard.iter().filter_map(|row| row.source).any(|source| source.target.ports == Ports::Ping) {
         incoming.push("ping".to_owned());
     }
     if !exposure.cluster_ports.is_empty() {
@@ -308,7 +351,7 @@ mod tests {
         let status = json!({"revision": 1, "hosts": [host], "blocks": [], "moreBlocks": 0});
         let status: ExposureStatus = serde_json::from_value(status).unwrap();
 
-        of_one_host(Screen::PLAIN, &status, &status.hosts[0], &Context::default(), Time(0), false).finish()
+        of_one_host(Screen::PLAIN, &status, &status.hosts[0], &DeniedPackets::new(), Time(0), false).finish()
     }
 
     #[test]
@@ -317,8 +360,24 @@ mod tests {
         let nat = format!("masquerade --out-on eth0 --comment '{comment}'");
         let rule = json!({"command": format!("allow any --comment '{comment}'"), "title": "allow any", "comment": comment});
 
-        let text = view(&json!({"endpoints": [{"interface": "*", "rules": [rule]}], "nat": [{"rule": nat}]}));
+        let text = view(
+            &json!({"endpoints": [{"interface": "*", "rules": [rule]}], "nat": [{"rule": nat}], "access": {}}),
+        );
         assert!(text.contains(&format!("allow any  # {comment}\n")) && text.contains(&nat), "{text}");
+    }
+
+    #[test]
+    fn table_without_rows_calls_no_port_closed_and_no_rule_idle() {
+        let deny = json!({"action": "Deny", "protocol": "TCP", "destination": {"ports": [5432]}});
+        let endpoint = json!({"interface": "*", "rules": [{"command": "deny 5432/tcp", "rule": deny}]});
+        let service = json!({"protocol": 6, "port": 5432, "process": "postgres"});
+
+        for cause in [Unknown::SilentHost, Unknown::OtherRules, Unknown::LimitReached] {
+            let text = view(
+                &json!({"endpoints": [endpoint], "services": [service], "access": {"unknown": [cause]}}),
+            );
+            assert!(text.contains("5432/tcp  postgres  not known  deny 5432/tcp\n"), "{text}");
+        }
     }
 
     #[test]

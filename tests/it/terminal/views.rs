@@ -74,7 +74,7 @@ fn node_explains_each_rule_in_the_words_of_the_user() {
         &status,
         &[
             "Outgoing: closed unless allowed",
-            "anyone on eth7 allow 53 --on eth7 --to h1 (ends in 3 h) (the interface eth7 is absent)",
+            "allow 53 --on eth7 --to h1 (ends in 3 h) (the interface eth7 is absent)",
             "nobody deny 8057/tcp --to h1",
             "- allow 8057/tcp --from 172.17.0.3 --to h1 (no effect: another rule decides first)",
             "- deny 6443/tcp --to h1 (no effect: this always stays open)",
@@ -104,6 +104,36 @@ fn port_that_is_open_to_everybody_never_looks_restricted() {
     for port in ["22/tcp", "8055/tcp"] {
         assert!(status.lines().any(|row| row.contains(port) && row.contains(" anyone ")), "{status}");
     }
+}
+
+#[test]
+fn rows_of_status_and_report_have_the_clients_that_get_in() {
+    let bed = Testbed::new();
+    bed.h1.namespace.ip(&["route", "replace", "default", "via", &bed.x.ipv4.to_string()]);
+    for line in [
+        "protect --yes --ssh-port 22",
+        "allow ping 6443/tcp vrrp --from 192.0.2.1",
+        "allow 7443/tcp",
+        "deny 7443/tcp --from 192.0.2.0/24",
+    ] {
+        let _ = ctl(&bed.node, &format!("{line} --wait")).success();
+    }
+
+    let terminal = Terminal::new(&bed.h1, &bed.node);
+    assert_has(
+        &terminal.run("appliance status").words(0),
+        &[
+            "ping - anyone ",
+            "vrrp - 192.0.2.1 allow vrrp",
+            "6443/tcp - - allow 6443/tcp",
+            "(no effect: this always stays open)",
+            "7443/tcp - anyone except 192.0.2.0/24 allow 7443/tcp --to h1 deny 7443/tcp",
+        ],
+    );
+    assert_has(
+        &terminal.run("appliance report").words(0),
+        &["ping anyone ", "vrrp 192.0.2.1 ", "6443/tcp anyone ", "7443/tcp anyone except 192.0.2.0/24 "],
+    );
 }
 
 #[test]

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use appliance_agent::services::{self, Reply, Request};
+use appliance_analysis::access::{AccessTable, Ports, Unknown};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{Detail, Exposure, HostExposure, Inventory};
 use appliance_analysis::tracer::Tracer;
@@ -20,10 +22,10 @@ use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
 use appliance_resources::host::sites::Visibility;
-use appliance_resources::host::state::{HostState, Protection};
+use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{Kind, Message, Status};
+use appliance_resources::{Kind, Message, Status, TrialDeletion};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,9 +33,14 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::enforcement::silent_hosts;
 use crate::host_services::ask;
 use crate::queries::{self, audit, blocks, trace};
+use crate::request::options::{takes_access, takes_view_fields};
 use crate::request::{Scope, Verb};
+
+/// Time limit for the tables of all hosts together. The remaining ones are unknown, and the response still has the state of each host.
+const TABLES_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -46,6 +53,8 @@ struct ExposureSpec {
     ssh: bool,
     /// Objects that count as stored.
     objects: Vec<Value>,
+    /// Objects that count as deleted.
+    delete: Vec<TrialDeletion>,
     /// Whether a response about one host lists its tiers instead of its rules.
     tiers: bool,
     /// Whether a response about one host says who has written each rule, and when it has last matched.
@@ -75,11 +84,18 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         let status = blocks::of_address(registry, address.to_canonical(), changes, is_current).await?;
         return queries::created("Exposure", &json!({}), &status);
     }
-    let preview = changes::of_request(&spec.objects, &[])?;
+    let preview = registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?.changes;
     changes.extend(preview.clone());
     registry.check_preview(&changes).await?;
+
+    // A preview does not wait for a host that is known to be down.
+    let silent = if preview.is_empty() { BTreeSet::new() } else { silent_hosts(api.cluster())? };
     let request = Request {
-        nodes: members.iter().map(|member| member.name.clone()).collect(),
+        nodes: members
+            .iter()
+            .map(|member| member.name.clone())
+            .filter(|name| !silent.contains(name))
+            .collect(),
         ssh: spec.ssh,
         inventory: true,
         preview: !preview.is_empty(),
@@ -111,7 +127,9 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let lists = ages::all(registry)?;
     let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
     let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
+    let has_tables = takes_access(call.query);
     let status = queries::calculate(move |may_continue| {
+        let start = Instant::now();
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
         let tracer = changed.as_ref().unwrap_or(&stored.tracer);
         let policy = Policy {
@@ -121,6 +139,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             preview,
             is_current,
             detail,
+            has_tables,
+            has_time: &|| may_continue() && start.elapsed() < TABLES_TIME_MAX,
         };
         for host in hosts.iter_mut().take_while(|_| may_continue()) {
             let reply = replies.remove(&host.name);
@@ -152,7 +172,31 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
         audit::add(api, host, status.revision).await?;
     }
+    let status = if takes_view_fields(call.query) { status } else { without_view_fields(status) };
     queries::created("Exposure", &json!({}), &status)
+}
+
+/// Scripts get the released JSON, which has the same texts in other fields.
+fn without_view_fields(mut status: ExposureStatus) -> ExposureStatus {
+    for list in &mut status.lists {
+        list.problem_parts = Message::default();
+    }
+
+    for host in &mut status.hosts {
+        host.alarms.clear();
+        for gap in host.host_state.iter_mut().flat_map(|state| &mut state.gaps) {
+            gap.parts = Message::default();
+        }
+        for failsafe in &mut host.exposure.failsafes {
+            failsafe.opened_by_title = None;
+        }
+        for endpoint in &mut host.exposure.endpoints {
+            for rule in endpoint.rules.iter_mut().chain(&mut endpoint.outgoing) {
+                rule.title = None;
+            }
+        }
+    }
+    status
 }
 
 /// On a reverted server, nothing about its own host shows what has happened. Only a leader has the reports of the others at hand.
@@ -198,6 +242,9 @@ struct Policy<'a> {
     /// Whether a leader has confirmed that this member has all changes.
     is_current: bool,
     detail: Detail,
+    /// Whether each host gets its table of access.
+    has_tables: bool,
+    has_time: &'a dyn Fn() -> bool,
 }
 
 impl Policy<'_> {
@@ -222,7 +269,7 @@ impl Policy<'_> {
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
         let tracer = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
         let local = local_rules::decode(&local_rules);
-        let with_local = (!local.is_empty()).then(|| tracer.with_changes(local));
+        let with_local = (!local.is_empty()).then(|| tracer.with_changes(local.clone()));
         let tracer = with_local.as_ref().unwrap_or(tracer);
         let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
         if let Some(inventory) = &inventory
@@ -239,7 +286,11 @@ impl Policy<'_> {
         if let Some(inventory) = &inventory
             && !self.preview.is_empty()
         {
-            host.exposure.compare(Exposure::new(self.stored, &host.name, inventory, Detail::WithPaths));
+            let before = (!local.is_empty()).then(|| self.stored.with_changes(local));
+            let before = before.as_ref().unwrap_or(self.stored);
+
+            host.exposure.compare(Exposure::new(before, &host.name, inventory, Detail::WithPaths));
+            host.exposure.compare_clients([before, tracer], &host.name, inventory);
         }
 
         // An older node does not say whether it enforces the trial.
@@ -267,5 +318,33 @@ impl Policy<'_> {
             host.exposure.ignore_policy(tracer, &host.name, inventory, self.detail);
         }
         host.set_state(state);
+        host.access = self.has_tables.then(|| self.table(tracer, host, inventory.as_ref()));
+    }
+
+    /// Who can reach what on a host. The table has no rows if the rules in its kernel are not known.
+    fn table(&self, tracer: &Tracer, host: &HostExposure, inventory: Option<&Inventory>) -> AccessTable {
+        let unknown = |cause| AccessTable { rows: Vec::new(), unknown: BTreeSet::from([cause]) };
+        let state = host.state();
+
+        let mut table = if !host.answered {
+            unknown(Unknown::SilentHost)
+        } else if !(self.has_time)() {
+            unknown(Unknown::LimitReached)
+        } else if state.has_gap(GapKind::Disarmed) || state.has_gap(GapKind::Disabled) {
+            AccessTable::without_enforcement(tracer, &host.name, inventory, self.has_time)
+        } else if state.may_ignore_policy() || state.has_gap(GapKind::LostChanges) {
+            unknown(Unknown::OtherRules)
+        } else {
+            AccessTable::new(tracer, &host.name, inventory, self.has_time)
+        };
+
+        // The rows for the rules of all hosts together can be millions.
+        if matches!(self.detail, Detail::WithoutRules | Detail::WithPaths) {
+            table.rows.retain(|row| {
+                let has_server = row.target.program.is_some() || !row.access.nat_targets().is_empty();
+                has_server || matches!(row.target.ports, Ports::AllOthers { .. })
+            });
+        }
+        table
     }
 }

@@ -5,7 +5,6 @@ use appliance_analysis::traffic::{Direction, Filter, Outcome};
 use appliance_host::sockets::listeners;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::queries::traffic::TrafficStatus;
-use appliance_resources::Message;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
@@ -19,13 +18,26 @@ use crate::client::Client;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
-use crate::views::status::Context;
+use crate::views::status::DeniedPackets;
 use crate::{fleet, output, views};
+
+/// What the node adds to the released fields of an Exposure. An older node adds nothing.
+#[derive(Clone, Copy)]
+pub(super) enum Extra {
+    Nothing,
+    /// The parts of messages, and the titles of rules.
+    Words,
+    /// These, and the table of access of each host.
+    Tables,
+}
 
 pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let hosts = fleet::resolve(&client, &args.hosts).await?;
-    let status = ask(&client, json!({"hosts": hosts, "all": args.all})).await;
+
+    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
+    let extra = if is_text && env.console.screen().is_some() { Extra::Tables } else { Extra::Nothing };
+    let status = ask_with(&client, json!({"hosts": hosts, "all": args.all}), extra).await;
 
     // A host can have an address or a word of ufw as its name, so the node is asked for that host first.
     if let (Err(_), [word]) = (&status, &args.hosts[..]) {
@@ -41,25 +53,25 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         }
     }
 
-    let mut status = status?;
-    let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
-    if !is_text {
-        remove_fields_for_views(&mut status);
-    }
-
+    let status = status?;
     let now = env.now.into();
     let is_wide = args.format.output == OutputFormat::Wide;
     let limit = |limit| if is_wide { usize::MAX } else { limit };
     let one_host = status.hosts.first().filter(|_| status.hosts.len() == 1 && !args.all);
 
-    match (args.format.output, env.console.screen(), one_host) {
+    // An older node sends no tables, so a terminal gets the text of a pipe.
+    let screen =
+        if status.hosts.iter().all(|host| host.access.is_some()) { env.console.screen() } else { None };
+
+    match (args.format.output, screen, one_host) {
         (OutputFormat::Json, _, _) => env.console.out(&output::json::render(&json!(status))),
         (OutputFormat::Yaml, _, _) => env.console.out(&yaml::write(&json!(status))),
         (_, None, Some(host)) => env.console.out(&output::status::of_one_host(&status, host, now, limit)),
         (_, None, None) => env.console.out(&output::status::of_all_hosts(&status, now, limit)),
         (_, Some(screen), Some(host)) => {
-            let context = timeout(env.context_timeout, context(&client, host)).await.unwrap_or_default();
-            env.console.show(views::status::of_one_host(screen, &status, host, &context, now, is_wide));
+            let denied =
+                timeout(env.context_timeout, denied_packets(&client, host)).await.unwrap_or_default();
+            env.console.show(views::status::of_one_host(screen, &status, host, &denied, now, is_wide));
         }
         (_, Some(screen), None) => {
             let members = fleet::members(&client).await;
@@ -71,28 +83,6 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         warn_of_ipv6_settings(env, host);
     }
     Ok(ExitStatus::Success)
-}
-
-/// These fields repeat other ones in the form that a view needs. Scripts get the released JSON, which does not have them.
-fn remove_fields_for_views(status: &mut ExposureStatus) {
-    for list in &mut status.lists {
-        list.problem_parts = Message::default();
-    }
-
-    for host in &mut status.hosts {
-        host.alarms.clear();
-        for gap in host.host_state.iter_mut().flat_map(|state| &mut state.gaps) {
-            gap.parts = Message::default();
-        }
-        for failsafe in &mut host.exposure.failsafes {
-            failsafe.opened_by_title = None;
-        }
-        for endpoint in &mut host.exposure.endpoints {
-            for rule in endpoint.rules.iter_mut().chain(&mut endpoint.outgoing) {
-                rule.title = None;
-            }
-        }
-    }
 }
 
 /// The status names the settings that NAT needs for IPv6. Their danger is a warning, because the text in a pipe must not change.
@@ -109,13 +99,8 @@ fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
 }
 
 /// A viewer may not see the traffic, so a query that fails only leaves its part out.
-async fn context(client: &Client, host: &HostExposure) -> Context {
-    let mut context = Context::default();
-
-    let mut rules = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules);
-    if rules.any(|listed| !listed.rule.source.selector.is_empty()) {
-        context.protected = fleet::protected(client).await.unwrap_or_default().into_values().collect();
-    }
+async fn denied_packets(client: &Client, host: &HostExposure) -> DeniedPackets {
+    let mut denied = DeniedPackets::new();
 
     if host.answered && host.exposure.services.iter().any(|service| !service.is_open) {
         let filter = Filter { verdicts: vec![Outcome::Deny], scans: true, ..Filter::default() };
@@ -129,16 +114,30 @@ async fn context(client: &Client, host: &HostExposure) -> Context {
             .iter()
             .filter(|flow| flow.direction == Direction::Incoming && !flow.is_broadcast)
         {
-            let packets = context.denied.entry((flow.key.protocol, flow.key.port)).or_default();
+            let packets = denied.entry((flow.key.protocol, flow.key.port)).or_default();
             *packets = packets.saturating_add(flow.count);
         }
     }
-    context
+    denied
 }
 
 /// Creates an Exposure with this `spec`.
 pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
-    let mut status: ExposureStatus = decode(&stored::query(client, "exposures", spec).await?)?;
+    ask_with(client, spec, Extra::Words).await
+}
+
+pub(super) async fn ask_with(
+    client: &Client,
+    spec: Value,
+    extra: Extra,
+) -> Result<ExposureStatus, CommandError> {
+    let path = match extra {
+        Extra::Nothing => "exposures",
+        Extra::Words => "exposures?view=true",
+        Extra::Tables => "exposures?view=true&access=true",
+    };
+    let mut status: ExposureStatus = decode(&stored::query(client, path, spec).await?)?;
+
     // An older node sends no state, and its list of ports ignores the gaps.
     for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {
         let mut state = host.state();

@@ -1,0 +1,73 @@
+//! The two cells that sum up the table of a host in a list of hosts: its ports that are open to anyone, and those open to some.
+
+use std::collections::BTreeSet;
+
+use appliance_analysis::access::{AccessRow, Peers, Ports};
+use appliance_analysis::exposure::HostExposure;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::TCP;
+use appliance_resources::rule::interface;
+
+use super::port_rows::{NOT_KNOWN, PortState, has_server, incoming, is_complete, is_of_cluster};
+
+/// The ports in one cell, unless the view is wide.
+pub(crate) const PORTS_MAX: usize = 6;
+
+/// The open ports on which something listens, without those of the cluster.
+pub(crate) struct OpenPorts {
+    pub(crate) state: PortState,
+    pub(crate) to_anyone: String,
+    pub(crate) to_some: String,
+}
+
+impl OpenPorts {
+    pub(crate) fn of(host: &HostExposure, limit: usize) -> OpenPorts {
+        let for_all =
+            |state, text: &str| OpenPorts { state, to_anyone: text.to_owned(), to_some: String::new() };
+        let Some(table) = host.access.as_ref().filter(|table| is_complete(table)) else {
+            return for_all(PortState::Unknown, NOT_KNOWN);
+        };
+        if host.state().is_unprotected() {
+            return for_all(PortState::Unfiltered, "all ports");
+        }
+
+        let mut to_anyone = Vec::new();
+        let mut to_some = Vec::new();
+        for row in incoming(table).filter(|row| has_server(row) && !is_of_cluster(host, row)) {
+            if row.access.admits_strangers {
+                to_anyone.push(name(row) + &place(&row.access.admitted));
+            } else if !row.access.admitted.is_nobody() {
+                to_some.push(name(row));
+            }
+        }
+
+        // A port can have a row for each address of the host.
+        to_anyone.dedup();
+        to_some.dedup();
+        to_some.retain(|port| !to_anyone.contains(port));
+        OpenPorts {
+            state: PortState::Open,
+            to_anyone: first_names(to_anyone, limit),
+            to_some: first_names(to_some, limit),
+        }
+    }
+}
+
+/// TCP goes without saying.
+fn name(row: &AccessRow) -> String {
+    match row.target.ports {
+        Ports::Range { protocol: TCP, first, last } if first == last => first.to_string(),
+        Ports::Range { protocol: TCP, first, last } => format!("{first}-{last}"),
+        ref other => other.to_string(),
+    }
+}
+
+/// The interfaces of the clients, if all of them arrive at known ones.
+fn place(Peers(clients): &Peers) -> String {
+    let interfaces: BTreeSet<&str> = clients.iter().flat_map(|part| &part.on).map(String::as_str).collect();
+    if interfaces.contains(interface::ANY) || clients.iter().any(|part| part.on.is_empty()) {
+        return String::new();
+    }
+
+    format!(" on {}", first_names(interfaces, NAMED_MAX))
+}

@@ -1,0 +1,408 @@
+//! The table of `status`, `report` and the page: which port is open to whom, and why.
+//!
+//! The clients of a row come only from the node's [`AccessTable`]. The list of rules adds authors and remarks, and a row without
+//! clients for each rule that decides nothing, so that the user can find and remove it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::access::{
+    AccessRow, AccessTable, Cause, DecidingRule, Decision, Ports, Share, Unknown, Way,
+};
+use appliance_analysis::exposure::{HostExposure, RuleExposure};
+use appliance_analysis::words::Author;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::nat::admission;
+use appliance_resources::packet::origin::Reference;
+use appliance_resources::packet::{ICMP, ICMP_V6, TCP, WITH_PORTS};
+use appliance_resources::rule_text::{RuleText, shared_ports_text};
+use appliance_resources::services::{port_text, protocol_text};
+use appliance_resources::{Port, Rule};
+use serde::Serialize;
+
+use super::reason::{Reason, STAYS_OPEN, absence, groups, incoming_rules, is_default};
+use super::service_lines;
+
+pub(crate) const NOT_KNOWN: &str = "not known";
+
+/// One service, or one rule without clients.
+pub(crate) struct PortRow<'a> {
+    pub(crate) port: String,
+    pub(crate) program: String,
+    pub(crate) clients: String,
+    pub(crate) state: PortState,
+    pub(crate) reasons: Vec<Reason>,
+    /// Whether each such host has this row, as for ping and the ports of the cluster. `status` only mentions these.
+    pub(crate) is_standard: bool,
+    /// The row of the node that it shows.
+    pub(crate) source: Option<&'a AccessRow>,
+    /// The rows are sorted by this number.
+    position: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum PortState {
+    Open,
+    /// Some clients get in because no rule is enforced for them.
+    Unfiltered,
+    Closed,
+    /// The row has a rule that is the reason of no other row.
+    Idle,
+    Unknown,
+}
+
+/// Reads the table of one host.
+struct Reader<'a> {
+    host: &'a HostExposure,
+    table: &'a AccessTable,
+    is_wide: bool,
+    is_unprotected: bool,
+    rules: BTreeMap<&'a Reference, Vec<&'a RuleExposure>>,
+    /// The causes in the row of all other ports. They recur in most rows.
+    general: BTreeSet<&'a Cause>,
+}
+
+/// A wide row shortens no list.
+pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Vec<PortRow<'a>> {
+    let reader = Reader::new(host, table, is_wide);
+
+    let mut rows = Vec::from_iter(incoming(table).filter_map(|row| reader.row(row)));
+    if !is_complete(table) {
+        reader.add_unknown_services(&mut rows);
+    }
+    if !reader.is_unprotected {
+        reader.add_failsafe_ports(&mut rows);
+        reader.add_other_rules(&mut rows);
+    }
+
+    rows.sort_by_key(|row| row.position);
+    rows
+}
+
+/// Keeps `limit` rows and `limit` reasons in each, and returns the number of the others.
+pub(crate) fn shorten(rows: &mut Vec<PortRow<'_>>, limit: usize) -> usize {
+    let mut more = rows.len().saturating_sub(limit);
+
+    // A closed port must not take the place of an open one.
+    for state in [PortState::Closed, PortState::Idle] {
+        while rows.len() > limit
+            && let Some(position) = rows.iter().rposition(|row| row.state == state)
+        {
+            rows.remove(position);
+        }
+    }
+    rows.truncate(limit);
+
+    for row in rows {
+        more += row.reasons.len().saturating_sub(limit);
+        row.reasons.truncate(limit);
+    }
+    more
+}
+
+/// Whether each connection has its row.
+pub(crate) fn is_complete(table: &AccessTable) -> bool {
+    !table.rows.is_empty() && !table.unknown.contains(&Unknown::LimitReached)
+}
+
+/// Why the table can be wrong, unless the problems of the host already say so.
+pub(crate) fn doubts(table: &AccessTable) -> impl Iterator<Item = &Unknown> {
+    let is_new = |unknown: &&Unknown| !matches!(unknown, Unknown::SilentHost | Unknown::OtherRules);
+    table.unknown.iter().filter(is_new)
+}
+
+/// The rows for the addresses of the host, and for the ports that it publishes at other addresses.
+pub(super) fn incoming(table: &AccessTable) -> impl Iterator<Item = &AccessRow> {
+    table.rows.iter().filter(|row| match row.target.way {
+        Way::Incoming => true,
+        Way::Forwarded => is_published(row),
+        Way::Outgoing => false,
+    })
+}
+
+/// Whether a program or the target of a NAT rule waits for the connections.
+pub(super) fn has_server(row: &AccessRow) -> bool {
+    row.target.program.is_some() || is_published(row)
+}
+
+pub(super) fn is_of_cluster(host: &HostExposure, row: &AccessRow) -> bool {
+    let Ports::Range { protocol: TCP, first, last } = row.target.ports else { return false };
+    (first..=last).all(|port| host.exposure.cluster_ports.contains(&port))
+}
+
+impl<'a> Reader<'a> {
+    fn new(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Reader<'a> {
+        let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for listed in host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules) {
+            rules.entry(&listed.policy).or_default().push(listed);
+        }
+
+        let general = incoming(table).filter(|row| is_for_all_others(row)).flat_map(causes).collect();
+        Reader { host, table, is_wide, is_unprotected: host.state().is_unprotected(), rules, general }
+    }
+
+    /// `None` for closed ports that neither a program nor a rule uses.
+    fn row(&self, row: &'a AccessRow) -> Option<PortRow<'a>> {
+        let AccessRow { target, access } = row;
+        let has_own_rule = causes(row).any(|cause| is_rule_of_user(cause) && self.is_own(row, cause));
+
+        let state = if access.passing().any(is_unfiltered) {
+            PortState::Unfiltered
+        } else if !access.admitted.is_nobody() {
+            PortState::Open
+        } else if has_own_rule || has_server(row) {
+            PortState::Closed
+        } else {
+            return None;
+        };
+
+        Some(PortRow {
+            port: self.text(target),
+            program: self.program(row),
+            clients: self.text(&access.admitted),
+            state,
+            reasons: self.reasons(row),
+            is_standard: !has_own_rule && self.is_standard(row),
+            source: Some(row),
+            position: match target.ports {
+                Ports::Range { first, .. } => first.into(),
+                Ports::AllOthers { .. } => u32::MAX,
+                _ => 0,
+            },
+        })
+    }
+
+    fn text(&self, value: &impl std::fmt::Display) -> String {
+        if self.is_wide { format!("{value:#}") } else { value.to_string() }
+    }
+
+    /// Whether a cause belongs to this row, and not to all ports.
+    fn is_own(&self, row: &AccessRow, cause: &Cause) -> bool {
+        is_for_all_others(row) || !self.general.contains(cause)
+    }
+
+    fn is_standard(&self, row: &AccessRow) -> bool {
+        let is_ping = row.target.ports == Ports::Ping && row.access.admitted.is_anyone();
+        let is_needed = causes(row).any(|cause| matches!(cause, Cause::Network | Cause::GuestService));
+
+        is_of_cluster(self.host, row) || (!has_server(row) && (self.is_unprotected || is_ping || is_needed))
+    }
+
+    /// What is behind a port. The text is empty if the host does not know the program.
+    fn program(&self, row: &AccessRow) -> String {
+        let mut names = BTreeSet::new();
+        for translation in row.access.shares.iter().filter_map(|share| share.decision.translation) {
+            match (translation.address, translation.port) {
+                (Some(_), _) => names.insert("(published)".to_owned()),
+                (None, Some(port)) => names.insert(format!("(redirected to {port})")),
+                (None, None) => continue,
+            };
+        }
+
+        // A forward takes its clients from the program on that port.
+        let is_reached =
+            names.is_empty() || row.access.passing().any(|share| share.decision.translation.is_none());
+        if is_reached && let Some(program) = &row.target.program {
+            // On its own host, `ctl` can name more programs than the node.
+            let services = self.host.exposure.services.iter().chain(&self.host.exposure.protocols);
+            let own = services.filter(|service| row.target.ports.contains(service.protocol, service.port));
+
+            names.extend(own.map(|service| service.process.clone()));
+            names.insert(program.clone());
+            names.remove("");
+        }
+        first_names(names, NAMED_MAX)
+    }
+
+    /// What admits the clients, and then the rules that keep others out. A default is named only if it closes the port for all.
+    fn reasons(&self, row: &AccessRow) -> Vec<Reason> {
+        let is_named = |decision: &&Decision| {
+            let is_own_deny = is_rule_of_user(&decision.cause) && self.is_own(row, &decision.cause);
+            decision.passes() || is_own_deny || row.access.admitted.is_nobody()
+        };
+
+        let mut seen = BTreeSet::new();
+        let decisions = row.access.shares.iter().map(|share| &share.decision).filter(is_named);
+        let distinct = decisions.map(|decision| &decision.cause).filter(|cause| seen.insert(*cause));
+        distinct.map(|cause| self.reason(cause)).collect()
+    }
+
+    fn reason(&self, cause: &Cause) -> Reason {
+        match cause {
+            Cause::Rule(rule) => match self.listed(rule) {
+                group if group.is_empty() => Reason::new(rule),
+                group => Reason::of_rules(&group),
+            },
+            Cause::Ssh | Cause::Failsafe => {
+                Reason { change: self.host.failsafe_change.clone(), ..Reason::new(cause) }
+            }
+            Cause::Unprotected if !self.is_unprotected => Reason::new("open until the problems are solved"),
+            _ => Reason::new(cause),
+        }
+    }
+
+    /// The entries of a rule in the list. A command that was repeated with `--for` has other entries for each end.
+    fn listed(&self, rule: &DecidingRule) -> Vec<&'a RuleExposure> {
+        let is_meant = |listed: &&RuleExposure| match rule.number {
+            Some(number) => listed.number == number,
+            None => listed.rule.options().expires.map(|end| end.to_string()) == rule.expires,
+        };
+        self.rules.get(&rule.policy).into_iter().flatten().copied().filter(is_meant).collect()
+    }
+
+    fn add_unknown_services(&self, rows: &mut Vec<PortRow<'a>>) {
+        let exposure = &self.host.exposure;
+        for service in exposure.services.iter().chain(&exposure.protocols) {
+            if !rows.iter().any(|row| row.source_with(service.protocol, service.port).is_some()) {
+                rows.push(PortRow {
+                    program: service.process.clone(),
+                    is_standard: service.protocol == TCP && exposure.cluster_ports.contains(&service.port),
+                    ..self.row_without_clients(service_lines::name(service), service.port)
+                });
+            }
+        }
+    }
+
+    /// Adds those that the table cannot show.
+    fn add_failsafe_ports(&self, rows: &mut Vec<PortRow<'a>>) {
+        let exposure = &self.host.exposure;
+        for open in exposure.failsafes.iter().filter(|open| open.is_absent || self.table.rows.is_empty()) {
+            let reason = Reason {
+                problem: if open.is_absent { absence(open.interface.as_slice()) } else { None },
+                change: self.host.failsafe_change.clone(),
+                ..Reason::new(exposure.purpose_of(open))
+            };
+            self.add_without_clients(rows, port_text(open.protocol, open.port), open.port, reason);
+        }
+    }
+
+    /// Adds the rules that are the cause of no decision.
+    fn add_other_rules(&self, rows: &mut Vec<PortRow<'a>>) {
+        let mut shown = BTreeSet::new();
+        for cause in incoming(self.table).flat_map(causes).collect::<BTreeSet<_>>() {
+            if let Cause::Rule(rule) = cause {
+                let effective =
+                    self.listed(rule).into_iter().filter(|listed| !listed.is_hidden && !listed.is_bypassed);
+                shown.extend(effective.map(|listed| (&listed.policy, listed.number)));
+            }
+        }
+        let names_all_rules = is_complete(self.table)
+            && !incoming(self.table).flat_map(causes).any(|cause| *cause == Cause::ManyRules);
+
+        let others = incoming_rules(&self.host.exposure)
+            .filter(|listed| !is_default(listed) && shown.insert((&listed.policy, listed.number)));
+        for group in groups(others) {
+            let mut reason = Reason::of_rules(&group);
+            let (protocol, port) = first_port(&group[0].rule);
+
+            let acts_on = |source: &AccessRow| reason.problem.is_none() && has_side_effect(group[0], source);
+            if let Some(row) =
+                rows.iter_mut().find(|row| row.source_with(protocol, port).is_some_and(acts_on))
+            {
+                row.reasons.push(reason);
+                row.is_standard = false;
+                continue;
+            }
+
+            // A connection can need several rules from YAML, of which the table names only one.
+            if names_all_rules && reason.is_command && reason.problem.is_none() {
+                let stays_open =
+                    rows.iter().filter_map(|row| row.source_with(protocol, port)).any(always_stays_open);
+                reason.problem =
+                    Some(if stays_open { STAYS_OPEN } else { "no effect at present" }.to_owned());
+            }
+            self.add_without_clients(rows, ports_text(&group), port, reason);
+        }
+    }
+
+    fn add_without_clients(&self, rows: &mut Vec<PortRow<'a>>, port: String, first: u16, reason: Reason) {
+        match rows.iter_mut().find(|row| row.source.is_none() && !row.is_standard && row.port == port) {
+            Some(row) if row.reasons.last() == Some(&reason) => {}
+            Some(row) => row.reasons.push(reason),
+            None => rows.push(PortRow { reasons: vec![reason], ..self.row_without_clients(port, first) }),
+        }
+    }
+
+    fn row_without_clients(&self, port: String, first: u16) -> PortRow<'a> {
+        let is_known = is_complete(self.table);
+        PortRow {
+            port,
+            program: String::new(),
+            clients: if is_known { String::new() } else { NOT_KNOWN.to_owned() },
+            state: if is_known { PortState::Idle } else { PortState::Unknown },
+            reasons: Vec::new(),
+            is_standard: false,
+            source: None,
+            position: first.into(),
+        }
+    }
+}
+
+impl<'a> PortRow<'a> {
+    /// The row of the node, if it has this port.
+    pub(crate) fn source_with(&self, protocol: u8, port: u16) -> Option<&'a AccessRow> {
+        self.source.filter(|source| source.target.ports.contains(protocol, port))
+    }
+}
+
+pub(crate) fn causes(row: &AccessRow) -> impl Iterator<Item = &Cause> {
+    row.access.shares.iter().map(|share| &share.decision.cause)
+}
+
+fn is_for_all_others(row: &AccessRow) -> bool {
+    matches!(row.target.ports, Ports::AllOthers { .. })
+}
+
+fn is_published(row: &AccessRow) -> bool {
+    !row.access.nat_targets().is_empty()
+}
+
+fn always_stays_open(row: &AccessRow) -> bool {
+    causes(row).all(|cause| matches!(cause, Cause::Ssh | Cause::Failsafe | Cause::Cluster))
+}
+
+fn is_unfiltered(share: &Share) -> bool {
+    matches!(share.decision.cause, Cause::Unprotected | Cause::Observed | Cause::NotEnforced)
+}
+
+fn is_rule_of_user(cause: &Cause) -> bool {
+    match cause {
+        Cause::Rule(rule) => Author::of(&rule.policy) != Author::Protect,
+        _ => *cause == Cause::ManyRules,
+    }
+}
+
+/// A forward translates, and a limit counts, even if something else decides about the connection.
+fn has_side_effect(listed: &RuleExposure, row: &AccessRow) -> bool {
+    let is_limited = row.access.passing().any(|share| share.decision.limit.is_some());
+
+    (is_limited && listed.rule.options().limit.is_some())
+        || (admission::nat_name(&listed.policy.name).is_some() && is_published(row))
+}
+
+/// The protocol and the first port of a rule. 0 stands for all.
+fn first_port(rule: &Rule) -> (u8, u16) {
+    let protocol = rule.protocol.map_or(0, |protocol| protocol.number());
+    match rule.destination.ports.first() {
+        Some(Port::Range { min, .. }) => (protocol, *min),
+        _ => (protocol, 0),
+    }
+}
+
+/// The ports of some rules as a command has them: `53` for TCP and UDP, and `vrrp` for a protocol without ports.
+fn ports_text(group: &[&RuleExposure]) -> String {
+    let mut rules = BTreeMap::new();
+    for RuleExposure { rule, .. } in group {
+        let text = match rule.protocol.map(|protocol| protocol.number()) {
+            Some(number) if !WITH_PORTS.contains(&number) && ![ICMP, ICMP_V6].contains(&number) => {
+                protocol_text(number)
+            }
+            _ => RuleText::of(rule).service,
+        };
+        rules.insert(text, rule);
+    }
+
+    let shared =
+        if let [tcp, udp] = Vec::from_iter(rules.values())[..] { shared_ports_text(tcp, udp) } else { None };
+    shared.unwrap_or_else(|| Vec::from_iter(rules.into_keys()).join(", "))
+}

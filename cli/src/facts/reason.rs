@@ -1,0 +1,89 @@
+//! Why a port is open or closed, or why a rule has no effect, in the words of `status`, `report` and the page.
+
+use appliance_analysis::exposure::{Exposure, LastChange, RuleExposure, RuleUsage};
+use appliance_analysis::words::Author;
+use appliance_resources::expiry::Time;
+use appliance_resources::rule_text::RuleText;
+
+pub(super) const STAYS_OPEN: &str = "no effect: this always stays open";
+
+/// A rule, something that is always open, or a default.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Reason {
+    pub(crate) text: String,
+    /// Whether the text is a command, which `--remove` takes back.
+    pub(crate) is_command: bool,
+    pub(crate) comment: Option<String>,
+    pub(crate) end: Option<Time>,
+    /// Why it does less than it says.
+    pub(crate) problem: Option<String>,
+    /// The last two fields are known only in the response to `report`.
+    pub(crate) change: Option<LastChange>,
+    pub(crate) usage: Option<RuleUsage>,
+}
+
+impl Reason {
+    pub(super) fn new(text: impl ToString) -> Reason {
+        Reason { text: text.to_string(), ..Reason::default() }
+    }
+
+    /// `group` has one rule, or those that one command has written.
+    pub(crate) fn of_rules(group: &[&RuleExposure]) -> Reason {
+        let Some(first) = group.first() else { return Reason::default() };
+        let is_command = first.command.is_some();
+
+        let mut text = first.name();
+        if !is_command && !is_default(first) {
+            text += &format!(": {}", RuleText::of(&first.rule));
+        }
+
+        let problem = if group.iter().all(|listed| listed.is_hidden) {
+            Some("no effect: another rule decides first".to_owned())
+        } else if group.iter().all(|listed| listed.is_bypassed) {
+            Some(STAYS_OPEN.to_owned())
+        } else {
+            absence(&first.absent_interfaces)
+        };
+
+        let usages = group.iter().filter_map(|listed| listed.usage);
+        Reason {
+            text,
+            is_command,
+            comment: first.comment.clone(),
+            // The text of another rule already has its end.
+            end: if is_command { first.rule.options().expires } else { None },
+            problem,
+            change: first.change.clone(),
+            usage: usages.min_by_key(|usage| usage.last_seconds_ago.unwrap_or(u32::MAX)),
+        }
+    }
+}
+
+pub(super) fn absence(interfaces: &[String]) -> Option<String> {
+    (!interfaces.is_empty()).then(|| format!("the interface {} is absent", interfaces.join(",")))
+}
+
+/// The rules for connections to the host itself, in their order.
+pub(crate) fn incoming_rules(exposure: &Exposure) -> impl Iterator<Item = &RuleExposure> {
+    exposure.endpoints.iter().flat_map(|endpoint| &endpoint.rules).filter(|listed| !is_forwarded(listed))
+}
+
+pub(crate) fn is_forwarded(listed: &RuleExposure) -> bool {
+    !listed.rule.destination.interfaces.is_empty()
+}
+
+/// Whether all protected hosts have this rule.
+pub(crate) fn is_default(listed: &RuleExposure) -> bool {
+    Author::of(&listed.policy) == Author::Protect
+}
+
+/// Joins the rules that one command has written for TCP and UDP, or for IPv4 and IPv6.
+pub(crate) fn groups<'a>(rules: impl Iterator<Item = &'a RuleExposure>) -> Vec<Vec<&'a RuleExposure>> {
+    let identity = |listed: &'a RuleExposure| {
+        (listed.command.as_ref(), listed.is_hidden, listed.is_bypassed, listed.rule.options())
+    };
+
+    let rules: Vec<&RuleExposure> = rules.collect();
+    let chunks = rules.chunk_by(|one, next| one.command.is_some() && identity(one) == identity(next));
+    chunks.map(<[_]>::to_vec).collect()
+}

@@ -1,0 +1,46 @@
+//! The cells that the tables of `status` and `report` share.
+
+use appliance_resources::expiry::Time;
+
+use super::page::Span;
+use super::screen::Tone;
+use super::table::{Cell, cell, plain};
+use super::words::ending;
+use crate::facts::port_rows::PortState;
+use crate::facts::reason::Reason;
+
+/// A text in the colour of a state.
+pub(super) fn state_cell(text: &str, state: PortState) -> Cell {
+    match state {
+        PortState::Open | PortState::Idle => plain(text),
+        PortState::Unfiltered => cell(text, Tone::Bad),
+        PortState::Closed => cell(text, Tone::Faint),
+        PortState::Unknown => cell(text, Tone::Warning),
+    }
+}
+
+/// A rule is followed by its comment, its end, and the reason why it has no effect.
+pub(super) fn reason_cell(reason: &Reason, now: Time) -> Cell {
+    let mut cell = cell(&reason.text, if reason.is_command { Tone::Command } else { Tone::Plain });
+
+    if let Some(comment) = &reason.comment {
+        cell.push(Span::new(format!("  # {comment}"), Tone::Faint));
+    }
+    if let Some(end) = reason.end {
+        cell.push(Span::new(format!("  ({})", ending(end, now)), Tone::Warning));
+    }
+    if let Some(problem) = &reason.problem {
+        cell.push(Span::new(format!("  ({problem})"), Tone::Warning));
+    }
+    cell
+}
+
+/// One line for each reason of a row. Only the first line has the cells of `start`.
+pub(super) fn lines(start: Vec<Cell>, reasons: impl IntoIterator<Item = Vec<Cell>>) -> Vec<Vec<Cell>> {
+    let blank = vec![Cell::new(); start.len()];
+    let mut reasons = reasons.into_iter();
+
+    let mut lines = vec![[start, reasons.next().unwrap_or_default()].concat()];
+    lines.extend(reasons.map(|reason| [blank.clone(), reason].concat()));
+    lines
+}
