@@ -5,6 +5,7 @@
 //! | [`write`](mod@write) | the pipeline of every write: plan, admit, guard, commit |
 //! | [`history`] | past revisions, compaction and the archive |
 //! | [`policy_cache`] | the stored policy, prepared for the evaluator |
+//! | [`expanded_change`] | the states before and after a change that is not stored |
 //! | [`bans`] | the blocks of programs, which are kept apart from the policy |
 //! | [`warnings`] | what a write probably does not mean |
 //! | [`error`] | why a request failed |
@@ -17,6 +18,7 @@ pub mod changed_keys;
 pub(crate) mod cluster_access;
 pub mod default_content;
 pub mod error;
+pub mod expanded_change;
 pub mod expired_protection;
 pub mod failing_tests;
 pub mod handover;

@@ -4,25 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use appliance_resources::packet::origin::Reference;
 use appliance_resources::{FailureCause, Kind, Message, ResourceKey, yaml};
-use serde_json::{Value, json};
+use serde_json::Value;
 use similar::TextDiff;
 
 use crate::args::Diff;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
-use crate::commands::login_check::IMPACTS;
 use crate::commands::past;
+use crate::commands::plan::PlanRequest;
 use crate::commands::prune;
+use crate::commands::transaction::Change;
 use crate::commands::writer::check_name;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
-use crate::output::impact;
-use crate::response::decode;
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -133,12 +131,12 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         }
     }
     if args.impact {
-        let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
-        let delete: Vec<Reference> = surplus.iter().map(|(target, _)| target.into()).collect();
-        let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects, "delete": delete}})).await?;
-        let impact = decode(&answer["status"])?;
-        env.console.out(&impact::render(&impact));
-        if args.strict && !impact.is_complete() {
+        let written =
+            manifests.iter().map(|one| Change::new("apply", one.target.clone(), one.object.clone()));
+        let deleted = surplus.iter().map(|(target, _)| Change::deletion(target, None));
+        let is_complete =
+            PlanRequest::of(written.chain(deleted).collect()).print_impact(env, &client).await?;
+        if args.strict && !is_complete {
             return Err("the impact is not completely known".into());
         }
     }

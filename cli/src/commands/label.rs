@@ -1,5 +1,6 @@
 //! `label`: sets or removes labels of hosts, or of objects of one kind. All labels of one object change in one write.
 
+use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::protection::{check_label, endpoint_key, is_own_endpoint};
 use appliance_resources::{HostEndpoint, Kind, Message};
 use serde_json::{Value, json};
@@ -8,7 +9,7 @@ use crate::args::{DryRun, Label};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
-use crate::commands::firewall::send::print_impact;
+use crate::commands::plan::PlanRequest;
 use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer};
@@ -20,6 +21,7 @@ use crate::fleet;
 use crate::object::NamespaceFlags;
 use crate::output::summary::Effect;
 use crate::response::decode;
+use crate::views::plan::PlanView;
 
 /// The change of one label.
 #[derive(Clone, Copy, Debug)]
@@ -56,24 +58,38 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
         objects.push(request.read(&client, args, name, args.trial.confirm.is_some()).await?);
     }
     let changes = |objects: &[Labelled]| Vec::from_iter(objects.iter().map(|object| object.change.clone()));
+    let question = PlanRequest::of(changes(&objects));
+    let is_offline = args.write.dry_run == Some(DryRun::Client);
+    if !args.impact
+        && !is_offline
+        && let Some(planned) = question.for_terminal(env, &client).await
+        && !planned.plan.is_empty()
+    {
+        planned.show_as_paragraph(env, PlanView::default());
+    }
+
     if let Some(duration) = args.trial.confirm {
         return start::run_yaml(env, &args.trial, duration, &changes(&objects)).await;
     }
 
     if args.impact {
-        login_check::warn(env, &client, changes(&objects)).await;
+        env.console.omits_plan_warnings = env.console.screen().is_some();
+        login_check::of_updates(env, &client, &changes(&objects)).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);
-        return print_impact(env, &client, changes(&objects)).await.map(|()| ExitStatus::Success);
+        return question.print_impact(env, &client).await.map(|_| ExitStatus::Success);
     }
 
-    let is_offline = args.write.dry_run == Some(DryRun::Client);
-    let cuts_off = !is_offline && login_check::warn(env, &client, changes(&objects)).await;
-    if cuts_off && args.write.dry_run.is_none() && automatic::is_possible(env, &client) {
+    let risk = if is_offline {
+        Risk::None
+    } else {
+        login_check::of_updates(env, &client, &changes(&objects)).await?
+    };
+    if automatic::is_needed(env, &client, &risk, args.write.dry_run) {
         for object in &mut objects {
             *object = request.read(&client, args, &object.name, true).await?;
         }
-        return automatic::run(env, &changes(&objects)).await;
+        return automatic::run(env, &risk, &changes(&objects)).await;
     }
 
     let mut revision = 0;

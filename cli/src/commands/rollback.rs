@@ -9,6 +9,7 @@ use crate::args::trial::TrialFlags;
 use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
 use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
+use crate::commands::gate::{Choice, WriteKind, WriteMode};
 use crate::commands::kind;
 use crate::commands::past::{self, Revisions, Subject};
 use crate::enforcement::wait;
@@ -19,6 +20,7 @@ use crate::output::printable;
 use crate::response::decode;
 use crate::views;
 use crate::views::page::Page;
+use crate::views::plan::PlanView;
 use crate::views::screen::Tone;
 use crate::views::words::since;
 
@@ -95,35 +97,22 @@ async fn restore(
     env.default_reason(rollback::reason(revision, undo));
     let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
     let mut command = Command::new(env, spec)?;
+    let plan = command.plan(env, false).await;
     let report = |env: &mut Environment, status: &CommandStatus| {
         if status.changed != Some(true) {
             return say_unchanged(env, revision, undo);
         }
 
-        // An older node sends no difference.
-        match env.console.screen().filter(|_| !status.difference.is_empty()) {
-            Some(screen) => {
-                let mut page = Page::new(screen);
-                let verb = match (undo, is_dry_run) {
-                    (true, true) => "Would undo",
-                    (true, false) => "Undoing",
-                    (false, true) => "Would return to",
-                    (false, false) => "Returning to",
-                };
-                page.message(0, format!("{verb} change {revision}:"), Tone::Strong);
-                views::change::difference(&mut page, status);
-                env.console.show(page);
-            }
-            None => {
-                let has_commands = shown == Shown::Commands && !status.difference.is_empty();
-                let lines = if has_commands { &status.difference } else { &status.messages };
-                let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
-                env.console.outcome().note_preview(&text);
-                env.console.out(&text);
-            }
+        print_difference(env, status, &heading(revision, undo, is_dry_run), shown);
+        if let Some(plan) = &plan {
+            env.console.out("\n");
+            plan.show_as_paragraph(env, PlanView { is_past: !is_dry_run, ..PlanView::default() });
         }
     };
-    if !flags.now && !is_dry_run {
+
+    command.kind = WriteKind::Restore;
+    let choice = Choice { is_dry_run, now: flags.now, confirm: false };
+    if command.mode(env, choice).await? != WriteMode::Direct {
         let (confirm, probe) = (Some(flags.confirm), flags.probe.clone());
         let flags = TrialFlags { confirm, probe, detach: flags.detach, at_console: flags.at_console };
         return command.try_out(env, &flags, report).await;
@@ -131,7 +120,7 @@ async fn restore(
     let status = command.write(env, is_dry_run).await?;
     report(env, &status);
     if flags.impact {
-        command.print_impact(env, &status).await?;
+        command.print_impact(env, &status, false).await?;
     }
     if is_dry_run {
         return Ok(ExitStatus::Success);
@@ -149,6 +138,33 @@ async fn restore(
     let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
     wait::until_enforced(&command.client, &waiting, written, &[]).await?;
     Ok(ExitStatus::Success)
+}
+
+fn heading(revision: u64, is_undo: bool, is_dry_run: bool) -> String {
+    let verb = match (is_undo, is_dry_run) {
+        (true, true) => "Would undo",
+        (true, false) => "Undoing",
+        (false, true) => "Would return to",
+        (false, false) => "Returning to",
+    };
+    format!("{verb} change {revision}:")
+}
+
+fn print_difference(env: &mut Environment, status: &CommandStatus, heading: &str, shown: Shown) {
+    // An older node sends no difference.
+    let has_difference = !status.difference.is_empty();
+    if has_difference && let Some(screen) = env.console.screen() {
+        let mut page = Page::new(screen);
+        page.message(0, heading, Tone::Strong);
+        views::change::difference(&mut page, status);
+        return env.console.show(page);
+    }
+
+    let lines =
+        if shown == Shown::Commands && has_difference { &status.difference } else { &status.messages };
+    let text: String = lines.iter().map(|line| printable(line) + "\n").collect();
+    env.console.outcome().note_preview(&text);
+    env.console.out(&text);
 }
 
 fn say_unchanged(env: &mut Environment, revision: u64, is_undo: bool) {

@@ -7,10 +7,9 @@ use appliance_analysis::impact::{RuleImpact, Traffic, VerdictChange};
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_protocol::queries::impact::{Connections, Example, ImpactStatus, NodeConnections, UnknownNode};
 use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_resources::PolicyType;
 use appliance_resources::name_list::first_names;
-use appliance_resources::protection::host_of_endpoint;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Kind, PolicyType, ResourceKey};
 
 use crate::duration::humanize;
 
@@ -28,30 +27,17 @@ pub(crate) struct Section {
     pub(crate) rows: Vec<String>,
 }
 
-/// The words in which the impact is told.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Terms {
-    Calico,
-    /// Hosts in place of endpoints, and no line about tests unless one fails.
-    Commands,
-}
-
-pub(crate) fn sections(impact: &ImpactStatus, terms: Terms) -> Vec<Section> {
-    let mut sections = verdicts(&impact.rules, terms);
+pub(crate) fn sections(impact: &ImpactStatus) -> Vec<Section> {
+    let mut sections = verdicts(&impact.rules);
     sections.push(connections("Open connections that cannot reconnect", "YOU", &impact.connections));
     sections.extend(impact.flows.as_ref().map(recent_flows));
-    if terms == Terms::Calico || !impact.tests.is_empty() {
-        sections.push(broken_tests(&impact.tests));
-    }
+    sections.push(broken_tests(&impact.tests));
     sections
 }
 
-fn verdicts(rules: &RuleImpact, terms: Terms) -> Vec<Section> {
-    let title = match terms {
-        Terms::Calico => "Endpoints with other verdicts",
-        Terms::Commands => "Hosts on which something opens or closes",
-    };
-    let summary = Some(names(&rules.endpoints, usize::MAX, terms));
+fn verdicts(rules: &RuleImpact) -> Vec<Section> {
+    let title = "Endpoints with other verdicts";
+    let summary = Some(names(&rules.endpoints, usize::MAX));
     let mut sections = vec![Section { title, summary, rows: Vec::new() }];
 
     for changes in rules.verdicts.chunk_by(|one, next| one.verdict == next.verdict) {
@@ -59,18 +45,18 @@ fn verdicts(rules: &RuleImpact, terms: Terms) -> Vec<Section> {
             Verdict::Deny => "Denied after the change",
             Verdict::Allow => "Allowed after the change",
         };
-        let rows = changes.iter().map(|change| describe(change, terms)).collect();
+        let rows = changes.iter().map(describe).collect();
         sections.push(Section { title, summary: None, rows });
     }
 
     if !rules.incomplete.is_empty() {
-        let summary = format!("more verdicts can change at {}", names(&rules.incomplete, usize::MAX, terms));
+        let summary = format!("more verdicts can change at {}", names(&rules.incomplete, usize::MAX));
         sections.push(Section { title: "Incomplete", summary: Some(summary), rows: Vec::new() });
     }
     sections
 }
 
-fn broken_tests(cases: &[CaseReport]) -> Section {
+pub(crate) fn broken_tests(cases: &[CaseReport]) -> Section {
     let mut rows = Vec::new();
     for case in cases {
         rows.push(format!("{}: {}", case.name(), case.message));
@@ -134,12 +120,10 @@ pub(crate) fn connections(title: &'static str, yours: &str, connections: &Connec
 }
 
 /// `web1-eth0 ingress: tcp port 443 from 10.0.0.0/8`.
-fn describe(change: &VerdictChange, terms: Terms) -> String {
-    let way = match (change.direction, terms) {
-        (PolicyType::Ingress, Terms::Calico) => "ingress",
-        (PolicyType::Egress, Terms::Calico) => "egress",
-        (PolicyType::Ingress, Terms::Commands) => "incoming",
-        (PolicyType::Egress, Terms::Commands) => "outgoing",
+fn describe(change: &VerdictChange) -> String {
+    let way = match change.direction {
+        PolicyType::Ingress => "ingress",
+        PolicyType::Egress => "egress",
     };
     let direction = match (change.traffic, change.direction) {
         (Traffic::Own, _) => way.to_owned(),
@@ -171,7 +155,7 @@ fn describe(change: &VerdictChange, terms: Terms) -> String {
             .map(|(name, list)| format!("{name} {}", values(list))),
     );
     words.extend(change.ip_version.map(|version| format!("(IPv{version})")));
-    format!("{} {direction}: {}", names(&change.endpoints, LINE_ENDPOINTS_MAX, terms), words.join(" "))
+    format!("{} {direction}: {}", names(&change.endpoints, LINE_ENDPOINTS_MAX), words.join(" "))
 }
 
 fn values(list: &[String]) -> String {
@@ -181,14 +165,6 @@ fn values(list: &[String]) -> String {
     }
 }
 
-fn names(endpoints: &BTreeSet<String>, limit: usize, terms: Terms) -> String {
-    let name = |endpoint: &String| {
-        let key = ResourceKey::global(Kind::HostEndpoint, endpoint);
-        match host_of_endpoint(&key) {
-            Some(host) if terms == Terms::Commands => host.to_owned(),
-            _ => endpoint.clone(),
-        }
-    };
-
-    if endpoints.is_empty() { "none".to_owned() } else { first_names(endpoints.iter().map(name), limit) }
+fn names(endpoints: &BTreeSet<String>, limit: usize) -> String {
+    if endpoints.is_empty() { "none".to_owned() } else { first_names(endpoints, limit) }
 }

@@ -1,4 +1,6 @@
 //! What `protect` will close on a host and what it leaves open, with the commands that change that.
+//!
+//! A pipe gets these lines. A terminal and the web page show the plan, and add only the [`notes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +9,7 @@ use appliance_analysis::exposure::{
     Service,
 };
 use appliance_planner::text::quoted_words;
-use appliance_resources::name_list::first_names;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::UDP;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 use appliance_resources::services::port_text;
@@ -21,8 +23,16 @@ use super::service_lines::{self, INTERFACES_MAX, ServiceLines};
 const PATHS_MAX: usize = 12;
 const ADVICE_MAX: usize = 5;
 
-/// An established tunnel outlasts a trial, so its closed port would be noticed too late.
-const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
+/// The lines that a plan does not replace.
+const NOTES: [FactKind; 7] = [
+    FactKind::OpenByGap,
+    FactKind::CannotSend,
+    FactKind::OnlyBroadcasts,
+    FactKind::NewDhcpClients,
+    FactKind::OnlyObserved,
+    FactKind::Outgoing,
+    FactKind::AlsoClosedFor,
+];
 
 /// The preview of one host.
 pub(crate) struct Preview {
@@ -52,6 +62,7 @@ impl Preview {
         if host.answered {
             lines.push(services.always(FactKind::StaysOpen, |service| service.is_open));
             lines.push(services.always(FactKind::WillBeClosed, |service| !service.is_open));
+            lines.extend(services.if_any(FactKind::ClosesForSome, is_narrowed));
             lines.extend(services.restrictions());
         }
 
@@ -111,6 +122,28 @@ impl Preview {
     }
 }
 
+/// What the rows of a plan do not say, with the names of the hosts for which it holds.
+pub(crate) fn notes(hosts: &[HostExposure]) -> Vec<(String, Vec<Fact>)> {
+    let mut groups: Vec<(Vec<&str>, Vec<Fact>)> = Vec::new();
+    for host in hosts {
+        let Preview { mut facts, problems, .. } = Preview::of(host, Keep::ByRule);
+        facts.retain(|fact| NOTES.contains(&fact.kind));
+        facts.extend(problems.into_iter().map(|problem| Fact::new(FactKind::Problem, problem)));
+
+        match groups.iter_mut().find(|(_, known)| *known == facts) {
+            Some((names, _)) => names.push(&host.name),
+            None if facts.is_empty() => {}
+            None => groups.push((vec![&host.name], facts)),
+        }
+    }
+    groups.into_iter().map(|(names, facts)| (first_names(names, NAMED_MAX), facts)).collect()
+}
+
+/// Whether a service loses clients at an interface where it stays open. Other lines name the interfaces that close completely.
+fn is_narrowed(service: &Service) -> bool {
+    !service.is_open_by_gap && service.open_on.iter().any(|open| service.closes_on.contains(&open.interface))
+}
+
 fn ssh_ports(exposure: &Exposure, is_observed: bool) -> Message {
     let mut texts = Vec::new();
     for open in &exposure.failsafes {
@@ -150,7 +183,7 @@ fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> V
 
         if service.port == 0 && !service.is_open {
             advice.push(Message::from(format!("To keep {name}: ")).then(remedy));
-        } else if !service.is_open && VPN_SERVERS.contains(&service.process.as_str()) {
+        } else if !service.is_open && service.is_vpn_server() {
             advice
                 .push(Message::from(format!("To keep the VPN at {name}, and SSH through it: ")).then(remedy));
         } else if service.port == 0 && !service.closes_on.is_empty() {

@@ -3,10 +3,10 @@
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_resources::text::printable;
 
-use crate::facts::impact::{Section, Terms, sections};
+use crate::facts::impact::{Section, sections};
 
 pub(crate) fn render(impact: &ImpactStatus) -> String {
-    sections(impact, Terms::Calico).iter().map(section).collect()
+    sections(impact).iter().map(section).collect()
 }
 
 pub(crate) fn section(Section { title, summary, rows }: &Section) -> String {

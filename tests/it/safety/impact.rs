@@ -235,11 +235,15 @@ fn every_node_answers_or_is_named() {
     let kubeconfig = cluster.nodes[0].data_dir().with_file_name("viewer").display().to_string();
     let _ =
         cluster.ctl(0, &["kubeconfig", "--role", "viewer", "--user", "vera", "-o", &kubeconfig]).success();
-    let viewer = |arguments: &[&str]| {
+    let viewer_with = |form: &str, arguments: &[&str]| {
         let mut command =
             cluster.hosts[0].namespace.command(&prerequisites::appliance().display().to_string());
+        command.env("APPLIANCE_OUTPUT", form).env_remove("COLUMNS");
         run(command.args(["ctl", "--kubeconfig", &kubeconfig]).args(arguments), &closed)
     };
+    let viewer = |arguments: &[&str]| viewer_with("plain", arguments);
+    let plan = viewer_with("pretty", &IMPACT).out;
+    assert!(plan.contains("1 client") && !plan.contains("172.17.0.99"), "{plan}");
     let counts = viewer(&IMPACT);
     assert_prints(&counts, 1, &[&format!("  {}: 1", name(0))]);
     assert!(!counts.out.contains("172.17.0.99"), "{counts:?}");
@@ -250,6 +254,8 @@ fn every_node_answers_or_is_named() {
     let silent = format!("  {} did not answer within 3s", name(replica));
     assert_prints(&cluster.nodes[0].ctl_with(&IMPACT, &closed), 1, &[&silent]);
     assert_prints(&cluster.nodes[0].ctl_with(&strict, &closed), 2, &[&silent]);
+    let plan = viewer_with("pretty", &strict);
+    assert!(plan.code == 2 && plan.out.contains("Unknown: the host has not answered"), "{plan:?}");
     cluster.resume(replica);
 
     cluster.nodes[0].apply(&closed);

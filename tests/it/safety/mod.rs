@@ -5,6 +5,7 @@ mod history;
 mod history_limits;
 mod impact;
 mod live_trace;
+mod plan;
 mod policy_tests;
 mod trace;
 mod trace_routed;

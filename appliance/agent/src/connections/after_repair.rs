@@ -37,7 +37,7 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
             let purpose = Purpose::Preview { objects: Vec::new(), delete: Vec::new() };
             let operator =
                 Operator { name: String::new(), session: None, other_sessions: Vec::new(), address: None };
-            match local.clone().search(Search { revision, purpose, operator }).await {
+            match local.clone().search(Search { revision, purpose, operator, nodes: None }).await {
                 Ok(found) if found.count == 0 => break alarms.clear(ALARM),
                 Ok(found) => alarms.raise(ALARM, describe(&local.node_name, &found)),
                 Err(reason) => tracing::debug!("cannot look for denied connections: this node {reason}"),

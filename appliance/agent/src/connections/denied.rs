@@ -1,36 +1,41 @@
 //! Evaluates each open connection of this host as if its client opened it again.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use appliance_analysis::evaluator::{Evaluator, Host};
-use appliance_analysis::tracer::Tracer;
+use appliance_analysis::evaluator::{Host, KernelForwarding};
+use appliance_analysis::traffic::Direction;
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
 use appliance_dataplane::dns::Names;
 use appliance_host::network;
 use appliance_host::sockets::connections::established;
 use appliance_protocol::queries::impact::Example;
+use appliance_registry::expanded_change::States;
 use appliance_registry::parallel::MayContinue;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::packet::{Packet, Path};
 
-use super::messages::{Found, Purpose, Search};
+use super::changed_host::ChangedHost;
+use super::messages::{Found, OPEN_FLOWS_MAX, OpenFlow, Purpose, Search, flow_key};
 
 /// Maximum number of examples in the answer of a node.
 const EXAMPLES_MAX: usize = 10;
 
 /// Finds the denied connections, and ends them if the search asks for it. `host` has no interfaces yet.
 pub(crate) fn search(
-    policy: &Tracer,
+    states: &States,
     host: Host,
     dns: &Names,
     search: &Search,
     may_continue: MayContinue<'_>,
 ) -> io::Result<Found> {
     let network = network::read()?;
-    let evaluator = policy.evaluator_for(Host { interfaces: network.addresses(), ..host });
+    let forwarding = KernelForwarding::for_open_connections(&network);
+    let host =
+        ChangedHost::new(states, Host { interfaces: network.addresses(), forwarding, ..host }, &network);
+
     let mut kernel = Connections::open()?;
     let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote));
     let connections = kernel.list(sockets.collect())?;
@@ -38,60 +43,84 @@ pub(crate) fn search(
     if connections.len() >= CONNECTIONS_MAX {
         found.problem = Some(format!("has checked only its first {CONNECTIONS_MAX} connections"));
     }
+
     let ends_them = matches!(search.purpose, Purpose::Sever);
     let mut counts = BTreeMap::new();
+    let mut flows = BTreeSet::new();
     for connection in connections.into_iter().take_while(|_| may_continue()) {
-        let is_denied = is_denied(&evaluator, &mut kernel, &network, dns, &connection);
-        if is_denied != Ok(true) {
-            found.problem = is_denied.err().or(found.problem);
+        let denied = denied_flow(&host, &mut kernel, &network, dns, &connection);
+        let Ok(Some(flow)) = denied else {
+            found.problem = denied.err().or(found.problem);
             continue;
-        }
+        };
         let Connection { client, server, final_server, .. } = connection;
-        let yours = connection.is_tcp() && search.operator.owns(client, final_server);
+        let is_yours = connection.is_tcp() && search.operator.owns(client, final_server);
         if ends_them
-            && !yours
+            && !is_yours
             && let Err(error) = kernel.sever(&connection)
         {
             found.problem = Some(format!("cannot end a connection from {client} to {server}: {error}"));
             continue;
         }
-        found.count += usize::from(!(ends_them && yours));
-        *counts.entry((client.ip(), connection.message().server(server.ip()), yours)).or_default() += 1;
+        found.count += usize::from(!(ends_them && is_yours));
+        *counts.entry((client.ip(), connection.message().server(server.ip()), is_yours)).or_default() += 1;
+        flows.insert(OpenFlow { is_yours, ..flow });
     }
+
     if ends_them && found.count > 0 {
-        tracing::info!(
-            "{} has ended {} connections that the policy denies",
-            search.operator.name,
-            found.count
-        );
+        let operator = &search.operator.name;
+        tracing::info!("{operator} has ended {} connections that the policy denies", found.count);
     }
+    found.has_all_flows = flows.len() <= OPEN_FLOWS_MAX;
+    found.flows = flows.into_iter().rev().take(OPEN_FLOWS_MAX).collect();
     Ok(Found { examples: examples(counts), ..found })
 }
 
 /// A wrong guess must not end an allowed connection. The error says why the verdict is not known; it has no address, because
 /// viewers see it.
-fn is_denied(
-    evaluator: &Evaluator,
+fn denied_flow(
+    host: &ChangedHost,
     kernel: &mut Connections,
     network: &HostNetwork,
     dns: &Names,
     connection: &Connection,
-) -> Result<bool, String> {
+) -> Result<Option<OpenFlow>, String> {
     let port = connection.server.port();
-    let mut denies = |connection: &Connection| {
+    let mut denied_packets = |connection: &Connection| {
         let mut packets = kernel
             .first_packets(connection, network, None)
             .map_err(|error| format!("has no route for a connection to port {port}: {error}"))?;
         dns.add_to(&mut packets);
-        match packets.iter().position(|packet| evaluator.verdict(packet) == Verdict::Allow) {
-            None => Ok(true),
-            Some(0) => Ok(false),
+        match packets.iter().position(|packet| host.denial(packet).is_none()) {
+            None => Ok(packets),
+            Some(0) => Ok(Vec::new()),
             Some(_) => Err(format!(
                 "has a connection to port {port} whose verdict depends on the interface where it arrives"
             )),
         }
     };
-    Ok(denies(connection)? && (connection.is_client_known || denies(&connection.reversed())?))
+
+    let packets = denied_packets(connection)?;
+    let Some(first) = packets.first() else { return Ok(None) };
+    if !connection.is_client_known && denied_packets(&connection.reversed())?.is_empty() {
+        return Ok(None);
+    }
+
+    Ok(Some(OpenFlow {
+        is_yours: false,
+        was_allowed: packets.iter().any(|packet| host.allowed_before(packet)),
+        direction: direction(first, network),
+        key: flow_key(connection),
+    }))
+}
+
+/// A connection to a published port counts as incoming.
+pub(crate) fn direction(first: &Packet, network: &HostNetwork) -> Direction {
+    match first.path {
+        Path::Out { .. } => Direction::Outgoing,
+        Path::Through { .. } if !network.is_own(first.destination.ip()) => Direction::Forwarded,
+        _ => Direction::Incoming,
+    }
 }
 
 fn examples(counts: BTreeMap<(IpAddr, String, bool), usize>) -> Vec<Example> {

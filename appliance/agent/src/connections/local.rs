@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use appliance_analysis::evaluator::{Changes, Host};
 use appliance_dataplane::dns::Names;
+use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
@@ -41,6 +42,10 @@ pub struct LocalConnections {
 impl LocalConnections {
     /// Searches in the background, and calls `answer` with the encoded [`Reply`].
     pub fn answer(&self, search: Search, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
+        if search.nodes.as_ref().is_some_and(|nodes| !nodes.contains(&self.node_name)) {
+            return;
+        }
+
         let local = self.clone();
         tokio::spawn(async move {
             // Nobody waits for a later preview. Severing has an effect, so it has the longer limit of each calculation.
@@ -64,12 +69,18 @@ impl LocalConnections {
         let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
         fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
         let running = RUNNING.lock().await;
-        let mut changes = match &search.purpose {
+        let changes = match &search.purpose {
             Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
                 .map_err(|error| format!("cannot read the change: {error}"))?,
             Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
         };
-        changes.extend(self.registry.local_rules().changes());
+        // A search without a change is about the stored policy, whatever is on trial.
+        let change = if changes.is_empty() {
+            ExpandedChange { local: self.registry.local_rules().changes(), ..ExpandedChange::default() }
+        } else {
+            self.registry.expand(changes).map_err(|error| format!("cannot read the change: {error}"))?
+        };
+
         let found = parallel::calculate(move |may_continue| {
             let _running = running;
             // The policy is not kept: most hosts need it only for this answer.
@@ -85,9 +96,9 @@ impl LocalConnections {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
             let always_open = self.always_open.borrow().clone();
-            let protected = protected_interfaces(&self.report.borrow(), &changes);
+            let protected = protected_interfaces(&self.report.borrow(), &change.changes);
             denied::search(
-                &stored.tracer.with_changes(changes),
+                &change.states(&stored.tracer),
                 Host { name: self.node_name, always_open, protected, ..Host::default() },
                 &self.dns,
                 &search,

@@ -1,12 +1,18 @@
 //! The question about denied connections, and the answer of one node.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use appliance_analysis::traffic::{Direction, Key};
+use appliance_dataplane::connections::Connection;
 use appliance_protocol::queries::impact::Example;
 use appliance_resources::TrialDeletion;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+/// Maximum number of flows in the answer of a node.
+pub const OPEN_FLOWS_MAX: usize = 100;
 
 /// Asks a node for its denied connections.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -15,6 +21,9 @@ pub struct Search {
     pub revision: u64,
     pub purpose: Purpose,
     pub operator: Operator,
+    /// Only these nodes answer. Older nodes ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +60,23 @@ pub struct Found {
     /// Why there can be more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The flows of the denied connections, for a plan. Older nodes send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flows: Vec<OpenFlow>,
+    /// Whether `flows` is complete.
+    #[serde(default)]
+    pub has_all_flows: bool,
+}
+
+/// The denied connections of one client to one port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct OpenFlow {
+    /// They can be SSH sessions of the operator.
+    pub is_yours: bool,
+    /// Whether the policy allows them before the change.
+    pub was_allowed: bool,
+    pub direction: Direction,
+    pub key: Key,
 }
 
 impl Purpose {
@@ -70,5 +96,17 @@ impl Operator {
             |(own, ssh): (SocketAddr, SocketAddr)| own.ip() == client.ip() && ssh.port() == server.port();
         let mut sessions = self.session.iter().chain(&self.other_sessions).copied();
         sessions.any(is_like_session) || self.address == Some(client.ip())
+    }
+}
+
+/// The flow of a connection. All its connections get the same decision.
+pub(crate) fn flow_key(connection: &Connection) -> Key {
+    let message = connection.message();
+    let port = message.icmp.map_or(message.port, |icmp| icmp.r#type.into());
+    Key {
+        source: connection.client.ip(),
+        destination: connection.server.ip(),
+        protocol: message.protocol,
+        port,
     }
 }

@@ -33,6 +33,11 @@ struct LabelChange<'a> {
 impl LabelChange<'_> {
     /// Makes the same change in the labels of the follower. Returns whether that has an effect.
     fn copy_to(&self, follower: &mut AnyResource) -> bool {
+        // A user can give another endpoint the name that `protect` would choose.
+        if matches!(follower, AnyResource::HostEndpoint(endpoint) if !is_own_endpoint(endpoint)) {
+            return false;
+        }
+
         let is_endpoint = follower.kind() == Kind::HostEndpoint;
         let labels = &mut follower.meta_mut().labels;
         let original = labels.clone();
@@ -64,7 +69,11 @@ impl Plan {
         written: &AnyResource,
         stored: Option<&Record>,
     ) -> Result<(), ApiError> {
-        let Some(follower_key) = self.follower_of(written) else { return Ok(()) };
+        let Some(follower_key) = follower_of(written) else { return Ok(()) };
+        if follower_key.kind == Kind::Node && !self.labels_nodes {
+            return Ok(());
+        }
+
         let mut before = stored_labels(written.kind(), stored)?;
         let after = &written.meta().labels;
 
@@ -80,17 +89,6 @@ impl Plan {
         }
 
         self.update_follower(reader, &follower_key, &LabelChange { before: &before, after })
-    }
-
-    /// The object that follows this one. It need not exist.
-    fn follower_of(&self, written: &AnyResource) -> Option<ResourceKey> {
-        match written {
-            AnyResource::Node(node) => Some(protection::endpoint_key(&node.metadata.name)),
-            AnyResource::HostEndpoint(endpoint) if self.labels_nodes && is_own_endpoint(endpoint) => {
-                Some(ResourceKey::global(Kind::Node, &endpoint.spec.node))
-            }
-            _ => None,
-        }
     }
 
     fn update_follower(
@@ -110,11 +108,6 @@ impl Plan {
             return Ok(());
         };
         let Current { resource: mut follower, record } = Current::of(follower_key.kind, record)?;
-
-        // A user can give another endpoint the name that `protect` would choose.
-        if matches!(&follower, AnyResource::HostEndpoint(endpoint) if !is_own_endpoint(endpoint)) {
-            return Ok(());
-        }
 
         if change.copy_to(&mut follower) {
             follower.meta_mut().resource_version = None;
@@ -156,23 +149,34 @@ impl Plan {
 }
 
 impl Registry {
-    /// Adds the endpoints that would follow the Nodes in these changes. A preview such as `--impact` needs this, because it makes no plan.
-    pub fn add_following_endpoints(&self, changes: &mut Changes) {
-        let nodes = changes.values().flatten().filter(|object| object.kind() == Kind::Node);
-        let endpoints = Vec::from_iter(nodes.filter_map(|node| self.relabelled_endpoint(node)));
+    /// Adds the followers of the objects in these changes. A preview such as `--impact` needs this, because it makes no write.
+    pub(crate) fn add_followers(&self, changes: &mut Changes) {
+        let written = changes.values().flatten();
+        let followers = Vec::from_iter(written.filter_map(|object| self.relabelled_follower(object)));
 
-        for endpoint in endpoints {
-            changes.entry(endpoint.key()).or_insert(Some(endpoint));
+        for follower in followers {
+            changes.entry(follower.key()).or_insert(Some(follower));
         }
     }
 
-    /// The endpoint of a host after a write of this Node. `None` if the host has no endpoint, or if its labels stay the same.
-    fn relabelled_endpoint(&self, node: &AnyResource) -> Option<AnyResource> {
-        let stored_node = self.current(&node.key()).ok()?.resource;
-        let mut endpoint = self.current(&protection::endpoint_key(&node.meta().name)).ok()?.resource;
+    /// The follower after a write of this object. `None` if there is none, or if its labels stay the same.
+    fn relabelled_follower(&self, written: &AnyResource) -> Option<AnyResource> {
+        let mut follower = self.current(&follower_of(written)?).ok()?.resource;
+        let stored = self.current(&written.key()).map(|stored| stored.resource.meta().labels.clone());
 
-        let change = LabelChange { before: &stored_node.meta().labels, after: &node.meta().labels };
-        change.copy_to(&mut endpoint).then_some(endpoint)
+        let change = LabelChange { before: &stored.unwrap_or_default(), after: &written.meta().labels };
+        change.copy_to(&mut follower).then_some(follower)
+    }
+}
+
+/// The object that follows this one. It need not exist.
+fn follower_of(written: &AnyResource) -> Option<ResourceKey> {
+    match written {
+        AnyResource::Node(node) => Some(protection::endpoint_key(&node.metadata.name)),
+        AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => {
+            Some(ResourceKey::global(Kind::Node, &endpoint.spec.node))
+        }
+        _ => None,
     }
 }
 

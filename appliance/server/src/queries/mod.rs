@@ -4,9 +4,12 @@
 
 mod audit;
 mod blocks;
+mod connections;
 pub(crate) mod effects;
 pub(crate) mod exposure;
 pub(crate) mod impact;
+mod login_check;
+mod plan;
 pub(crate) mod rule_usage;
 pub(crate) mod ssh_access;
 pub(crate) mod test_run;

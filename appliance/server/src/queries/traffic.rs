@@ -1,11 +1,13 @@
 //! `POST /apis/appliance/v1/traffics` and `suggestions`: what hosts have recorded. They also work without a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
-use appliance_analysis::traffic::{Filter, Names, Observation};
+use appliance_analysis::tracer::Tracer;
+use appliance_analysis::traffic::{Adviser, Filter, Names, Observation};
 use appliance_protocol::queries::traffic::{Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
@@ -80,15 +82,34 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     queries::created("Traffic", &EmptySpec {}, &status)
 }
 
-/// The flows of the last hour that a change denies, at all hosts.
+/// The flows of the last hour that a change denies at these hosts.
 pub(super) async fn stopped(
     api: &Api,
+    hosts: BTreeSet<String>,
     change: PendingChange,
     revision: u64,
 ) -> Result<TrafficStatus, ApiError> {
-    let hosts = members(api)?;
     let subject = Subject::Stopped { change, revision, limit: share(&hosts, STOPPED_MAX) };
-    collect(api, hosts, subject, STOPPED_MAX).await.map(without_advice)
+    collect(api, hosts, subject, STOPPED_MAX).await
+}
+
+/// The stopped flows as a response has them: with the commands that admit them `after` the change, and for a viewer only their number.
+pub(super) async fn for_response(
+    api: &Api,
+    call: &Call<'_>,
+    mut status: TrafficStatus,
+    after: Arc<Tracer>,
+) -> Result<TrafficStatus, ApiError> {
+    if authorise(api, call).is_err() {
+        status.traffic.keep_first(0, &|_| false);
+    }
+
+    let advised = queries::calculate(move |may_continue| {
+        let adviser = Adviser::new(&after, may_continue);
+        status.traffic.flows.iter_mut().for_each(|flow| adviser.add_to(flow));
+        without_advice(status)
+    });
+    advised.await
 }
 
 fn without_advice(mut status: TrafficStatus) -> TrafficStatus {
@@ -108,9 +129,10 @@ async fn collect(
     subject: Subject,
     limit: usize,
 ) -> Result<TrafficStatus, ApiError> {
+    let is_about_stored = matches!(subject, Subject::Flows(_));
     let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, subject));
     let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
-    let status = queries::calculate(move |_| {
+    let status = queries::calculate(move |may_continue| {
         let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
         for (host, reply) in replies {
             let Reply::Flows(mut traffic) = reply else {
@@ -124,8 +146,12 @@ async fn collect(
         status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
         let stored = stored.with_bans(&reader, status.traffic.flows.iter().map(|flow| flow.key.source))?;
         let names = Names::new(&stored.tracer);
+        let adviser = Adviser::new(&stored.tracer, may_continue);
         for flow in &mut status.traffic.flows {
             names.describe(flow, Time::from(now));
+            if is_about_stored {
+                adviser.add_to(flow);
+            }
         }
         Ok::<_, ApiError>(status)
     });

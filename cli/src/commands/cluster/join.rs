@@ -19,6 +19,7 @@ use super::{cluster_error, confirm, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::login_check;
+use crate::commands::plan::PlanRequest;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::Report;
@@ -27,6 +28,7 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::closed_ports;
 use crate::response::decode;
+use crate::views::plan::PlanView;
 use crate::views::words::many;
 
 /// Time limit for the restart of the node and its first copy of the data.
@@ -135,8 +137,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         );
     }
     if is_new_member {
-        warn_of_closed_ports(env, &client, before.as_ref()).await;
-        login_check::warn_of_join(env, &client, name).await;
+        report_effect(env, &client, name, before.as_ref()).await;
     }
     Ok(ExitStatus::Success)
 }
@@ -173,6 +174,31 @@ async fn ask_for_handover(
     (env.discard_typed)();
     confirm(env, false, summary)?;
     Ok(true)
+}
+
+/// Says what the join has opened and closed: as a plan on a terminal, and otherwise as warnings.
+async fn report_effect(env: &mut Environment, client: &Client, host: &str, before: Option<&HostExposure>) {
+    // The cluster does not know which rules the host had alone, so its plan is right only for a host that had none.
+    let was_open =
+        before.is_some_and(|before| before.exposure.endpoints.is_empty() && before.exposure.nat.is_empty());
+
+    let mut shows_own_ports = false;
+    if let Some(mut planned) = PlanRequest::of_join(host).for_terminal(env, client).await {
+        let groups = &mut planned.plan.change.groups;
+        groups.iter_mut().for_each(|group| group.hosts.retain(|name| was_open || name != host));
+        groups.retain(|group| !group.hosts.is_empty());
+        shows_own_ports = groups.iter().flat_map(|group| &group.hosts).any(|name| name == host);
+
+        if !planned.plan.is_empty() {
+            env.console.out("\n");
+            planned.show(env, PlanView { is_past: true, ..PlanView::default() });
+        }
+    }
+
+    if !shows_own_ports {
+        warn_of_closed_ports(env, client, before).await;
+    }
+    login_check::warn_of_join(env, client, host).await;
 }
 
 /// The host has joined, so a failure of the query is only a warning.

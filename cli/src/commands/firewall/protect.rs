@@ -1,5 +1,6 @@
 //! `protect` and `unprotect`.
 
+use appliance_analysis::exposure::HostExposure;
 use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, UnprotectSpec};
 use appliance_resources::{Kind, Message};
 use serde_json::json;
@@ -7,15 +8,16 @@ use serde_json::json;
 use super::send::{self, Command, if_given};
 use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
-use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::commands::trial::automatic::DURATION;
+use crate::commands::gate::WriteKind;
+use crate::commands::login_check::impact_spec;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::facts::preview::Keep;
+use crate::facts::preview::{Keep, notes};
 use crate::output::preview;
 use crate::services::{Resolved, Services, nfs};
-use crate::{fleet, object, views};
+use crate::views::plan::PlanView;
+use crate::{fleet, object};
 
 pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
     ProtectSpec {
@@ -24,6 +26,7 @@ pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
         labels: args.labels.iter().cloned().collect(),
         allow: rule::port_texts(&args.allow, &allowed.ports),
         port_comments: allowed.comments,
+        profiles: allowed.profiles,
         ssh_from: if_given(&args.ssh_from),
         ssh_ports: args.ssh_port.clone(),
         outgoing: args.outgoing.clone(),
@@ -44,45 +47,18 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     spec.hosts = hosts(&command.client, &args.hosts, &env.words).await;
     command.spec.protect = Some(spec.clone());
     command.now = Some(args.now);
+    command.kind = if args.observe { WriteKind::Ordinary } else { WriteKind::Protect };
     let planned = command.preview().await?.clone();
     command.check_logins(env).await?;
 
     // A host that joins meanwhile is not in the preview, so it stays as it is.
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
     let hosts: Vec<String> = endpoints.map(|endpoint| object::text(endpoint, "/spec/node")).collect();
-    show_preview(&args.change, args.yes, env, &command.client, &hosts, &planned).await?;
+    show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
     (spec.all, spec.hosts) = (false, Some(hosts));
     command.spec.protect = Some(spec);
 
-    let needs_trial = command.client.is_ssh_session() && !args.now && !args.observe;
-    run(command, env, &args.change, needs_trial).await
-}
-
-/// With `needs_trial`, the command is a trial even without `--confirm`.
-pub(super) async fn run(
-    command: Command,
-    env: &mut Environment,
-    change: &ChangeFlags,
-    needs_trial: bool,
-) -> Result<ExitStatus, CommandError> {
-    if !needs_trial || change.is_dry_run() || change.trial.confirm.is_some() {
-        return command.run(env, change).await;
-    }
-    let trial = TrialFlags { confirm: Some(DURATION), detach: !env.interactive, ..TrialFlags::default() };
-    let report = |env: &mut Environment, status: &CommandStatus| {
-        send::print(env, change, status);
-        if trial.detach
-            && let Some(name) = &status.trial
-        {
-            let warning =
-                Message::from(format!("this is only a trial, which ends in {}s. ", DURATION.as_secs()))
-                    .then("To keep the protection, log in again and run ")
-                    .mention(format!("trial confirm {name}"))
-                    .then(". With --now, protect needs no confirmation");
-            env.console.warn(warning);
-        }
-    };
-    command.try_out(env, &trial, report).await
+    command.run(env, &args.change).await
 }
 
 pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -110,33 +86,36 @@ pub(super) async fn show_preview(
     change: &ChangeFlags,
     has_agreed: bool,
     env: &mut Environment,
-    client: &Client,
+    command: &mut Command,
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<(), CommandError> {
-    let objects: Vec<_> = send::changes(planned)
-        .into_iter()
-        .filter(|change| change.operation != "delete")
-        .map(|change| change.object)
-        .collect();
-    let exposure = status::ask(client, json!({"hosts": hosts, "objects": objects})).await?;
+    let prints_objects = change.objects().is_some();
+    let hosts = after_change(&command.client, hosts, planned).await?;
+    let plan = if prints_objects { None } else { command.plan(env, change.is_wide()).await };
     let asks = planned.changed == Some(true) && !has_agreed && !change.is_dry_run();
     if asks {
         send::warn(env, planned);
     }
 
     let keep = if env.has_allow_flag { Keep::ByFlag } else { Keep::ByRule };
-    let text =
-        |words| String::from_iter(exposure.hosts.iter().map(|host| preview::render(host, keep, words)));
-    env.console.outcome().note_preview(&text(Message::for_people));
-    match env.console.screen() {
-        _ if change.output.is_some() => env.console.err(text(Message::for_people)),
-        Some(screen) => env.console.show(views::preview::render(screen, &exposure.hosts, keep)),
-        None => env.console.out(&text(Message::to_string)),
+    let text = |words| String::from_iter(hosts.iter().map(|host| preview::render(host, keep, words)));
+    let view = PlanView { hosts: &hosts, ..PlanView::default() };
+    match (plan, env.console.screen()) {
+        _ if prints_objects => env.console.err(text(Message::for_people)),
+        (Some(plan), _) => plan.show_as_paragraph(env, view),
+        (None, Some(screen)) if planned.changed == Some(false) => env.console.show(view.without_plan(screen)),
+        (None, Some(_)) => env.console.out(&text(Message::for_people)),
+        (None, None) => env.console.out(&text(Message::to_string)),
     }
 
-    for warning in
-        exposure.hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
+    for (names, facts) in notes(&hosts) {
+        for fact in facts {
+            let line = format!("{} ({names}): {}", fact.kind.title(), fact.text.for_people());
+            env.console.outcome().note_preview(&line);
+        }
+    }
+    for warning in hosts.iter().filter_map(|host| nfs::warning(host, |service| !service.closes_on.is_empty()))
     {
         env.console.warn(&warning);
     }
@@ -144,9 +123,27 @@ pub(super) async fn show_preview(
     if asks && env.interactive {
         (env.discard_typed)();
         let question = "Continue? [y/N] ";
-        if change.output.is_some() { env.console.err(question) } else { env.console.out(question) }
+        if prints_objects { env.console.err(question) } else { env.console.out(question) }
     }
     if asks { read_consent(env) } else { Ok(()) }
+}
+
+/// The hosts as `status` will describe them after the change.
+async fn after_change(
+    client: &Client,
+    hosts: &[String],
+    planned: &CommandStatus,
+) -> Result<Vec<HostExposure>, CommandError> {
+    let mut spec = impact_spec(send::changes(planned));
+    spec["hosts"] = json!(hosts);
+
+    // An older node refuses the deletions.
+    if !planned.deleted.is_empty()
+        && let Ok(status) = status::ask(client, spec.clone()).await
+    {
+        return Ok(status.hosts);
+    }
+    Ok(status::ask(client, json!({"hosts": hosts, "objects": spec["objects"]})).await?.hosts)
 }
 
 pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {

@@ -1,13 +1,13 @@
 //! The responses to an Impact, which says what a change would do, and to a Sever, which ends denied connections.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};
 
+use super::plan::AccessPlan;
 use super::traffic::TrafficStatus;
 
 /// The status of an Impact.
@@ -28,6 +28,9 @@ pub struct ImpactStatus {
     /// The reasons to try the change first. An older node does not know them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needs_trial: Option<Vec<String>>,
+    /// With `?plan=true`: the plan. An older node has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<AccessPlan>,
 }
 
 /// The status of an Impact with `trial`.
@@ -42,29 +45,6 @@ pub struct TrialImpact {
 pub struct JoinImpact {
     /// What the labels of the new host open or close.
     pub warnings: Vec<CommandWarning>,
-}
-
-/// The status of an Impact with `sshOnly`. An older node sends only the logins.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct LoginCheck {
-    /// The logins that the change denies.
-    pub closed_logins: Vec<Login>,
-    /// What `ctl` prints before the write. The warnings about the operator come first.
-    #[serde(default)]
-    pub warnings: Vec<CommandWarning>,
-    /// The addresses in the evaluated packets. The other addresses of a list make no difference to the check.
-    #[serde(default)]
-    pub checked_addresses: BTreeSet<IpAddr>,
-}
-
-/// A new SSH connection.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Login {
-    /// `None` for a client anywhere.
-    pub from: Option<IpAddr>,
-    /// The SSH server.
-    pub to: SocketAddr,
 }
 
 /// The status of a Sever.

@@ -23,6 +23,7 @@ use super::send::Command;
 use super::{protect, status, stored};
 use crate::args::firewall::Import;
 use crate::client::Client;
+use crate::commands::gate::WriteKind;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::import::{Item, Section};
@@ -132,10 +133,11 @@ async fn import(
     }
     say(args, env, &preview);
     command.now = Some(args.now);
+    command.kind = if is_change { WriteKind::Protect } else { WriteKind::Ordinary };
+    command.narrows_ssh = narrows_ssh && has_other_host;
     command.check_logins(env).await?;
-    protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
-    let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
-    match protect::run(command, env, &args.change, needs_trial).await {
+    protect::show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
+    match command.run(env, &args.change).await {
         Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(too_large(&error.message).into()),
         result => Ok((result?, import.nat)),
     }
@@ -306,7 +308,7 @@ async fn next_steps(
 /// With `-o` and `--commands`, standard output has only the result.
 fn say(args: &Import, env: &mut Environment, sections: &[Section]) {
     match env.console.screen() {
-        _ if args.change.output.is_some() || args.commands => {
+        _ if args.change.objects().is_some() || args.commands => {
             env.console.err(output::import::render(sections))
         }
         Some(screen) => env.console.show(views::import::render(screen, sections)),

@@ -10,10 +10,12 @@ use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, Warning
 use super::protect::read_consent;
 use super::send::{self, Command};
 use crate::args::rules_file::SyncFile;
+use crate::commands::gate::WriteKind;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::printable;
+use crate::views::plan::PlanView;
 use crate::views::{self, page::Page};
 
 pub(crate) async fn export(env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -31,34 +33,39 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     let mut command = Command::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
     let planned = command.preview().await.map_err(|error| with_file(&name, error))?.clone();
     let is_change = planned.changed == Some(true);
-    if args.change.output.is_some() {
+    if args.change.objects().is_some() {
         env.console.err(text(&planned.difference));
     } else if let Some(screen) = env.console.screen() {
         let mut page = Page::new(screen);
         views::change::difference(&mut page, &planned);
         env.console.show(page);
+        if let Some(plan) = command.plan(env, args.change.is_wide()).await {
+            env.console.out("\n");
+            plan.show_as_paragraph(env, PlanView::default());
+        }
     } else {
         env.console.out(&text(&planned.difference));
     }
     send::warn(env, &planned);
     command.now = Some(args.now);
+    command.kind = WriteKind::Sync;
+    command.narrows_ssh = narrows_ssh(&planned);
     command.check_logins(env).await?;
 
     if args.check || args.change.is_dry_run() || !is_change {
         command.client.outcome().of_command(&planned);
-        if !args.check || !is_change {
+        if !args.check {
+            command.report(env, &args.change, &planned).await?;
+        } else if !is_change {
             send::print(env, &args.change, &planned);
         }
         if args.change.impact {
-            command.print_impact(env, &planned).await?;
+            command.print_impact(env, &planned, args.change.is_wide()).await?;
         }
         return Ok(if args.check && is_change { ExitStatus::Differs } else { ExitStatus::Success });
     }
-    if narrows_ssh(&planned) && !args.now && !is_trial {
-        return Err("nothing was changed, because this narrows SSH. Add --confirm 2m, so that the change ends unless you can log in \
-                    again, or --now"
-            .into());
-    }
+    // A refusal comes before the question.
+    command.allowed_mode(env, &args.change).await?;
     if !args.yes {
         if env.interactive {
             (env.discard_typed)();

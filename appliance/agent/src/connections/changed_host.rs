@@ -1,0 +1,58 @@
+//! Decides whether a change takes a connection of this host away, through its rules or through its NAT.
+//!
+//! The open connections and the recorded flows of a preview are both judged here.
+
+use appliance_analysis::evaluator::{Evaluator, Host};
+use appliance_analysis::traffic::{Decision, Outcome};
+use appliance_registry::expanded_change::States;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::check::Check;
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::{Message, Packet};
+use appliance_resources::rule::verdict::Verdict;
+
+/// This host before and after a change.
+pub(crate) struct ChangedHost {
+    before: Evaluator,
+    after: Evaluator,
+    /// Both networks include the NAT of their policy.
+    pub(crate) network_before: HostNetwork,
+    network_after: HostNetwork,
+}
+
+impl ChangedHost {
+    pub(crate) fn new(states: &States, host: Host, network: &HostNetwork) -> ChangedHost {
+        ChangedHost {
+            network_before: states.before.with_own_nat(&host.name, network).into_owned(),
+            network_after: states.after.with_own_nat(&host.name, network).into_owned(),
+            before: states.before.evaluator_for(host.clone()),
+            after: states.after.evaluator_for(host),
+        }
+    }
+
+    pub(crate) fn allowed_before(&self, first: &Packet) -> bool {
+        self.before.verdict(first) == Verdict::Allow
+    }
+
+    /// Why the connection that begins with this packet does not reach its server after the change. `None` if it does.
+    pub(crate) fn denial(&self, first: &Packet) -> Option<Decision> {
+        if self.after.verdict(first) == Verdict::Deny {
+            return Some(Decision::of(Outcome::Deny, &self.after.evaluate(first)));
+        }
+
+        let has_other_nat = self.after.loses_nat_of(&self.before, first) || self.gets_another_server(first);
+        has_other_nat.then(|| Decision::by(Outcome::Deny, Check::NatEnds))
+    }
+
+    /// A new forward takes its ports from the local service.
+    fn gets_another_server(&self, first: &Packet) -> bool {
+        let Some(arriving) = first.path.interface(InterfaceSide::Arriving) else { return false };
+        let Packet { protocol, source, destination, icmp, .. } = *first;
+        let message = Message { protocol, source_port: source.port(), port: destination.port(), icmp };
+
+        let target = |network: &HostNetwork| {
+            network.receive(arriving, message, source.ip(), destination.ip()).packets.first()?.translated_to
+        };
+        !self.network_after.own_nat.is_empty() && target(&self.network_before) != target(&self.network_after)
+    }
+}

@@ -1,0 +1,145 @@
+//! A change that is not stored, with everything that follows from it and everything that is in force beside it.
+//!
+//! A preview makes no write, so it has to add what the write pipeline would add. The plan, the tests, the search for affected clients
+//! and the check for a lock-out all begin here, so they judge the same two states.
+
+use std::sync::Arc;
+
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::Tracer;
+use appliance_cluster::records;
+use appliance_resources::protection::endpoint_key;
+use appliance_resources::{AnyResource, Kind, TrialDeletion};
+use serde_json::Value;
+
+use crate::error::ApiError;
+use crate::policy_cache::changes;
+use crate::registry::Registry;
+
+#[derive(Clone, Default)]
+pub struct ExpandedChange {
+    /// The written and the deleted objects, and those whose labels follow them.
+    pub changes: Changes,
+    /// The other objects of the open trial.
+    pub on_trial: Changes,
+    /// The local rules of this host.
+    pub local: Changes,
+    /// For a change that is stored already: its objects as they were before it.
+    pub undone: Changes,
+}
+
+/// The policy that is in force before a change, and after it.
+#[derive(Clone)]
+pub struct States {
+    pub before: Arc<Tracer>,
+    pub after: Arc<Tracer>,
+}
+
+impl Registry {
+    /// Expanding the `changes` of the result again adds nothing.
+    pub fn expand(&self, mut changes: Changes) -> Result<ExpandedChange, ApiError> {
+        self.add_followers(&mut changes);
+
+        let mut on_trial = match self.open_trial_name()? {
+            Some(name) => self.trial_changes(&name)?,
+            None => Changes::new(),
+        };
+        // A question about the objects of the trial itself compares them with the stored ones.
+        on_trial.retain(|key, _| !changes.contains_key(key));
+
+        Ok(ExpandedChange { changes, on_trial, local: self.local_rules().changes(), undone: Changes::new() })
+    }
+
+    /// What the join of a host has changed. `None` if the history does not have it.
+    pub fn expand_join(&self, host: &str) -> Result<Option<ExpandedChange>, ApiError> {
+        let Some(member) = self.reader().get(&records::name_key(host))? else { return Ok(None) };
+
+        // A host that brings its protection along writes it after the join.
+        let endpoint = self.reader().get(&endpoint_key(host).path().into())?;
+        let revision = endpoint
+            .map_or(member.mod_revision, |endpoint| endpoint.create_revision.max(member.mod_revision));
+        let Some(join) = self.history().change(revision)? else { return Ok(None) };
+
+        // The Node stays in both states, because it has the addresses of a host that has not reported any yet.
+        let (mut undone, mut changes) = changes::of_past(&join);
+        undone.retain(|key, _| key.kind != Kind::Node);
+        changes.retain(|key, _| key.kind != Kind::Node);
+        Ok(Some(ExpandedChange { changes, undone, ..self.expand(Changes::new())? }))
+    }
+}
+
+impl ExpandedChange {
+    /// The states of this host. The call blocks.
+    pub fn states(&self, stored: &Arc<Tracer>) -> States {
+        self.states_with(stored, self.local.clone())
+    }
+
+    /// The states of a host with these local rules. The call blocks.
+    pub fn states_with(&self, stored: &Arc<Tracer>, local: Changes) -> States {
+        let mut unstored = self.on_trial.clone();
+        unstored.extend(self.undone.clone());
+        unstored.extend(local);
+
+        let before =
+            if unstored.is_empty() { Arc::clone(stored) } else { Arc::new(stored.with_changes(unstored)) };
+        let after = Arc::new(before.with_changes(self.changes.clone()));
+        States { before, after }
+    }
+
+    /// The written objects, for a question to other members. An older member would not add the followers.
+    pub fn objects(&self) -> Vec<Value> {
+        self.changes.values().flatten().map(AnyResource::to_value).collect()
+    }
+
+    /// The deleted objects, for the same question.
+    pub fn deletions(&self) -> Vec<TrialDeletion> {
+        let deleted = self.changes.iter().filter(|(_, object)| object.is_none());
+        let deletions = deleted.map(|(key, _)| TrialDeletion {
+            kind: key.kind.name().to_owned(),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+        });
+        deletions.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::TestRegistry;
+
+    fn node(role: &str) -> Value {
+        let metadata = json!({"name": "db1", "labels": {"role": role}});
+        json!({"apiVersion": "projectcalico.org/v3", "kind": "Node", "metadata": metadata})
+    }
+
+    fn endpoint(host: &str, role: &str) -> Value {
+        let metadata =
+            json!({"name": "protected-db1", "labels": {"role": role, "appliance/protected": "true"}});
+        let spec = json!({"node": host, "interfaceName": "*"});
+        json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint", "metadata": metadata, "spec": spec})
+    }
+
+    /// The roles of all objects that change with `written`, if the endpoint `protected-db1` belongs to `host`.
+    async fn roles(host: &str, written: Value) -> Vec<Value> {
+        let cluster = TestRegistry::start_upgraded().await;
+        cluster.put_object(node("db")).await;
+        cluster.put_object(endpoint(host, "db")).await;
+
+        let change = cluster.registry.expand(changes::of_request(&[written], &[]).unwrap()).unwrap();
+        change.objects().iter().map(|object| object["metadata"]["labels"]["role"].clone()).collect()
+    }
+
+    #[tokio::test]
+    async fn labels_of_a_node_and_of_its_endpoint_follow_each_other() {
+        assert_eq!(roles("db1", node("app")).await, ["app", "app"]);
+        assert_eq!(roles("db1", endpoint("db1", "app")).await, ["app", "app"]);
+    }
+
+    #[tokio::test]
+    async fn endpoint_that_only_has_the_name_of_a_protection_does_not_follow() {
+        assert_eq!(roles("web1", node("app")).await, ["app"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Asks the nodes for their denied connections, for a preview or to end them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use appliance_agent::questions::Question;
+use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_protocol::queries::impact::{Connections, NodeConnections, UnknownNode};
+use appliance_registry::error::ApiError;
+
+use crate::api::Api;
+use crate::call::Call;
+
+/// An entry for each of the nodes. That of a node without an answer has only a problem.
+pub(super) async fn ask(
+    api: &Api,
+    call: &Call<'_>,
+    nodes: BTreeSet<String>,
+    revision: u64,
+    purpose: Purpose,
+) -> Result<BTreeMap<String, Found>, ApiError> {
+    if nodes.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    let cluster = api.cluster();
+    let time_limit = purpose.time_limit();
+    let question = Question::Connections(Search {
+        revision,
+        purpose,
+        operator: operator(call),
+        nodes: Some(nodes.clone()),
+    });
+    let answers = if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
+        Err("was not asked, because some members have an old version".to_owned())
+    } else if cluster.restricted {
+        Err("was not asked, because this host is restricted".to_owned())
+    } else if question.encode().len() > QUESTION_BYTES_MAX {
+        Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
+    } else {
+        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send::<Reply>(cluster).await?)
+    };
+
+    let reply = |node: &String| -> Reply {
+        let answer = answers.as_ref()?.get(node).cloned();
+        answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
+    };
+    Ok(nodes.iter().map(|node| (node.clone(), reply(node).unwrap_or_else(unanswered))).collect())
+}
+
+pub(super) fn unanswered(reason: String) -> Found {
+    Found { problem: Some(reason), ..Found::default() }
+}
+
+/// The answers as a response has them.
+pub(super) fn summary(answers: &BTreeMap<String, Found>) -> Connections {
+    let mut all = Connections::default();
+    for (node, Found { count, examples, problem, .. }) in answers {
+        match problem {
+            Some(reason) => all.unknown.push(UnknownNode { node: node.clone(), reason: reason.clone() }),
+            None => all.answered += 1,
+        }
+        if !examples.is_empty() {
+            all.nodes.push(NodeConnections { node: node.clone(), count: *count, examples: examples.clone() });
+        }
+    }
+
+    all.nodes.sort_by_key(|node| !node.examples.iter().any(|example| example.yours));
+    all
+}
+
+fn operator(call: &Call<'_>) -> Operator {
+    let mut sessions = call.ssh_connections().into_iter().map(|session| (session.remote, session.local));
+    Operator {
+        name: call.caller.name().to_owned(),
+        session: sessions.next(),
+        other_sessions: sessions.collect(),
+        address: call.caller.address.parse().ok().filter(|_| !call.caller.is_local),
+    }
+}

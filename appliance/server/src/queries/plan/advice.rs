@@ -1,0 +1,211 @@
+//! Finds the commands that keep open what a `protect`, an import or a join closes although somebody seems to need it.
+//!
+//! Each command is planned on top of the change, and the rows are calculated again. If the access is still lost, there is no advice.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_analysis::access::{
+    AccessChange, ChangeScope, ChangedRow, HostGroup, PeersPart, Ports, Target, Unknown, Way,
+};
+use appliance_analysis::exposure::Service;
+use appliance_analysis::remedy::Remedy;
+use appliance_analysis::traffic::Adviser;
+use appliance_protocol::queries::plan::AccessPlan;
+use appliance_registry::expanded_change::States;
+use appliance_resources::Message;
+use appliance_resources::address::Family;
+use appliance_resources::command::RuleSpec;
+use appliance_resources::packet::{ECHO_REQUEST, ICMP, UDP};
+use appliance_resources::rule::interface;
+
+/// Upper limit for the commands that are tested for one plan.
+const TESTS_MAX: usize = 5;
+
+/// A command names at most this many clients. More of them need a network or a label, which only the user can choose.
+const CLIENTS_MAX: usize = 3;
+
+/// Some of the access that a row loses. An empty list is no condition.
+struct Need {
+    way: Way,
+    ports: Ports,
+    peers: Vec<IpAddr>,
+    on: Vec<String>,
+    out_on: Vec<String>,
+    /// What follows "To keep".
+    what: String,
+}
+
+pub(super) fn add(
+    plan: &mut AccessPlan,
+    states: &States,
+    mut scope: ChangeScope,
+    may_continue: &dyn Fn() -> bool,
+) {
+    let mut all = Vec::new();
+    for group in &plan.change.groups {
+        all.extend(needs(group, &scope).into_iter().map(|need| (&group.hosts, need)));
+    }
+
+    let adviser = Adviser::new(&states.after, may_continue);
+    for (hosts, need) in all.into_iter().take(TESTS_MAX) {
+        let remedy = Remedy::allow(need.rule(hosts));
+        let Some(advised) = adviser.state_after(&remedy) else { continue };
+
+        scope.hosts = Some(hosts.iter().cloned().collect());
+        let remaining = AccessChange::new(&states.before, &advised, &scope, may_continue);
+        if remaining.groups.iter().all(|group| need.is_met_in(group))
+            && let Some(first) = hosts.first()
+        {
+            let advice = Message::from(format!("To keep {}: ", need.what)).ctl(remedy.command);
+            plan.advice.entry(first.clone()).or_default().push(advice);
+        }
+    }
+}
+
+/// The needs of a group, first those whose loss nobody notices at once.
+fn needs(group: &HostGroup, scope: &ChangeScope) -> Vec<Need> {
+    let losing = || group.rows.iter().filter(|row| !row.lost.is_nobody());
+    let targets =
+        group.rows.iter().map(|row| &row.target).chain(group.unchanged.iter().map(|row| &row.target));
+
+    let mut needs = Vec::from_iter(losing().filter_map(Need::of_tunnel));
+    needs.extend(targets.filter_map(Need::of_sender).filter(|need| !need.is_met_in(group)));
+    for row in losing().filter(|row| Need::of_tunnel(row).is_none()) {
+        let of_interfaces = Need::of_interfaces(row, &inner_interfaces(group, scope));
+        needs.extend(of_interfaces.or_else(|| Need::of_losers(row)));
+    }
+    needs
+}
+
+/// The interfaces without a default route. A command that is copied without thought must not open anything to the internet.
+fn inner_interfaces<'a>(group: &HostGroup, scope: &'a ChangeScope) -> BTreeSet<&'a str> {
+    let mut inner = BTreeSet::new();
+    let mut uplinks = BTreeSet::from([interface::ANY]);
+    for host in &group.hosts {
+        let Some(inventory) = scope.inventories.get(host) else { return BTreeSet::new() };
+        inner.extend(inventory.network.interfaces.keys().map(String::as_str));
+        uplinks.extend(Family::ALL.into_iter().flat_map(|family| inventory.network.routing.uplinks(family)));
+    }
+    &inner - &uplinks
+}
+
+impl Need {
+    fn new(way: Way, ports: &Ports, what: String) -> Need {
+        Need { way, ports: ports.clone(), peers: Vec::new(), on: Vec::new(), out_on: Vec::new(), what }
+    }
+
+    /// A VPN server or a protocol without ports that closes completely.
+    fn of_tunnel(row: &ChangedRow) -> Option<Need> {
+        let ports = &row.target.ports;
+        let what = match service(&row.target)? {
+            _ if !row.after.admitted.is_nobody() => return None,
+            service if service.is_vpn_server() => format!("the VPN at {ports}, and SSH through it"),
+            Service { port: 0, .. } => ports.to_string(),
+            _ => return None,
+        };
+        Some(Need::new(Way::Incoming, ports, what))
+    }
+
+    /// The packets of a DHCP server, a VPN or a protocol without ports do not all count as replies.
+    fn of_sender(target: &Target) -> Option<Need> {
+        let service = service(target)?;
+        if let Some(port) = service.dhcp_client_port() {
+            let ports = Ports::Range { first: port, last: port, protocol: UDP };
+            return Some(Need::new(Way::Outgoing, &ports, "answering DHCP clients".to_owned()));
+        }
+
+        let sends = service.port == 0 || service.is_vpn_server();
+        sends.then(|| Need::new(Way::Outgoing, &target.ports, format!("sending {}", target.ports)))
+    }
+
+    /// A forwarded path from inner interfaces, or a service that closes only at such interfaces, as for guests.
+    fn of_interfaces(row: &ChangedRow, inner: &BTreeSet<&str>) -> Option<Need> {
+        let Target { way, ports, out_on, .. } = &row.target;
+        let is_inner = |name: &String| inner.contains(name.as_str());
+
+        let mut on = BTreeSet::from_iter(row.lost.0.iter().flat_map(|part| part.on.iter().cloned()));
+        let is_only_inner = on.iter().all(is_inner) && row.lost.0.iter().all(|part| !part.on.is_empty());
+        on.retain(is_inner);
+        let on = Vec::from_iter(on);
+
+        let what = match (way, ports) {
+            _ if on.is_empty() => return None,
+            (Way::Forwarded, Ports::AllOthers { .. }) => format!("forwarding from {}", on.join(", ")),
+            _ if is_only_inner && service(&row.target).is_some() => format!("{ports} on {}", on.join(", ")),
+            _ => return None,
+        };
+        Some(Need { on, out_on: out_on.clone(), ..Need::new(*way, ports, what) })
+    }
+
+    /// The few real clients of a port.
+    fn of_losers(row: &ChangedRow) -> Option<Need> {
+        let Target { way, ports, .. } = &row.target;
+        let peers = Vec::from_iter(row.losers.iter().filter_map(|loser| loser.address));
+        if *way == Way::Forwarded || first_port(ports).is_none() || !(1..=CLIENTS_MAX).contains(&peers.len())
+        {
+            return None;
+        }
+        Some(Need { peers, ..Need::new(*way, ports, "that access".to_owned()) })
+    }
+
+    fn rule(&self, hosts: &[String]) -> RuleSpec {
+        let given = |values: &[String]| if values.is_empty() { None } else { Some(values.to_vec()) };
+        let hosts = given(hosts);
+        let peers = given(&Vec::from_iter(self.peers.iter().map(IpAddr::to_string)));
+        let ports = if first_port(&self.ports).is_some() { self.ports.to_string() } else { "any".to_owned() };
+
+        let rule = RuleSpec { ports: vec![ports], on: given(&self.on), ..RuleSpec::default() };
+        match self.way {
+            Way::Incoming => RuleSpec { from: peers, to: hosts, ..rule },
+            Way::Outgoing => RuleSpec { out: true, from: hosts, to: peers, ..rule },
+            Way::Forwarded => RuleSpec { forward: true, at: hosts, out_on: given(&self.out_on), ..rule },
+        }
+    }
+
+    fn is_met_in(&self, group: &HostGroup) -> bool {
+        !group.unknown.contains(&Unknown::LimitReached)
+            && !group.rows.iter().any(|row| self.may_be_lost_in(row))
+    }
+
+    fn may_be_lost_in(&self, row: &ChangedRow) -> bool {
+        let Target { way, ports, out_on, .. } = &row.target;
+        let begins_in = |one, other: &Ports| {
+            first_port(one).is_some_and(|(protocol, port)| other.contains(protocol, port))
+        };
+        let shares_ports = first_port(&self.ports).is_none()
+            || begins_in(&self.ports, ports)
+            || begins_in(ports, &self.ports);
+
+        let has_peer = |part: &PeersPart| {
+            self.peers.is_empty()
+                || self.peers.iter().any(|peer| part.addresses.contains(*peer) != Some(false))
+        };
+        *way == self.way
+            && shares_ports
+            && overlap(out_on, &self.out_on)
+            && row.lost.0.iter().any(|part| overlap(&part.on, &self.on) && has_peer(part))
+    }
+}
+
+/// The service of an incoming row at which a program listens.
+fn service(target: &Target) -> Option<Service> {
+    let (protocol, port) = first_port(&target.ports)?;
+    let process = target.program.clone()?;
+    (target.way == Way::Incoming).then(|| Service { protocol, port, process, ..Service::default() })
+}
+
+/// The protocol and the lowest port. `None` if `allow` has no word for these ports.
+fn first_port(ports: &Ports) -> Option<(u8, u16)> {
+    match *ports {
+        Ports::Range { protocol, first, .. } => Some((protocol, first)),
+        Ports::Protocol { protocol } => Some((protocol, 0)),
+        Ports::Ping => Some((ICMP, ECHO_REQUEST.into())),
+        Ports::Icmp { .. } | Ports::AllOthers { .. } | Ports::Other => None,
+    }
+}
+
+/// Whether two lists of interfaces have one in common. An empty list stands for all.
+fn overlap(one: &[String], other: &[String]) -> bool {
+    one.is_empty() || other.is_empty() || one.iter().any(|name| other.contains(name))
+}

@@ -1,0 +1,83 @@
+//! Asks the hosts for what the store does not know about a change: their listeners, and the traffic that it would stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::connections::messages::{Found, Purpose};
+use appliance_agent::services;
+use appliance_agent::traffic::PendingChange;
+use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::ExpandedChange;
+
+use crate::api::Api;
+use crate::call::Call;
+use crate::queries::{connections, traffic};
+use crate::{enforcement, host_services};
+
+const DOWN: &str = "was not asked, because it is down";
+
+/// Which members are asked.
+pub(crate) struct Audience {
+    /// These are asked for their traffic.
+    pub(crate) for_traffic: BTreeSet<String>,
+    /// These are asked for their inventory. `None` if the response has no plan.
+    pub(crate) for_plan: Option<BTreeSet<String>>,
+}
+
+/// What the hosts have answered.
+#[derive(Default)]
+pub(crate) struct Answers {
+    pub(crate) connections: BTreeMap<String, Found>,
+    pub(crate) flows: TrafficStatus,
+    pub(super) services: BTreeMap<String, services::Reply>,
+}
+
+impl Audience {
+    pub(crate) async fn ask(
+        self,
+        api: &Api,
+        call: &Call<'_>,
+        change: &ExpandedChange,
+        revision: u64,
+    ) -> Result<Answers, ApiError> {
+        // A person reads a plan, and should not wait for a host that is down. A script gets the answer of one that has just returned.
+        let down = match self.for_plan {
+            Some(_) => enforcement::silent_hosts(api.cluster())?,
+            None => BTreeSet::new(),
+        };
+        let hosts = &self.for_traffic - &down;
+
+        let objects = change.objects();
+        let delete = change.deletions();
+        let pending = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
+        let nodes = &self.for_plan.unwrap_or_default() - &down;
+        let (connections, flows, services) = tokio::join!(
+            connections::ask(api, call, hosts.clone(), revision, Purpose::Preview { objects, delete }),
+            traffic::stopped(api, hosts, pending, revision),
+            host_services::ask(
+                api,
+                services::Request { nodes, inventory: true, revision, ..Default::default() }
+            ),
+        );
+
+        let mut answers = Answers { connections: connections?, flows: flows?, services };
+        for host in self.for_traffic.intersection(&down) {
+            answers.connections.insert(host.clone(), connections::unanswered(DOWN.to_owned()));
+            answers.flows.unknown.insert(host.clone(), DOWN.to_owned());
+        }
+        Ok(answers)
+    }
+}
+
+impl Answers {
+    /// Whether a host may have stopped traffic that the answers do not list.
+    pub(super) fn lack_traffic_of(&self, host: &str) -> bool {
+        let is_complete =
+            |found: &Found| found.problem.is_none() && (found.has_all_flows || found.count == 0);
+
+        !self.connections.get(host).is_some_and(is_complete)
+            || self.flows.unknown.contains_key(host)
+            || self.flows.traffic.more_flows > 0
+            || self.flows.traffic.omitted > 0
+    }
+}

@@ -1,0 +1,93 @@
+//! Makes the plan of a change from its two states and from the answers of the hosts.
+//!
+//! [`answers`] asks the hosts, the evaluator finds the rows, [`losers`] adds the real clients to them, and [`advice`] the commands that
+//! keep something open.
+
+mod advice;
+pub(super) mod answers;
+mod losers;
+
+use std::time::{Duration, Instant};
+
+use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
+use appliance_analysis::effects::{self, Change};
+use appliance_analysis::exposure::Inventory;
+use appliance_analysis::traffic::Names;
+use appliance_protocol::queries::plan::AccessPlan;
+use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::{ExpandedChange, States};
+use appliance_registry::local_rules;
+use appliance_resources::host::state::HostState;
+
+use self::answers::Answers;
+use crate::api::Api;
+use crate::call::Call;
+use crate::queries::{self, traffic};
+use crate::request::options::takes_advice;
+
+/// After this time, the plan says that rows are missing. The build of `make run` and of the tests is not optimised, so it gets more.
+const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 25 } else { 10 });
+
+pub(super) async fn make(
+    api: &Api,
+    call: &Call<'_>,
+    change: ExpandedChange,
+    states: States,
+    mut answers: Answers,
+) -> Result<AccessPlan, ApiError> {
+    let shows_addresses = traffic::authorise(api, call).is_ok();
+    let wants_advice = takes_advice(call.query);
+
+    let calculation = queries::calculate(move |is_wanted| {
+        let deadline = Instant::now() + TIME_LIMIT;
+        let may_continue = || is_wanted() && Instant::now() < deadline;
+
+        let scope = take_scope(&mut answers);
+        let mut rows = AccessChange::new(&states.before, &states.after, &scope, &may_continue);
+        effects::mark_named(&mut rows, &states.before, Change::of_manifests(change.changes), &may_continue);
+        let mut plan = AccessPlan { change: rows, ..AccessPlan::default() };
+
+        losers::add(&mut plan, &answers, &Names::new(&states.before));
+        if !shows_addresses {
+            losers::hide_addresses(&mut plan);
+        }
+        add_unknown(&mut plan, &answers);
+        if wants_advice {
+            advice::add(&mut plan, &states, scope, &may_continue);
+        }
+        plan
+    });
+    calculation.await
+}
+
+/// A restricted host can send anything, so the limits are applied again.
+fn take_scope(answers: &mut Answers) -> ChangeScope {
+    let mut scope = ChangeScope::default();
+    for (host, reply) in &mut answers.services {
+        if let Some(inventory) = reply.inventory.take().map(Inventory::bounded) {
+            scope.inventories.insert(host.clone(), inventory);
+        }
+        if !reply.local_rules.is_empty() {
+            scope.local_rules.insert(host.clone(), local_rules::decode(&reply.local_rules));
+        }
+    }
+    scope
+}
+
+fn add_unknown(plan: &mut AccessPlan, answers: &Answers) {
+    for group in &plan.change.groups {
+        let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());
+
+        for host in &group.hosts {
+            let reason = match answers.services.get(host) {
+                None => Unknown::SilentHost,
+                Some(reply) if reply.state.as_ref().is_some_and(HostState::may_ignore_policy) => {
+                    Unknown::OtherRules
+                }
+                Some(_) if takes_access && answers.lack_traffic_of(host) => Unknown::Traffic,
+                Some(_) => continue,
+            };
+            plan.unknown.entry(reason).or_default().insert(host.clone());
+        }
+    }
+}

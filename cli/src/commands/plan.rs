@@ -1,0 +1,154 @@
+//! Asks the node what a change would do, and prints that: the plan on a terminal, and with `--impact` the released text in a pipe.
+//!
+//! A script does not pay for a plan, because only a terminal and `--json --impact` ask for one.
+
+use appliance_analysis::access::Way;
+use appliance_analysis::policy_tests::CaseReport;
+use appliance_host::sockets::listeners;
+use appliance_protocol::queries::impact::ImpactStatus;
+use appliance_protocol::queries::plan::{AccessPlan, PlanStatus};
+use appliance_resources::Message;
+use serde_json::{Value, json};
+
+use super::login_check::{IMPACTS, impact_spec};
+use super::transaction::Change;
+use crate::client::Client;
+use crate::client::api_path::with_query;
+use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::CommandError;
+use crate::output;
+use crate::response::decode;
+use crate::views::plan::PlanView;
+
+/// The question about one change.
+pub(crate) struct PlanRequest {
+    /// The `spec` of an Impact.
+    spec: Value,
+    /// Advice to keep something open helps only if the command does not name what it closes.
+    pub(crate) wants_advice: bool,
+    pub(crate) is_wide: bool,
+}
+
+/// A plan that is about to be shown.
+pub(crate) struct Planned {
+    pub(crate) plan: AccessPlan,
+    broken_tests: Vec<CaseReport>,
+    is_wide: bool,
+}
+
+impl PlanRequest {
+    pub(crate) fn of(changes: Vec<Change>) -> PlanRequest {
+        PlanRequest { spec: impact_spec(changes), wants_advice: false, is_wide: false }
+    }
+
+    pub(crate) fn of_join(host: &str) -> PlanRequest {
+        PlanRequest { spec: json!({"joined": host}), wants_advice: true, is_wide: false }
+    }
+
+    /// The caller must show the result, because the console leaves out the warnings that repeat it. There is none in a pipe, or from
+    /// an older node. A failure does not stop the command, but gives a warning.
+    pub(crate) async fn for_terminal(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
+        env.console.screen()?;
+
+        let planned = self.ask(client, Some("only")).await.and_then(|status| self.read(client, &status));
+        let planned = planned.unwrap_or_else(|error| {
+            let why = CommandError::from(error).message;
+            env.console.warn(Message::from("it is not known what this change opens or closes: ").then(why));
+            None
+        })?;
+
+        env.console.omits_plan_warnings = planned.plan.has_all_rows();
+        Some(planned)
+    }
+
+    /// `--impact`. Returns whether the impact is completely known.
+    pub(crate) async fn print_impact(
+        &self,
+        env: &mut Environment,
+        client: &Client,
+    ) -> Result<bool, CommandError> {
+        let has_screen = env.console.screen().is_some();
+        let parameter =
+            if has_screen { Some("only") } else { env.console.collects_output().then_some("true") };
+        let status = self.ask(client, parameter).await?;
+
+        if has_screen && let Some(planned) = self.read(client, &status)? {
+            planned.show(env, PlanView::default());
+            return Ok(planned.plan.has_all_rows() && planned.plan.unknown.is_empty());
+        }
+
+        let mut impact: ImpactStatus = decode(&status)?;
+        env.console.out(&output::impact::render(&impact));
+        if let Some(plan) = &mut impact.plan {
+            add_programs(client, plan);
+            plan.advice
+                .values()
+                .flatten()
+                .for_each(|advice| client.outcome().note_preview(&advice.for_people()));
+        }
+
+        let is_complete = impact.is_complete();
+        client.outcome().record().impact = Some(impact);
+        Ok(is_complete)
+    }
+
+    async fn ask(&self, client: &Client, plan: Option<&str>) -> Result<Value, ClientError> {
+        let _activity = client.progress().begin("asking the hosts whom the change affects");
+        let advice = (self.wants_advice && plan.is_some()).then_some("true");
+        let path = with_query(IMPACTS, &[("plan", plan), ("advice", advice)]);
+
+        let response = client.create(&path, &json!({"spec": self.spec})).await?;
+        Ok(response["status"].clone())
+    }
+
+    /// An older node ignores the parameter, and sends its usual status.
+    fn read(&self, client: &Client, status: &Value) -> Result<Option<Planned>, ClientError> {
+        if status.get("plan").is_none() {
+            return Ok(None);
+        }
+
+        let PlanStatus { mut plan, tests } = decode(status)?;
+        add_programs(client, &mut plan);
+        Ok(Some(Planned { plan, broken_tests: tests, is_wide: self.is_wide }))
+    }
+}
+
+impl Planned {
+    pub(crate) fn show(&self, env: &mut Environment, view: PlanView<'_>) {
+        let Some(screen) = env.console.screen() else { return };
+
+        let view = PlanView { is_wide: self.is_wide, broken_tests: &self.broken_tests, ..view };
+        env.console.show(view.render(screen, &self.plan));
+    }
+
+    /// The same with an empty line before the result or the question that follows.
+    pub(crate) fn show_as_paragraph(&self, env: &mut Environment, view: PlanView<'_>) {
+        self.show(env, view);
+        env.console.out("\n");
+    }
+}
+
+/// Names the unknown programs of this host, because this process may look into more processes than the node.
+fn add_programs(client: &Client, plan: &mut AccessPlan) {
+    let own = [client.node().unwrap_or_default()];
+    let mut groups = plan.change.groups.iter_mut();
+    let Some(group) = groups.find(|group| client.is_local() && group.hosts == own) else { return };
+
+    let mut unnamed = Vec::from_iter(group.rows.iter_mut().map(|row| &mut row.target));
+    unnamed.extend(group.unchanged.iter_mut().map(|row| &mut row.target));
+    unnamed.retain(|target| target.way == Way::Incoming && target.program.as_deref() == Some(""));
+    if unnamed.is_empty() {
+        return;
+    }
+
+    let sockets = listeners::list().unwrap_or_default();
+    for target in unnamed {
+        let ports = &target.ports;
+        if let Some(socket) =
+            sockets.iter().find(|socket| ports.contains(socket.protocol, socket.local.port()))
+        {
+            target.program = Some(socket.process.clone());
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! The plan of a change in words, which the terminal and the web page both show.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use appliance_analysis::access::{
+    AccessRow, Cause, ChangedRow, HostGroup, LostClient, Ports, Target, Unknown, Way,
+};
+use appliance_protocol::queries::plan::AccessPlan;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use serde::{Deserialize, Serialize};
+
+/// Clients in one cell, rows in one table, and services in the line `Unchanged`. The wide form has all.
+const LOSERS_MAX: usize = 3;
+const ROWS_MAX: usize = 40;
+const UNCHANGED_MAX: usize = 12;
+
+/// What a change does on hosts with equal rows.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PlanTable {
+    #[serde(skip)]
+    pub(crate) hosts: Vec<String>,
+    pub(crate) title: String,
+    pub(crate) rows: Vec<PlanRow>,
+    /// The open services that stay as they are.
+    pub(crate) unchanged: String,
+    /// Why rows or clients can be missing.
+    pub(crate) unknown: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PlanRow {
+    pub(crate) sign: Sign,
+    pub(crate) port: String,
+    pub(crate) program: String,
+    pub(crate) now: String,
+    pub(crate) afterwards: String,
+    pub(crate) loses: String,
+}
+
+/// What happens to a service as a whole.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Sign {
+    #[serde(rename = "+")]
+    Opens,
+    #[serde(rename = "-")]
+    Closes,
+    #[default]
+    #[serde(rename = "~")]
+    Changes,
+}
+
+/// How much the words leave out.
+#[derive(Clone, Copy)]
+struct Wording {
+    is_wide: bool,
+}
+
+/// There is no table if the change opens and closes nothing.
+pub(crate) fn tables(plan: &AccessPlan, is_wide: bool) -> Vec<PlanTable> {
+    let wording = Wording { is_wide };
+    let mut tables = Vec::from_iter(plan.change.groups.iter().map(|group| wording.table(plan, group)));
+
+    if !plan.other_losers.is_empty() {
+        let rows = plan.other_losers.iter().map(|(port, losers)| PlanRow {
+            port: port.clone(),
+            loses: wording.losers(losers),
+            ..PlanRow::default()
+        });
+        let title = "Further connections that this change stops".to_owned();
+        tables.push(PlanTable { title, rows: rows.collect(), ..PlanTable::default() });
+    }
+    tables
+}
+
+impl Wording {
+    fn table(self, plan: &AccessPlan, group: &HostGroup) -> PlanTable {
+        PlanTable {
+            hosts: group.hosts.clone(),
+            title: format!("{} after this change", first_names(&group.hosts, self.limit(NAMED_MAX))),
+            rows: self.rows(&group.rows),
+            unchanged: self.unchanged(group),
+            unknown: self.unknown(plan, group),
+        }
+    }
+
+    fn rows(self, all: &[ChangedRow]) -> Vec<PlanRow> {
+        // DHCP and IGMP have rows only because they stay open for some packets while all other ports open or close.
+        let is_implied = |row: &ChangedRow| {
+            row.is_housekeeping()
+                && row.losers.is_empty()
+                && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
+        };
+
+        let mut rows = Vec::new();
+        let mut omitted = 0;
+        for row in all.iter().filter(|row| self.is_wide || is_rest(row) || !is_implied(row)) {
+            let is_important = !row.losers.is_empty() || row.target.program.is_some() || is_rest(row);
+            if is_important || rows.len() < self.limit(ROWS_MAX) {
+                rows.push(self.row(row));
+            } else {
+                omitted += 1;
+            }
+        }
+
+        if omitted > 0 {
+            rows.push(PlanRow { port: format!("and {omitted} more"), ..PlanRow::default() });
+        }
+        rows
+    }
+
+    fn row(self, row: &ChangedRow) -> PlanRow {
+        let sign = match (row.before.admitted.is_nobody(), row.after.admitted.is_nobody()) {
+            (true, false) => Sign::Opens,
+            (false, true) => Sign::Closes,
+            _ => Sign::Changes,
+        };
+
+        let now = self.text(&row.before);
+        let mut afterwards = self.text(&row.after);
+        // A list or a label keeps its name when its addresses change, and a long text is cut.
+        if now == afterwards {
+            for (word, peers) in [("without", &row.lost), ("with", &row.gained)] {
+                if !peers.is_nobody() {
+                    afterwards += &format!(", {word} {}", self.text(peers));
+                }
+            }
+        }
+
+        let program = row.target.program.clone().unwrap_or_default();
+        PlanRow {
+            sign,
+            port: self.port(&row.target),
+            program,
+            now,
+            afterwards,
+            loses: self.losers(&row.losers),
+        }
+    }
+
+    fn port(self, target: &Target) -> String {
+        let way = match target.way {
+            Way::Incoming => "",
+            Way::Outgoing => "outgoing: ",
+            Way::Forwarded => "forwarded: ",
+        };
+
+        let mut text = format!("{way}{}", self.text(target));
+        if let Ports::AllOthers { except } = &target.ports
+            && self.is_wide
+            && !except.is_empty()
+        {
+            text += &format!(" (not {})", first_names(except.iter().map(Ports::to_string), usize::MAX));
+        }
+        text
+    }
+
+    /// A viewer gets no addresses, so the cell has only the number.
+    fn losers(self, losers: &[LostClient]) -> String {
+        match losers.iter().map(client).collect::<Option<Vec<_>>>() {
+            Some(clients) => first_names(clients, self.limit(LOSERS_MAX)),
+            None if losers.len() == 1 => "1 client".to_owned(),
+            None => format!("{} clients", losers.len()),
+        }
+    }
+
+    /// The line says what "all other ports" does not include, so a table without that row needs none.
+    fn unchanged(self, group: &HostGroup) -> String {
+        if !self.is_wide && !group.rows.iter().any(|row| row.target.way == Way::Incoming && is_rest(row)) {
+            return String::new();
+        }
+
+        let has_cause =
+            |row: &AccessRow, cause| row.access.passing().any(|share| share.decision.cause == cause);
+        let mut services = Vec::new();
+        let mut of_cluster = Vec::new();
+        for row in group.unchanged.iter().filter(|row| self.is_wide || !row.is_housekeeping()) {
+            let port = self.port(&row.target);
+            match row.target.program.as_deref() {
+                _ if has_cause(row, Cause::Cluster) => of_cluster.push(port),
+                _ if has_cause(row, Cause::Ssh) => services.push(format!("{port} (SSH)")),
+                None | Some("") => services.push(port),
+                Some(program) => services.push(format!("{port} ({program})")),
+            }
+        }
+
+        let mut parts = vec![first_names(services, self.limit(UNCHANGED_MAX))];
+        if !of_cluster.is_empty() {
+            parts.push(format!("the cluster's {}", of_cluster.join(" and ")));
+        }
+        parts.retain(|part| !part.is_empty());
+        parts.join(", ")
+    }
+
+    /// A reason that holds only for some hosts of the table names them.
+    fn unknown(self, plan: &AccessPlan, group: &HostGroup) -> Vec<String> {
+        let mut reasons: BTreeMap<Unknown, BTreeSet<&String>> = BTreeMap::new();
+        for host in &group.hosts {
+            let own = plan.unknown.iter().filter(|(_, hosts)| hosts.contains(host)).map(|(reason, _)| reason);
+            for reason in own.chain(&group.unknown) {
+                reasons.entry(*reason).or_default().insert(host);
+            }
+        }
+
+        let lines = reasons.into_iter().map(|(reason, hosts)| match group.hosts.len() {
+            1 => reason.to_string(),
+            _ => format!("{reason} ({})", first_names(hosts, self.limit(NAMED_MAX))),
+        });
+        lines.collect()
+    }
+
+    fn text(self, value: &dyn Display) -> String {
+        if self.is_wide { format!("{value:#}") } else { value.to_string() }
+    }
+
+    fn limit(self, short: usize) -> usize {
+        if self.is_wide { usize::MAX } else { short }
+    }
+}
+
+/// Whether this is the row of all other ports.
+fn is_rest(row: &ChangedRow) -> bool {
+    matches!(row.target.ports, Ports::AllOthers { .. })
+}
+
+/// `10.0.0.2 (web1, connected)`. `None` without an address.
+fn client(loser: &LostClient) -> Option<String> {
+    let address = loser.address?;
+
+    let mut remarks = Vec::from_iter(loser.name.as_deref());
+    if loser.is_yours {
+        remarks.push("YOU");
+    } else if loser.is_connected {
+        remarks.push("connected");
+    }
+    Some(if remarks.is_empty() { address.to_string() } else { format!("{address} ({})", remarks.join(", ")) })
+}

@@ -1,0 +1,43 @@
+//! The plan of a change: the rows of access that differ, and the real clients that lose access. An Impact has it only on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::access::{AccessChange, LostClient, Unknown};
+use appliance_analysis::policy_tests::CaseReport;
+use appliance_resources::Message;
+use serde::{Deserialize, Serialize};
+
+/// The status of an Impact with `?plan=only`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PlanStatus {
+    /// The plan.
+    pub plan: AccessPlan,
+    /// The cases of PolicyTests that the change breaks.
+    pub tests: Vec<CaseReport>,
+}
+
+/// What a change does, and to whom.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AccessPlan {
+    /// The rows that differ.
+    pub change: AccessChange,
+    /// The clients that lose access according to their host, but fit no row, by their port.
+    pub other_losers: BTreeMap<String, Vec<LostClient>>,
+    /// What is not known about single hosts, with their names.
+    pub unknown: BTreeMap<Unknown, BTreeSet<String>>,
+    /// With `?advice=true`: commands that keep something open, by the first host of their group. The node has tested them.
+    pub advice: BTreeMap<String, Vec<Message>>,
+}
+
+impl AccessPlan {
+    /// Whether it is certain that the change opens and closes nothing.
+    pub fn is_empty(&self) -> bool {
+        self.change.groups.is_empty() && self.other_losers.is_empty()
+    }
+
+    /// Whether the calculation has found all rows.
+    pub fn has_all_rows(&self) -> bool {
+        self.change.groups.iter().all(|group| !group.unknown.contains(&Unknown::LimitReached))
+    }
+}

@@ -1,0 +1,98 @@
+//! The plan of a change, with real clients.
+
+use std::net::{IpAddr, TcpListener, TcpStream};
+
+use appliance_tests::netns::Host;
+use appliance_tests::node::Node;
+use appliance_tests::packets;
+use appliance_tests::router::Routed;
+use appliance_tests::testbed::Testbed;
+
+const PORT: u16 = 7001;
+const PROTECT: &str = "protect --ssh-port 22 --label role=db";
+
+fn listen(server: &Host) -> TcpListener {
+    server.namespace.inside(|| TcpListener::bind(("::", PORT))).expect("listen")
+}
+
+/// Both ends of a connection.
+fn connect(client: &Host, address: impl Into<IpAddr>, listener: &TcpListener) -> [TcpStream; 2] {
+    let stream = packets::open(&client.namespace, address.into(), PORT).expect("connect");
+    [stream, listener.accept().expect("accept").0]
+}
+
+fn piped(node: &Node, line: &str) -> String {
+    node.ctl(&Vec::from_iter(line.split(' '))).success()
+}
+
+/// Fails unless a line has this beginning and this end. The widths of the columns do not count.
+#[track_caller]
+fn assert_line(text: &str, start: &str, end: &str) {
+    let mut lines = text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
+    assert!(lines.any(|line| line.starts_with(start) && line.ends_with(end)), "{start} … {end}\n{text}");
+}
+
+#[test]
+fn narrowed_port_has_its_lost_client_and_only_advice_that_works() {
+    let testbed = Testbed::new();
+    let Testbed { node, h1, x, .. } = &testbed;
+    let listener = listen(h1);
+    let _connection = connect(x, h1.ipv4, &listener);
+    let preview = format!("{PROTECT} --dry-run");
+
+    piped(node, "allow 7001/tcp --from 172.17.0.3");
+    assert_line(&piped(node, &preview), "Closes for some clients: 7001/tcp", "");
+
+    // No `allow` helps against a `deny`.
+    piped(node, "deny 7001/tcp --from 172.17.0.9");
+    let shown = node.view(&preview).success();
+    assert_line(&shown, "~ 7001/tcp", "anyone 172.17.0.3 172.17.0.9 (connected)");
+    assert!(!shown.contains("To keep"), "{shown}");
+
+    piped(node, "deny 7001/tcp --from 172.17.0.9 --remove");
+    let advice = "allow 7001/tcp --from 172.17.0.9 --to h1";
+    assert_line(&node.view(&preview).success(), "To keep", advice);
+
+    piped(node, advice);
+    piped(node, &format!("{PROTECT} --yes --wait"));
+    connect(x, h1.ipv4, &listener);
+}
+
+#[test]
+fn label_and_its_undoing_show_the_plan_in_place_of_warnings() {
+    let testbed = Testbed::new();
+    let Testbed { node, h1, x, .. } = &testbed;
+
+    // Without a listener, only the client tells that the port is in use.
+    let _connection = connect(x, h1.ipv6, &listen(h1));
+    let shown = node.view(&format!("{PROTECT} --yes")).success();
+    assert_line(&shown, "- 7001/tcp", "anyone nobody fd17::9 (connected)");
+
+    piped(node, "allow 7001/tcp --to role=db --wait");
+    assert_line(&piped(node, "label h1 role=app --impact"), "h1: 1 from fd17::9", "7001/tcp");
+
+    let labelled = node.view("label h1 role=app");
+    assert_line(&labelled.out, "- 7001/tcp", "anyone nobody fd17::9 (connected)");
+    assert!(!labelled.err.contains("also closes"), "{labelled:?}");
+    assert_line(&node.view("undo --now").success(), "+ 7001/tcp", "nobody anyone");
+}
+
+#[test]
+fn clients_lose_access_if_only_their_translation_changes() {
+    let routed = Routed::new();
+    let Routed { node, r1, p0, p1, .. } = &routed;
+    let assert_loses = |command: &str, client: &Host| {
+        let line = format!("{command} --impact");
+        assert_line(&piped(node, &line), &format!("h1: 1 from {}", client.ipv4), "7001/tcp");
+        assert_line(&node.view(&line).success(), "~ ", &format!("{} (connected)", client.ipv4));
+    };
+
+    let masquerade = "masquerade --on eth1 --out-on eth0";
+    piped(node, &format!("{masquerade} --wait"));
+    let _outward = connect(p1, p0.ipv4, &listen(p0));
+    assert_loses(&format!("{masquerade} --remove"), p1);
+
+    let forward = format!("forward 7001/tcp --on eth0 --to {}", p1.ipv4);
+    let _local = connect(p0, r1.ipv4, &listen(r1));
+    assert_loses(&forward, p0);
+}
