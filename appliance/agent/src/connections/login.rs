@@ -1,41 +1,36 @@
 //! Finds out before a write whether it cuts off the operator: whether it closes SSH, or the tunnel that carries their session.
 //!
-//! An open connection continues under any policy. So the evaluator gets the first packets of a new login and of a new tunnel.
+//! An open connection continues under any policy. So the evaluator gets the first packets of a new login and of a new tunnel. This
+//! file evaluates them at this host, with its present interfaces and NAT, and adds what `fleet_logins` finds at the others.
 //!
 //! The check cannot be part of the write: once the operator is cut off, the response might not arrive.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use appliance_analysis::evaluator::{Changes, Evaluator, Reason};
-use appliance_analysis::tracer::{Peer, Question, Tracer};
+use appliance_analysis::tracer::{Peer, Tracer};
 use appliance_dataplane::dns::Names;
 use appliance_host::interfaces::Interfaces;
-use appliance_host::sockets::connections::TcpConnection;
-use appliance_planner::as_command;
-use appliance_protocol::queries::login_check::{Login, LoginCheck};
+use appliance_protocol::queries::login_check::{Login, LoginCheck, Risk};
+use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{Arrival, HostNetwork, is_public};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{self, CLIENT_PORT, Packet, Path, TCP};
+use appliance_resources::packet::{CLIENT_PORT, Packet, Path, TCP, UDP};
 use appliance_resources::protection::LOCAL_TIER;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Message, NodeReportStatus, ResourceKey, is_visible_to_others};
+use appliance_resources::{Message, NodeReportStatus, is_visible_to_others};
 
+use super::fleet_logins::{Fleet, Incomplete, Loss};
 use super::local::protected_interfaces;
+use super::login_access::Access;
+use super::login_cause;
 use super::tunnel::{Opening, any_client};
-
-/// How the operator reaches this host.
-#[derive(Default)]
-pub struct Access {
-    /// The SSH connections that count as the operator's.
-    pub sessions: Vec<TcpConnection>,
-    /// The ports of this host's SSH server. They count only without a session.
-    pub ssh_ports: Vec<u16>,
-    /// The first packets of the tunnels that carry the sessions.
-    pub tunnels: Vec<Opening>,
-}
+use super::ways_in::Client;
 
 /// This host.
 pub struct LoginHost {
@@ -44,55 +39,167 @@ pub struct LoginHost {
     pub network: HostNetwork,
     pub report: NodeReportStatus,
     pub dns: Names,
-    /// The objects of `--local`.
-    pub local_rules: Changes,
 }
 
 /// The policy before or after the change.
 struct Policy<'a> {
     cluster: &'a Tracer,
     host: Evaluator,
+    /// The network of this host, with the NAT of the policy.
+    network: Cow<'a, HostNetwork>,
+}
+
+/// What a change closes.
+#[derive(Default)]
+struct Closed {
+    logins: Vec<Login>,
+    findings: Vec<Message>,
+    other_hosts: BTreeSet<String>,
+    is_incomplete: bool,
 }
 
 impl LoginHost {
     /// What a change closes of the operator's access.
-    pub fn check(&self, stored: &Tracer, changes: Changes, access: &Access) -> LoginCheck {
-        let logins = self.logins(access);
-        let mut check = LoginCheck::default();
-        for login in &logins {
-            check.checked_addresses.extend([client_of(login), login.to.ip()]);
+    pub fn check(
+        &self,
+        stored: &Arc<Tracer>,
+        mut change: ExpandedChange,
+        access: &Access,
+        may_continue: &dyn Fn() -> bool,
+    ) -> LoginCheck {
+        let mut closed = self.closed_by(stored, &change, access, may_continue);
+
+        // An open trial can revert, so the operator must not depend on its rules.
+        if closed.findings.is_empty() && !closed.is_incomplete && !change.on_trial.is_empty() {
+            change.on_trial.clear();
+            closed = self.closed_by(stored, &change, access, may_continue);
+        }
+
+        let risk = if !closed.findings.is_empty() {
+            Risk::CutsOffOperator { other_hosts: closed.other_hosts }
+        } else if closed.is_incomplete {
+            return LoginCheck::unknown("the check has reached its limit");
+        } else {
+            Risk::None
+        };
+
+        let remedy = way_back(&change);
+        let warning = |finding: Message| {
+            CommandWarning::new(WarningReason::CutsOffOperator, finding.then(". ").then(&remedy))
+        };
+        LoginCheck {
+            closed_logins: closed.logins,
+            warnings: closed.findings.into_iter().map(warning).collect(),
+            checked_addresses: self.checked_addresses(stored, access),
+            risk: Some(risk),
+        }
+    }
+
+    fn closed_by(
+        &self,
+        stored: &Arc<Tracer>,
+        change: &ExpandedChange,
+        access: &Access,
+        may_continue: &dyn Fn() -> bool,
+    ) -> Closed {
+        if change.changes.is_empty() {
+            return Closed::default();
+        }
+        let states = change.states(stored);
+        let mut closed = self.closed_here(&states, &change.changes, access);
+
+        let mut fleet = Fleet::new(&self.name, &states.before, &states.after, may_continue);
+        closed.is_incomplete = self.check_fleet(&mut fleet, access).is_err();
+
+        let of_sessions =
+            Vec::from_iter(access.sessions.iter().map(|session| self.host_of(&fleet, session.local)));
+        let (own, others): (Vec<_>, Vec<_>) =
+            fleet.losses.into_iter().partition(|loss| of_sessions.contains(&loss.host));
+        if closed.findings.is_empty() {
+            closed.add(&own);
+        }
+        closed.add(&others);
+        closed.other_hosts.extend(others.iter().filter_map(|loss| loss.host).map(str::to_owned));
+        closed
+    }
+
+    fn closed_here(&self, states: &States, changes: &Changes, access: &Access) -> Closed {
+        let logins = self.logins(access).into_iter();
+        let logins = Vec::from_iter(logins.filter_map(|login| Some((self.packet(&login, access)?, login))));
+        let mut paths = Vec::from_iter(logins.iter().map(|(packet, _)| packet.path.clone()));
+        paths.extend(access.tunnels.iter().map(|opening| opening.packet.path.clone()));
+
+        let before = self.policy(&states.before, protected_interfaces(&self.report, &Changes::new()), &paths);
+        let after = self.policy(&states.after, protected_interfaces(&self.report, changes), &paths);
+
+        let mut closed = Closed::default();
+        let mut first_cause = None;
+        for (packet, login) in logins {
+            if before.host.verdict(&packet) == Verdict::Allow
+                && let Some(cause) = after.obstacle(&before, &packet)
+            {
+                first_cause.get_or_insert(cause);
+                closed.logins.push(Login { to: packet.destination, ..login });
+            }
+        }
+
+        closed.findings.extend(first_cause.and_then(|cause| describe_logins(&closed.logins, cause)));
+        closed.findings.extend(self.describe_tunnels(&before, &after, &access.tunnels));
+        closed
+    }
+
+    fn check_fleet<'a>(&'a self, fleet: &mut Fleet<'a>, access: &'a Access) -> Result<(), Incomplete> {
+        // Of several peers, it is not known which one is the operator.
+        let peers = BTreeSet::from_iter(access.tunnels.iter().filter_map(|opening| opening.peer));
+        let outer = if peers.len() == 1 { peers.first().copied() } else { None };
+
+        let mut vpn_ports = BTreeSet::new();
+        for opening in access.tunnels.iter().filter(|opening| outer.is_some() && !opening.is_reversed) {
+            fleet.check_tunnel(opening)?;
+            if opening.packet.protocol == UDP {
+                vpn_ports.insert(opening.packet.final_destination().port());
+            }
+        }
+
+        for Login { from, to } in self.logins(access) {
+            let Some(address) = from else { continue };
+            let host = self.host_of(fleet, to);
+            let client = Client {
+                address,
+                names: self.dns.of(address, to.ip()),
+                outer,
+                jump_host: host.map(|host| Peer::Node(host.to_owned())).or(access.caller.map(Peer::Address)),
+                uses_internet: is_public(address) && is_public(to.ip()),
+            };
+
+            fleet.check_session(&client, host, to)?;
+            fleet.check_others(&client, host, &vpn_ports)?;
+        }
+        Ok(())
+    }
+
+    fn host_of<'a>(&'a self, fleet: &Fleet<'a>, server: SocketAddr) -> Option<&'a str> {
+        if self.owner(server.ip()).is_some() { Some(&self.name) } else { fleet.owner(server.ip()) }
+    }
+
+    fn checked_addresses(&self, stored: &Tracer, access: &Access) -> BTreeSet<IpAddr> {
+        let mut addresses = BTreeSet::new();
+        for login in self.logins(access) {
+            addresses.extend([client_of(&login), login.to.ip()]);
         }
         for Opening { packet, .. } in &access.tunnels {
-            let ends = [packet.source, packet.destination, packet.final_destination()];
-            check.checked_addresses.extend(ends.map(|end| end.ip()));
-        }
-        if changes.is_empty() || check.checked_addresses.is_empty() {
-            return check;
+            addresses
+                .extend([packet.source, packet.destination, packet.final_destination()].map(|end| end.ip()));
         }
 
-        let mut paths: Vec<Path> = logins.iter().filter_map(|login| self.path(login)).collect();
-        paths.extend(access.tunnels.iter().map(|opening| opening.packet.path.clone()));
-        let remedy = self.way_back(&changes);
-
-        let with_local =
-            (!self.local_rules.is_empty()).then(|| stored.with_changes(self.local_rules.clone()));
-        let stored = with_local.as_ref().unwrap_or(stored);
-        let before = self.policy(stored, protected_interfaces(&self.report, &Changes::new()), &paths);
-        let protected = protected_interfaces(&self.report, &changes);
-        let changed = stored.with_changes(changes);
-        let after = self.policy(&changed, protected, &paths);
-
-        check.closed_logins.extend(logins.into_iter().filter(|login| {
-            self.verdict(&before, login) == Some(Verdict::Allow)
-                && self.verdict(&after, login) == Some(Verdict::Deny)
-        }));
-        let of_logins = self.describe_logins(&after, &check.closed_logins);
-        let of_tunnels = self.describe_tunnels(&before, &after, &access.tunnels);
-        for finding in of_logins.into_iter().chain(of_tunnels) {
-            let message = finding.then(". ").then(&remedy);
-            check.warnings.push(CommandWarning::new(WarningReason::CutsOffOperator, message));
+        if !access.sessions.is_empty() {
+            addresses.extend(access.caller);
+            for (host, own) in stored.member_addresses() {
+                addresses.extend(own);
+                addresses.extend(stored.visibility(host).addresses());
+            }
         }
-        check
+        addresses
     }
 
     /// The logins like the sessions if there are any, and otherwise those at the ports of this host's SSH server.
@@ -112,28 +219,9 @@ impl LoginHost {
         logins
     }
 
-    fn way_back(&self, changes: &Changes) -> Message {
-        let start = Message::from("To take the change back, run ");
-        if self.is_local(changes) {
-            return start.then("the opposite command with --local before you log out");
-        }
-        start
-            .mention("undo")
-            .then(" before you log out, or ")
-            .mention("trial abort")
-            .then(" during its trial")
-    }
-
-    /// Whether a command with `--local` makes the change, so that the history cannot undo it.
-    fn is_local(&self, changes: &Changes) -> bool {
-        let mut policies = changes.values().flatten().filter_map(|object| object.policy());
-        policies.any(|policy| policy.tier == LOCAL_TIER)
-            || changes.keys().any(|key| self.local_rules.contains_key(key))
-    }
-
     /// Prepares a policy for packets on these paths. `protected` has the endpoints that the kernel knows.
     fn policy<'a>(
-        &self,
+        &'a self,
         cluster: &'a Tracer,
         mut protected: BTreeMap<String, String>,
         paths: &[Path],
@@ -155,34 +243,8 @@ impl LoginHost {
             .iter()
             .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()))
             .collect();
-        Policy { cluster, host: cluster.evaluator_with(&self.name, interfaces, protected) }
-    }
-
-    fn verdict(&self, policy: &Policy<'_>, login: &Login) -> Option<Verdict> {
-        if let Some(packet) = self.packet(login) {
-            return Some(policy.host.verdict(&packet));
-        }
-
-        let message =
-            packet::Message { protocol: TCP, source_port: CLIENT_PORT, port: login.to.port(), icmp: None };
-        let question =
-            Question::between(Peer::Address(client_of(login)), Peer::Address(login.to.ip()), message);
-        policy.cluster.verdict(&question).ok()?
-    }
-
-    /// The finding about the first client with a closed login.
-    fn describe_logins(&self, after: &Policy<'_>, closed: &[Login]) -> Option<Message> {
-        let first = closed.first()?;
-        let of_client = closed.iter().filter(|login| login.from == first.from);
-        let servers = first_names(of_client.map(|login| login.to.to_string()), NAMED_MAX);
-        let client = first.from.map(|from| format!(" for your address {from}")).unwrap_or_default();
-        let cause = match self.packet(first) {
-            Some(packet) => after.cause(&packet),
-            None => "the policy of that host denies it".into(),
-        };
-
-        let finding = format!("this change closes SSH at {servers}{client}, so it can lock you out: ");
-        Some(Message::from(finding).then(cause))
+        let host = cluster.evaluator_with(&self.name, interfaces, protected);
+        Policy { cluster, host, network: cluster.with_own_nat(&self.name, &self.network) }
     }
 
     /// One finding for each tunnel that could not connect again.
@@ -203,9 +265,8 @@ impl LoginHost {
             } else {
                 before.host.verdict(&packet) == Verdict::Allow
             };
-            if is_needed && after.host.verdict(&packet) == Verdict::Deny {
-                let (_, flows) =
-                    closed.entry(&opening.tunnel).or_insert_with(|| (after.cause(&packet), BTreeSet::new()));
+            if is_needed && let Some(cause) = after.obstacle(before, &packet) {
+                let (_, flows) = closed.entry(&opening.tunnel).or_insert_with(|| (cause, BTreeSet::new()));
                 flows.insert(opening.to_string());
             }
         }
@@ -221,17 +282,24 @@ impl LoginHost {
     }
 
     /// The first packet of a login. `None` if the session is on another host.
-    fn packet(&self, login: &Login) -> Option<Packet> {
+    fn packet(&self, login: &Login, access: &Access) -> Option<Packet> {
         let client = SocketAddr::new(client_of(login), CLIENT_PORT);
-        let mut packet = Packet::new(self.path(login)?, TCP, client, login.to);
+        let path = Path::In { from: self.arriving(login, self.owner(login.to.ip())?).to_owned() };
+        let mut packet = Packet::new(path, TCP, client, login.to);
         packet.names = self.dns.of(client.ip(), login.to.ip());
+
+        if let Some(dialed) = access.dialed.get(login) {
+            packet.destination = *dialed;
+            packet.translated_to = Some(login.to);
+        }
         Some(packet)
     }
 
-    fn path(&self, login: &Login) -> Option<Path> {
-        let (owner, _) =
-            self.interfaces.iter().find(|(_, interface)| interface.addresses.contains(&login.to.ip()))?;
-        Some(Path::In { from: self.arriving(login, owner).to_owned() })
+    /// The interface with this address.
+    fn owner(&self, address: IpAddr) -> Option<&str> {
+        let (name, _) =
+            self.interfaces.iter().find(|(_, interface)| interface.addresses.contains(&address))?;
+        Some(name)
     }
 
     /// The interface at which a login arrives. A client in a VPN can connect to an address of another interface, its `owner`.
@@ -269,125 +337,71 @@ impl Policy<'_> {
         request.verdict == Verdict::Allow && matches!(reason, Some(Reason::Rule | Reason::Failsafe))
     }
 
-    /// Why the packet is denied.
-    fn cause(&self, packet: &Packet) -> Message {
-        let connection = self.host.evaluate_connection(packet);
-        let stage = connection.reply.as_ref().unwrap_or(&connection.request).decided_by();
+    /// Why the packet does not reach the server that it has reached `before`. `None` if it does.
+    fn obstacle(&self, before: &Policy<'_>, packet: &Packet) -> Option<Message> {
+        let server = packet.final_destination();
+        let mut packet = packet.clone();
 
-        let (object, text) = match stage.map(|stage| (stage.reason, stage.steps.last())) {
-            Some((Reason::Rule, Some(step))) => {
-                (step.policy, format!("{} denies it", self.name_of(step.policy)))
+        // The translation in the packet comes from conntrack, which also knows the NAT rules that the node cannot read.
+        let translated_to = self.translation(&packet);
+        if translated_to != before.translation(&packet) {
+            packet.translated_to = translated_to;
+            let to = packet.final_destination();
+            if to.port() != server.port() || !self.network.is_own(to.ip()) {
+                return Some(login_cause::of_nat(translated_to));
             }
-            Some((Reason::Blocked(block), _)) => (block, format!("{block} blocks the address")),
-            Some((Reason::Unusable(object), _)) => (object, format!("{object} cannot be enforced")),
-            _ => return "no rule allows it".into(),
-        };
-        Message::from(text).about(object, "")
+        }
+
+        let connection = self.host.evaluate_connection(&packet);
+        (connection.verdict() == Verdict::Deny).then(|| login_cause::of_denial(self.cluster, &connection))
     }
 
-    /// The command that has written a policy, or else its kind and name.
-    fn name_of(&self, key: &ResourceKey) -> String {
-        let object = self.cluster.of_kind(key.kind).find(|object| object.key() == *key);
-        match object.and_then(as_command::of_policy) {
-            Some(command) => format!("`{command}`"),
-            None => key.to_string(),
-        }
+    /// The new destination of an arriving packet.
+    fn translation(&self, packet: &Packet) -> Option<SocketAddr> {
+        let interface = packet.path.interface(InterfaceSide::Arriving)?;
+        let arrival = Arrival {
+            interface: Some(interface),
+            protocol: packet.protocol,
+            source: packet.source.ip(),
+            destination: packet.destination,
+            is_local: self.network.is_own(packet.destination.ip()),
+        };
+
+        let (_, target) = arrival.translate(&self.network.nat).found?;
+        Some(self.network.translated(target, interface, packet.destination))
     }
+}
+
+impl Closed {
+    /// Adds one finding for all of these losses.
+    fn add(&mut self, losses: &[Loss<'_>]) {
+        self.findings.extend(Loss::describe(losses));
+        self.logins.extend(losses.iter().filter_map(Loss::login));
+    }
+}
+
+/// The finding about the first client with a closed login.
+fn describe_logins(closed: &[Login], cause: Message) -> Option<Message> {
+    let first = closed.first()?;
+    let of_client = closed.iter().filter(|login| login.from == first.from);
+    let servers = first_names(of_client.map(|login| login.to.to_string()), NAMED_MAX);
+    let client = first.from.map(|from| format!(" for your address {from}")).unwrap_or_default();
+
+    let finding = format!("this change closes SSH at {servers}{client}, so it can lock you out: ");
+    Some(Message::from(finding).then(cause))
+}
+
+fn way_back(ExpandedChange { changes, local, .. }: &ExpandedChange) -> Message {
+    let start = Message::from("To take the change back, run ");
+
+    // The history cannot undo a command with `--local`.
+    let mut policies = changes.values().flatten().filter_map(|object| object.policy());
+    if policies.any(|policy| policy.tier == LOCAL_TIER) || changes.keys().any(|key| local.contains_key(key)) {
+        return start.then("the opposite command with --local before you log out");
+    }
+    start.mention("undo").then(" before you log out, or ").mention("trial abort").then(" during its trial")
 }
 
 fn client_of(login: &Login) -> IpAddr {
     login.from.unwrap_or(any_client(login.to.ip()))
-}
-
-#[cfg(test)]
-mod tests {
-    use appliance_host::interfaces::Interface;
-    use appliance_resources::packet::UDP;
-    use appliance_resources::{AnyResource, ReportedAddresses, Unknown};
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    const UNDO: &str = "To take the change back, run `appliance ctl undo` before you log out, or `appliance ctl trial abort` during its trial";
-
-    fn host() -> LoginHost {
-        let addresses = ["10.0.0.1".parse().unwrap()].into();
-        let macvlan = Interface { addresses, on_top_of: Some("eth0".to_owned()), ..Interface::default() };
-        let interfaces = [("mv0", macvlan), ("eth0", Interface::default()), ("eth1", Interface::default())];
-        LoginHost {
-            name: "h1".to_owned(),
-            interfaces: interfaces.map(|(name, interface)| (name.to_owned(), interface)).into(),
-            network: HostNetwork::default(),
-            report: NodeReportStatus::default(),
-            dns: Names::default(),
-            local_rules: Changes::new(),
-        }
-    }
-
-    fn object(kind: &str, spec: Value) -> AnyResource {
-        let value = json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": "x"}, "spec": spec});
-        let mut object = AnyResource::from_value(value, Unknown::Refuse).unwrap();
-        object.set_defaults();
-        object
-    }
-
-    fn endpoint(interface: &str) -> AnyResource {
-        object("HostEndpoint", json!({"node": "h1", "interfaceName": interface}))
-    }
-
-    fn policy(action: &str) -> AnyResource {
-        let rule = json!({"action": action, "protocol": "UDP", "destination": {"ports": [51820]}});
-        object("GlobalNetworkPolicy", json!({"selector": "all()", "ingress": [rule]}))
-    }
-
-    fn check(stored: Vec<AnyResource>, written: AnyResource, access: &Access) -> LoginCheck {
-        let stored = Tracer::new(stored, &ReportedAddresses::default(), Vec::new());
-        host().check(&stored, Changes::from([(written.key(), Some(written))]), access)
-    }
-
-    fn through_tunnel(is_reversed: bool) -> Access {
-        let peer: SocketAddr = "10.0.0.3:40000".parse().unwrap();
-        let path = Path::In { from: "mv0".to_owned() };
-        let packet = Packet::new(path, UDP, peer, "10.0.0.1:51820".parse().unwrap());
-        let opening = Opening { tunnel: "wg0".to_owned(), packet, peer: Some(peer.ip()), is_reversed };
-        Access { tunnels: vec![opening], ..Access::default() }
-    }
-
-    #[test]
-    fn new_endpoint_closes_ssh_at_the_address_of_a_macvlan_above_it() {
-        let access = Access { ssh_ports: vec![2222], ..Access::default() };
-
-        let closed = check(Vec::new(), endpoint("eth0"), &access);
-        assert_eq!(closed.closed_logins.len(), 1);
-        assert_eq!(
-            closed.warnings[0].message,
-            format!(
-                "this change closes SSH at 10.0.0.1:2222, so it can lock you out: no rule allows it. {UNDO}"
-            )
-        );
-
-        assert!(check(Vec::new(), endpoint("eth1"), &access).warnings.is_empty());
-    }
-
-    #[test]
-    fn closed_tunnel_is_named_with_its_port_its_peer_and_the_cause() {
-        let closed = check(vec![endpoint("eth0"), policy("Allow")], policy("Deny"), &through_tunnel(false));
-
-        let CommandWarning { reason, message, .. } = &closed.warnings[0];
-        assert_eq!(*reason, WarningReason::CutsOffOperator);
-        assert!(
-            message.contains("the tunnel wg0 of your SSH session (51820/udp from 10.0.0.3)"),
-            "{message}"
-        );
-        assert!(message.contains(&format!("{} denies it", policy("Deny").key())), "{message}");
-        assert!(closed.closed_logins.is_empty(), "an older ctl would call the port SSH");
-    }
-
-    #[test]
-    fn tunnel_that_this_host_has_opened_needs_its_port_only_if_a_rule_admits_it() {
-        let access = through_tunnel(true);
-
-        assert!(check(Vec::new(), endpoint("eth0"), &access).warnings.is_empty());
-        assert_eq!(check(vec![endpoint("eth0"), policy("Allow")], policy("Deny"), &access).warnings.len(), 1);
-    }
 }

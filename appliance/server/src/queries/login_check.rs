@@ -1,31 +1,47 @@
-//! The check that `ctl` requests before each write.
+//! The check that `ctl` requests before each write: an Impact with `sshOnly`.
+//!
+//! An older node refuses unknown fields of the spec, so the options are parameters. `effects=true` adds the warnings that a command gets
+//! with its response, and `risk=true` adds the result as a value.
 
-use appliance_agent::connections::login::{Access, LoginHost};
-use appliance_agent::connections::tunnel;
+use std::io;
+use std::time::Duration;
+
+use appliance_agent::connections::login::LoginHost;
+use appliance_agent::connections::login_access::Access;
 use appliance_agent::own_network;
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::host;
-use appliance_protocol::queries::login_check::LoginCheck;
+use appliance_protocol::queries::login_check::{LoginCheck, Risk};
 use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::prepared;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::Status;
+use tokio::time::timeout;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::effects::Baseline;
 use crate::queries::{self, EmptySpec};
 
+/// How long a write waits for the check, including the wait for a free thread.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
 /// The warnings that `ctl` prints before a write. The one about the operator comes first.
-pub(super) async fn before_write(api: &Api, call: &Call<'_>, mut changes: Changes) -> Answer {
-    api.registry.add_following_endpoints(&mut changes);
-    api.registry.check_preview(&changes).await?;
+pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
+    let has_parameter = |wanted| call.query.split('&').any(|parameter| parameter == wanted);
+    let expanded = api.registry.expand(changes)?;
+    api.registry.check_preview(&expanded.changes).await?;
+    let change = has_parameter("effects=true").then(|| Change::of_manifests(expanded.changes.clone()));
 
-    // An older node refuses unknown fields of the spec, so this is a parameter. A command gets these warnings with its response.
-    let wants_effects = call.query.split('&').any(|parameter| parameter == "effects=true");
-    let change = wants_effects.then(|| Change::of_manifests(changes.clone()));
+    // Without a risk, a client would take an empty result for a safe one. So it waits, and gets the error.
+    let check = check_logins(api, call, expanded);
+    let mut status = if has_parameter("risk=true") {
+        or_unknown(check).await
+    } else {
+        LoginCheck { risk: None, ..check.await? }
+    };
 
-    let mut status = check_logins(api, call, changes).await?;
     if let Some(change) = change {
         let baseline =
             Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
@@ -34,34 +50,66 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, mut changes: Change
     queries::created("Impact", &EmptySpec {}, &status)
 }
 
+async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -> LoginCheck {
+    match timeout(TIME_LIMIT, check).await {
+        Ok(Ok(check)) => check,
+        Ok(Err(error)) => LoginCheck::unknown(error.status().text()),
+        Err(_) => LoginCheck::unknown(format!("the check has taken more than {} s", TIME_LIMIT.as_secs())),
+    }
+}
+
 /// Whether the change cuts off the caller.
-async fn check_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Result<LoginCheck, ApiError> {
+async fn check_logins(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<LoginCheck, ApiError> {
     let mut access =
-        Access { sessions: call.ssh_connections(), ssh_ports: call.ssh_ports(), tunnels: Vec::new() };
+        Access { sessions: call.ssh_connections(), ssh_ports: call.ssh_ports(), ..Access::default() };
     if access.sessions.is_empty() && access.ssh_ports.is_empty() {
-        return Ok(LoginCheck::default());
+        return Ok(LoginCheck { risk: Some(Risk::None), ..LoginCheck::default() });
+    }
+    if !call.caller.is_local {
+        access.caller = call.caller.address.parse().ok();
     }
 
     let stored = api.registry.policy().await?;
     let reader = api.registry.reader().clone();
-    let mut host = LoginHost {
-        name: api.cluster().node_name.clone(),
-        interfaces: host::interfaces().unwrap_or_default(),
-        network: HostNetwork::default(),
-        report: api.options.report.borrow().clone(),
-        dns: api.options.dns.clone(),
-        local_rules: api.registry.local_rules().changes(),
-    };
-    // The peers of a tunnel are addresses of connections, which a viewer must not see.
-    let checks_tunnels = call.caller.is_local && queries::may_change_policy(call);
+    let name = api.cluster().node_name.clone();
+    let report = api.options.report.borrow().clone();
+    let dns = api.options.dns.clone();
+
+    // The kernel tells the addresses of connections, which a viewer must not see.
+    let asks_kernel = call.caller.is_local && queries::may_change_policy(call);
     let tun_ports = call.tun_ports();
 
-    let check = queries::calculate(move |_| {
-        host.network = own_network::read(&reader, &host.name).unwrap_or_default();
-        if checks_tunnels {
-            access.tunnels = tunnel::openings(&access.sessions, &tun_ports, &host.network);
+    let check = queries::calculate(move |may_continue| {
+        let interfaces = host::interfaces().ok_or_else(|| io::Error::other("the interfaces are unknown"))?;
+        let network = own_network::read(&reader, &name)?;
+        if asks_kernel {
+            access.ask_kernel(&tun_ports, &stored.tracer.with_own_nat(&name, &network))?;
         }
-        host.check(&stored.tracer, changes, &access)
+
+        let host = LoginHost { name, interfaces, network, report, dns };
+        Ok(host.check(&stored.tracer, change, &access, may_continue))
     });
-    check.await
+    let unreadable =
+        |error: io::Error| Status::internal(format!("cannot read the network of this host: {error}"));
+    Ok(check.await?.map_err(unreadable)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use appliance_registry::error::unavailable;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn check_that_is_refused_or_too_slow_is_unknown() {
+        let refused = or_unknown(ready(Err(unavailable("busy").into()))).await;
+        let too_slow = or_unknown(pending()).await;
+
+        for check in [refused, too_slow] {
+            assert_eq!(check.risk, Some(Risk::Unknown));
+            assert_eq!(check.warnings.len(), 1);
+        }
+    }
 }

@@ -1,0 +1,271 @@
+//! Finds the logins and tunnels of the operator that a change closes at other hosts than this one.
+//!
+//! No host is asked, so that a silent one delays no command. The addresses and routes are those of the stored descriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use appliance_analysis::tracer::{Delivery, Peer, Question, Tracer};
+use appliance_protocol::queries::login_check::Login;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::{self, CLIENT_PORT, Path, TCP, UDP};
+use appliance_resources::protection::{SSH_PORT, Ssh, configuration_key};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{AnyResource, Message};
+
+use super::login_cause;
+use super::tunnel::{Opening, any_client};
+use super::ways_in::{Client, Rank, Server, Way, Ways, has_own_route};
+
+/// The description of a host has the kind of a VPN interface, but not its port. These are the usual UDP ports of WireGuard, OpenVPN and
+/// Tailscale.
+const VPN_PORTS: [(&str, &[u16]); 2] = [("wireguard", &[51820]), ("tun", &[1194, 41641, 51820])];
+
+/// No VPN uses this port, so a host that admits it has no rule for its VPN in particular.
+const DISCARD_PORT: u16 = 9;
+
+/// The cluster before and after a change.
+pub(super) struct Fleet<'a> {
+    this_host: &'a str,
+    before: &'a Tracer,
+    after: &'a Tracer,
+    may_continue: &'a dyn Fn() -> bool,
+    ways: Ways<'a>,
+    members: BTreeMap<&'a str, Vec<IpAddr>>,
+    pub(super) losses: Vec<Loss<'a>>,
+}
+
+/// A server that the operator reaches only before the change.
+pub(super) struct Loss<'a> {
+    pub(super) host: Option<&'a str>,
+    /// `None` for SSH.
+    tunnel: Option<&'a str>,
+    from: Peer,
+    dialed: SocketAddr,
+    cause: Message,
+}
+
+/// The calculation has reached a limit.
+pub(super) struct Incomplete;
+
+impl<'a> Fleet<'a> {
+    pub(super) fn new(
+        this_host: &'a str,
+        before: &'a Tracer,
+        after: &'a Tracer,
+        may_continue: &'a dyn Fn() -> bool,
+    ) -> Fleet<'a> {
+        let members = before.member_addresses().collect();
+        Fleet { this_host, before, after, may_continue, ways: Ways::new(before), members, losses: Vec::new() }
+    }
+
+    /// The member with this address.
+    pub(super) fn owner(&self, address: IpAddr) -> Option<&'a str> {
+        self.members.iter().find(|(_, addresses)| addresses.contains(&address)).map(|(host, _)| *host)
+    }
+
+    /// Checks a login like the session itself, which can pass a gateway or come from another member.
+    pub(super) fn check_session(
+        &mut self,
+        client: &Client,
+        host: Option<&'a str>,
+        to: SocketAddr,
+    ) -> Result<(), Incomplete> {
+        let client = Client { names: client.names.clone(), ..Client::at(client.address) };
+        let server = Server { host, addresses: vec![to.ip()], protocol: TCP, ports: [to.port()].into() };
+        self.check(&client, &server, None, host == Some(self.this_host))
+    }
+
+    /// The same for a tunnel of this host.
+    pub(super) fn check_tunnel(&mut self, opening: &'a Opening) -> Result<(), Incomplete> {
+        let packet = &opening.packet;
+        let to = packet.final_destination();
+        let host = if packet.path.begins_here() { self.owner(to.ip()) } else { Some(self.this_host) };
+
+        let server =
+            Server { host, addresses: vec![to.ip()], protocol: packet.protocol, ports: [to.port()].into() };
+        self.check(&Client::at(packet.source.ip()), &server, Some(&opening.tunnel), true)
+    }
+
+    /// Checks SSH and the VPN of each member besides that of the session. `vpn_ports` are the UDP ports of the session's own tunnel.
+    pub(super) fn check_others(
+        &mut self,
+        client: &Client,
+        of_session: Option<&str>,
+        vpn_ports: &BTreeSet<u16>,
+    ) -> Result<(), Incomplete> {
+        for (host, addresses) in self.members.clone() {
+            if Some(host) == of_session {
+                continue;
+            }
+
+            let mut server = Server { host: Some(host), addresses, protocol: TCP, ports: BTreeSet::new() };
+            for port in ssh_ports(self.before, self.after, host) {
+                server.ports = [port].into();
+                self.check(client, &server, None, false)?;
+            }
+            self.check_vpn(client, Server { protocol: UDP, ports: vpn_ports.clone(), ..server })?;
+        }
+        Ok(())
+    }
+
+    /// Checks the VPN through which a host reaches the operator, if a rule shows that the host is its server.
+    fn check_vpn(&mut self, client: &Client, mut server: Server<'a>) -> Result<(), Incomplete> {
+        let Some((tunnel, usual_ports)) = self.vpn_to(client.address, &server) else { return Ok(()) };
+        server.ports.extend(usual_ports);
+        let outer = Client::at(client.outer.unwrap_or(any_client(Ipv4Addr::UNSPECIFIED.into())));
+
+        let unused = Server { ports: [DISCARD_PORT].into(), ..server.clone() };
+        if self.used_ways(&outer, &unused)?.is_empty() {
+            self.check(&outer, &server, Some(tunnel), false)?;
+        }
+        Ok(())
+    }
+
+    /// The VPN interface that leads to the client, with its usual ports.
+    fn vpn_to(&self, client: IpAddr, server: &Server<'_>) -> Option<(&'a str, &'static [u16])> {
+        let network = self.before.network(server.host?).filter(|network| has_own_route(network, client))?;
+        let name = network.interface_to(client)?;
+        let interface = network.interfaces.get(name)?;
+
+        let (_, ports) = VPN_PORTS.into_iter().find(|(kind, _)| *kind == interface.kind)?;
+        Some((name, ports))
+    }
+
+    /// With `is_checked_here`, the caller has evaluated the direct packet at this host, and with more exact facts.
+    fn check(
+        &mut self,
+        client: &Client,
+        server: &Server<'a>,
+        tunnel: Option<&'a str>,
+        is_checked_here: bool,
+    ) -> Result<(), Incomplete> {
+        for way in self.used_ways(client, server)? {
+            let attempts = self.attempts(self.after, client, server, &way)?;
+            let Some((dialed, delivery)) = attempts.first() else { continue };
+
+            let is_known = is_checked_here && delivery.host == self.this_host && way.rank != Rank::Redirect;
+            if !is_known && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
+                let cause = self.cause(*dialed, delivery, server);
+                self.losses.push(Loss { host: server.host, tunnel, from: way.from, dialed: *dialed, cause });
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The most likely of the ways that work before the change, each with its working destinations.
+    fn used_ways(&self, client: &Client, server: &Server<'a>) -> Result<Vec<Way<'a>>, Incomplete> {
+        let mut used: Vec<Way<'a>> = Vec::new();
+        for mut way in self.ways.between(client, server) {
+            if used.first().is_some_and(|best| best.rank < way.rank) {
+                break;
+            }
+
+            let attempts = self.attempts(self.before, client, server, &way)?;
+            way.dialed.retain(|to| {
+                attempts.iter().any(|(dialed, delivery)| dialed == to && arrives(delivery, server))
+            });
+            if !way.dialed.is_empty() {
+                used.push(way);
+            }
+        }
+        Ok(used)
+    }
+
+    /// Where the packets to each destination of a way end.
+    fn attempts(
+        &self,
+        cluster: &'a Tracer,
+        client: &Client,
+        server: &Server<'_>,
+        way: &Way<'_>,
+    ) -> Result<Vec<(SocketAddr, Delivery<'a>)>, Incomplete> {
+        let mut attempts = Vec::new();
+        for to in &way.dialed {
+            if !(self.may_continue)() {
+                return Err(Incomplete);
+            }
+
+            let message = packet::Message {
+                protocol: server.protocol,
+                source_port: CLIENT_PORT,
+                port: to.port(),
+                icmp: None,
+            };
+            let mut question = Question::between(way.from.clone(), Peer::Address(to.ip()), message);
+            question.via = way.via.map(str::to_owned);
+            question.assumptions.limits_forwarding = true;
+            for host in way.via.into_iter().chain(server.host) {
+                question.names.insert((host.to_owned(), client.address, to.ip()), client.names.clone());
+            }
+
+            let deliveries = cluster.deliveries(&question).ok_or(Incomplete)?;
+            attempts.extend(deliveries.into_iter().map(|delivery| (*to, delivery)));
+        }
+        Ok(attempts)
+    }
+
+    fn cause(&self, dialed: SocketAddr, delivery: &Delivery<'_>, server: &Server<'_>) -> Message {
+        let packet = &delivery.connection.request.packet;
+        if !is_for(delivery, server) {
+            // After a forward to another member, the packet has its new destination already.
+            let to = packet.final_destination();
+            return login_cause::of_nat((to != dialed).then_some(to));
+        }
+
+        let cause = login_cause::of_denial(self.after, &delivery.connection);
+        if server.host == Some(delivery.host) { cause } else { cause.then(format!(" on {}", delivery.host)) }
+    }
+}
+
+impl Loss<'_> {
+    /// One sentence with the details of the first loss, and the hosts of all.
+    pub(super) fn describe(losses: &[Loss<'_>]) -> Option<Message> {
+        let Loss { tunnel, from, dialed, cause, .. } = losses.first()?;
+        let service = tunnel.map_or("SSH".to_owned(), |name| format!("the tunnel {name}"));
+        let client = match from {
+            Peer::Address(address) if *address != any_client(*address) => {
+                format!(" for your address {address}")
+            }
+            Peer::Node(host) => format!(" for logins from {host}"),
+            _ => String::new(),
+        };
+
+        let hosts = first_names(BTreeSet::from_iter(losses.iter().filter_map(|loss| loss.host)), NAMED_MAX);
+        let of = if hosts.is_empty() { "" } else { " of " };
+        let finding =
+            format!("this change closes {service} at {dialed}{client}, so it can lock you out{of}{hosts}: ");
+        Some(Message::from(finding).then(cause))
+    }
+
+    /// `None` for a tunnel, and for a jump host.
+    pub(super) fn login(&self) -> Option<Login> {
+        match (self.tunnel, &self.from) {
+            (None, Peer::Address(from)) => Some(Login { from: Some(*from), to: self.dialed }),
+            _ => None,
+        }
+    }
+}
+
+/// The ports that `protect` has found, before the change or else with it.
+fn ssh_ports(before: &Tracer, after: &Tracer, host: &str) -> BTreeSet<u16> {
+    let stored = |cluster: &Tracer| match cluster.object(&configuration_key(host))? {
+        AnyResource::FelixConfiguration(own) => Some(Ssh::of(own).ports).filter(|ports| !ports.is_empty()),
+        _ => None,
+    };
+    stored(before).or_else(|| stored(after)).unwrap_or_else(|| [SSH_PORT].into())
+}
+
+fn arrives(delivery: &Delivery<'_>, server: &Server<'_>) -> bool {
+    delivery.connection.verdict() == Verdict::Allow && is_for(delivery, server)
+}
+
+/// Whether the packet is addressed to the server after NAT.
+fn is_for(delivery: &Delivery<'_>, server: &Server<'_>) -> bool {
+    let packet = &delivery.connection.request.packet;
+    let to = packet.final_destination();
+    let is_at_host = server.host == Some(delivery.host) && matches!(packet.path, Path::In { .. });
+
+    server.ports.contains(&to.port()) && (is_at_host || server.addresses.contains(&to.ip()))
+}

@@ -1,0 +1,49 @@
+//! What `ctl` and the kernel tell about the way on which the operator has logged in.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use appliance_dataplane::connections::Connections;
+use appliance_host::sockets::connections::TcpConnection;
+use appliance_host::sockets::tun::TunPorts;
+use appliance_protocol::queries::login_check::Login;
+use appliance_resources::network::HostNetwork;
+
+use super::tunnel::{self, Opening};
+
+/// How the operator reaches this host.
+#[derive(Default)]
+pub struct Access {
+    /// The SSH connections that count as the operator's.
+    pub sessions: Vec<TcpConnection>,
+    /// The ports of this host's SSH server. They count only without a session.
+    pub ssh_ports: Vec<u16>,
+    /// The first packets of the tunnels that carry the sessions.
+    pub tunnels: Vec<Opening>,
+    /// The destinations that the clients of the sessions have dialed, if this host has translated them.
+    pub dialed: BTreeMap<Login, SocketAddr>,
+    /// The address of the request, if it comes from another machine.
+    pub caller: Option<IpAddr>,
+}
+
+impl Access {
+    /// Adds the tunnels and the translations of the sessions. `network` must have our own NAT. The call blocks.
+    pub fn ask_kernel(&mut self, tun_ports: &TunPorts, network: &HostNetwork) -> io::Result<()> {
+        self.tunnels = tunnel::openings(&self.sessions, tun_ports, network);
+
+        // A gateway has many connections, so they are listed only if a rule can have translated a session.
+        let is_target = |port| self.sessions.iter().any(|session| session.local.port() == port);
+        if !network.published().any(|published| is_target(published.target_port)) {
+            return Ok(());
+        }
+
+        Connections::open()?.for_each(|flow, _| {
+            let session = TcpConnection { local: flow.final_server, remote: flow.client };
+            if flow.server != flow.final_server && self.sessions.contains(&session) {
+                self.dialed
+                    .insert(Login { from: Some(flow.client.ip()), to: flow.final_server }, flow.server);
+            }
+        })
+    }
+}

@@ -1,0 +1,249 @@
+//! The ways on which the operator can reach a server in the cluster.
+//!
+//! The node sees only the operator's present session. For another server, it ranks the possible ways by the networks of the hosts. The
+//! most likely ways that work before a change count as the operator's, so closing a way that nobody needs raises no alarm.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use appliance_analysis::tracer::{Peer, Tracer};
+use appliance_resources::host::sites::Visibility;
+use appliance_resources::is_visible_to_others;
+use appliance_resources::network::{HostNetwork, Published, is_public};
+use appliance_resources::rule::domain::AddressNames;
+
+use super::tunnel::any_client;
+
+/// The operator.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) address: IpAddr,
+    /// The DNS names by which this host knows the address.
+    pub(super) names: AddressNames,
+    /// The outer address of their tunnel.
+    pub(super) outer: Option<IpAddr>,
+    /// The host of their session, from which they can log in to others.
+    pub(super) jump_host: Option<Peer>,
+    /// Whether both ends of their session have addresses in the internet.
+    pub(super) uses_internet: bool,
+}
+
+/// An SSH server or a VPN server. It is enough to reach it at one address and one port.
+#[derive(Clone)]
+pub(super) struct Server<'a> {
+    /// `None` for a machine that is no member, such as a guest.
+    pub(super) host: Option<&'a str>,
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) protocol: u8,
+    pub(super) ports: BTreeSet<u16>,
+}
+
+pub(super) struct Way<'a> {
+    pub(super) rank: Rank,
+    pub(super) from: Peer,
+    /// The first host that receives the packet.
+    pub(super) via: Option<&'a str>,
+    /// The destinations before NAT, of which one must work.
+    pub(super) dialed: Vec<SocketAddr>,
+}
+
+/// The most likely way is the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    SameLink,
+    /// Another member routes or forwards the connection.
+    Gateway,
+    /// The server sees the address of the operator's site, or the outer address of their tunnel.
+    Outside,
+    Routed,
+    /// The host of the server redirects another port.
+    Redirect,
+    Jump,
+    /// The operator probably has no route to the server.
+    Unrouted,
+}
+
+/// The networks of the cluster before a change.
+pub(super) struct Ways<'a> {
+    cluster: &'a Tracer,
+    gateways: Vec<Gateway<'a>>,
+}
+
+struct Gateway<'a> {
+    host: &'a str,
+    network: &'a HostNetwork,
+    published: Vec<Published>,
+}
+
+impl Client {
+    /// A client that has no other address.
+    pub(super) fn at(address: IpAddr) -> Client {
+        Client { address, names: AddressNames::default(), outer: None, jump_host: None, uses_internet: false }
+    }
+}
+
+impl<'a> Ways<'a> {
+    pub(super) fn new(cluster: &'a Tracer) -> Ways<'a> {
+        let gateways = cluster.gateways().map(|(host, network)| Gateway {
+            host,
+            network,
+            published: network.published().collect(),
+        });
+        Ways { cluster, gateways: gateways.collect() }
+    }
+
+    /// All ways, sorted by rank.
+    pub(super) fn between(&self, client: &Client, server: &Server<'a>) -> Vec<Way<'a>> {
+        let network = server.host.and_then(|host| self.cluster.network(host));
+        let direct = |rank, source| Way {
+            rank,
+            from: Peer::Address(source),
+            via: server.host,
+            dialed: server.at(&facing(network, &server.addresses, source)),
+        };
+        let mut ways = vec![direct(direct_rank(network, client, server), client.address)];
+
+        let mut outside = Vec::new();
+        if !is_public(client.address)
+            && !network.is_some_and(|network| has_own_route(network, client.address))
+        {
+            outside = self.outside_addresses(client, server);
+        }
+        ways.extend(outside.iter().map(|source| direct(Rank::Outside, *source)));
+
+        for gateway in &self.gateways {
+            ways.extend(gateway.route(client.address, server));
+            for source in outside.iter().chain([&client.address]) {
+                ways.extend(gateway.forwards(*source, server));
+            }
+        }
+        if let Some(from) = client.jump_host.clone() {
+            ways.push(Way { rank: Rank::Jump, from, via: server.host, dialed: server.at(&server.addresses) });
+        }
+
+        ways.sort_by_key(|way| way.rank);
+        ways
+    }
+
+    /// The addresses that a server outside of the operator's private network sees.
+    fn outside_addresses(&self, client: &Client, server: &Server<'_>) -> Vec<IpAddr> {
+        if let Some(outer) = client.outer {
+            return vec![outer];
+        }
+        let (Some(Peer::Node(own)), Some(host)) = (&client.jump_host, server.host) else { return Vec::new() };
+
+        match self.cluster.visibility(own) {
+            site @ Visibility::Translated(_) if !site.is_known_to(&self.cluster.visibility(host)) => {
+                site.addresses()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl<'a> Gateway<'a> {
+    /// The way through this gateway, if the client and the server are on its links, or if it masquerades the client.
+    fn route(&self, client: IpAddr, server: &Server<'_>) -> Option<Way<'a>> {
+        let arriving = link_with(self.network, client)?;
+        if server.host == Some(self.host) || self.network.is_own(client) {
+            return None;
+        }
+
+        let mut addresses = facing(None, &server.addresses, client);
+        addresses.retain(|address| {
+            let is_attached = link_with(self.network, *address).is_some_and(|leaving| leaving != arriving);
+            let is_masqueraded = self.network.interface_to(*address).is_some_and(|leaving| {
+                leaving != arriving
+                    && self.network.own_nat.iter().any(|nat| nat.masquerades(arriving, leaving, client))
+            });
+            (is_attached && self.network.forwards(client)) || is_masqueraded
+        });
+        Some(Way {
+            rank: Rank::Gateway,
+            from: Peer::Address(client),
+            via: Some(self.host),
+            dialed: server.at(&addresses),
+        })
+    }
+
+    /// One way for each port that leads to the server.
+    fn forwards(&self, client: IpAddr, server: &Server<'_>) -> Vec<Way<'a>> {
+        let is_server = server.host == Some(self.host);
+        let leading_there = self.published.iter().filter(|published| {
+            published.protocol == server.protocol
+                && server.ports.contains(&published.target_port)
+                && published.target.map_or(is_server, |target| server.addresses.contains(&target))
+        });
+
+        let way = |published: &Published| {
+            let (rank, source) = match self.hidden_client(published, client) {
+                Some(hidden) => (Rank::SameLink, hidden),
+                None if is_server => (Rank::Redirect, client),
+                None => (Rank::Gateway, client),
+            };
+            let addresses = match published.at {
+                Some(net) => vec![net.addr()],
+                None => self.network.links().map(|(_, net)| net.addr()).collect(),
+            };
+
+            let addresses = facing(Some(self.network), &addresses, source);
+            let dialed = addresses.into_iter().map(|address| SocketAddr::new(address, published.port));
+            Way { rank, from: Peer::Address(source), via: Some(self.host), dialed: dialed.collect() }
+        };
+        leading_there.map(way).collect()
+    }
+
+    /// A client of a forward that masquerades, if the server has `seen` the address of this gateway.
+    fn hidden_client(&self, published: &Published, seen: IpAddr) -> Option<IpAddr> {
+        self.network.interface_with(seen)?;
+        let nat = self.network.own_nat.iter().find(|nat| {
+            nat.forward().is_some_and(|forward| {
+                forward.masquerades && forward.has_port(published.protocol, published.port)
+            })
+        })?;
+        Some(nat.from.first().map_or(any_client(seen), |net| net.addr()))
+    }
+}
+
+impl Server<'_> {
+    fn at(&self, addresses: &[IpAddr]) -> Vec<SocketAddr> {
+        addresses
+            .iter()
+            .flat_map(|address| self.ports.iter().map(|port| SocketAddr::new(*address, *port)))
+            .collect()
+    }
+}
+
+fn direct_rank(network: Option<&HostNetwork>, client: &Client, server: &Server<'_>) -> Rank {
+    let is_private = client.uses_internet && !server.addresses.iter().copied().any(is_public);
+
+    match network {
+        Some(network) if link_with(network, client.address).is_some() => Rank::SameLink,
+        Some(network) if network.interface_to(client.address).is_none() => Rank::Unrouted,
+        _ if is_private => Rank::Unrouted,
+        _ => Rank::Routed,
+    }
+}
+
+/// The addresses of a host that a client would dial: those of its IP version, and if possible those at which its packets arrive.
+fn facing(network: Option<&HostNetwork>, addresses: &[IpAddr], client: IpAddr) -> Vec<IpAddr> {
+    let is_at_arrival = |address: &IpAddr| {
+        network.is_some_and(|network| network.interface_with(*address) == network.interface_to(client))
+    };
+
+    let mut addresses = addresses.to_vec();
+    addresses.retain(|address| address.is_ipv4() == client.is_ipv4() && is_visible_to_others(address));
+    if addresses.iter().any(is_at_arrival) {
+        addresses.retain(is_at_arrival);
+    }
+    addresses
+}
+
+fn link_with(network: &HostNetwork, address: IpAddr) -> Option<&str> {
+    network.links().find(|(_, net)| net.contains(&address)).map(|(name, _)| name)
+}
+
+/// Whether another route than the default one leads to the address.
+pub(super) fn has_own_route(network: &HostNetwork, address: IpAddr) -> bool {
+    network.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&address))
+}
