@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use appliance_analysis::tracer::Question;
 use appliance_planner::ports::Ports;
 use appliance_protocol::OpenEnum;
+use appliance_protocol::enforcement::LagCause;
 use appliance_protocol::queries::trace::received::{LiveTraceStatus, TraceStatus};
 use appliance_resources::packet::live_trace::DURATION_MAX;
 use appliance_resources::rule::verdict::Verdict;
@@ -21,13 +22,14 @@ use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::trace::not_enforced;
 use crate::output::{json as json_text, live_trace, trace};
 use crate::response::decode;
 use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
 use crate::{fleet, manifest};
 
-const PATH: &str = "/apis/appliance/v1/traces";
+const PATH: &str = "/apis/appliance/v1/traces?lagging=true";
 
 /// Upper limit for the pairs of hosts that labels stand for.
 const PAIRS_MAX: usize = 32;
@@ -53,7 +55,7 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
         spec["from"] = from.as_str().into();
         spec["to"] = to.as_str().into();
         let request = json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec});
-        let answer = client.create(PATH, &request).await.map_err(|error| explain(args, error))?;
+        let mut answer = client.create(PATH, &request).await.map_err(|error| explain(args, error))?;
 
         if has_labels && args.output == TraceFormat::Text && env.console.screen().is_none() {
             env.console.out(&format!("From {from} to {to}:\n"));
@@ -66,6 +68,7 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
             let status = decode(&answer["status"])?;
             print(args, env, &status, from, to);
             verdicts.push(status.answer.verdict);
+            omit_lagging(&mut answer["status"]);
         }
         results.push(json!({"from": from, "to": to, "status": answer["status"]}));
     }
@@ -153,6 +156,13 @@ async fn pairs(client: &Client, from: &str, to: &str) -> Result<Vec<(String, Str
     Ok(ends[0].iter().flat_map(|from| ends[1].iter().map(move |to| (from.clone(), to.clone()))).collect())
 }
 
+/// The JSON for scripts has only its released fields.
+fn omit_lagging(status: &mut Value) {
+    if let Some(fields) = status.as_object_mut() {
+        fields.retain(|name, _| name != "lagging");
+    }
+}
+
 /// Prints the text of one answer. JSON and YAML have all answers in one document.
 fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, from: &str, to: &str) {
     match (args.output, env.console.screen()) {
@@ -162,8 +172,15 @@ fn print(args: &Trace, env: &mut Environment, status: &TraceStatus, from: &str, 
             let question = Question::new(from, to).ok();
             let service = question.map(|question| (question.message.protocol, question.message.port));
             let asked = Asked { from, to, service, each_rule: args.rules };
-            env.console.show(view::render(screen, &status.answer, &asked));
+            return env.console.show(view::render(screen, status, &asked));
         }
+    }
+
+    // A script often traces just after its change, or at a node that only serves as a test.
+    let mut lagging = status.lagging.clone();
+    lagging.retain(|host| !matches!(host.cause, LagCause::Behind | LagCause::Unknown | LagCause::Disabled));
+    for warning in not_enforced(&lagging) {
+        env.console.warn(warning);
     }
 }
 

@@ -1,10 +1,19 @@
 //! The parts of a trace that a pipe and a terminal both show.
 
+use appliance_protocol::enforcement::LaggingHost;
 use appliance_protocol::queries::trace::received::{Choice, Host, LiveStep, Packet, Step};
+
+use super::lagging;
 
 /// What a packet without a verdict means.
 pub(crate) const ENDED_ELSEWHERE: &str =
     "the packet ended outside of nftables; check routes, forwarding, rp_filter and iptables-legacy";
+
+/// The warnings about hosts on the way that do not enforce the current rules.
+pub(crate) fn not_enforced(hosts: &[LaggingHost]) -> Vec<String> {
+    let warning = |cause| format!("{cause}. The rules in force there can differ from this answer.");
+    lagging::causes(hosts).into_iter().map(warning).collect()
+}
 
 /// The fields that a calculated step has in common with a live one, so that a printer treats both alike.
 pub(crate) fn as_live(step: &Step) -> LiveStep {

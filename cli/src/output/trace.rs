@@ -9,7 +9,7 @@ use crate::facts::trace::{as_live, distinct_flags};
 /// Blanks between columns.
 const GAP: usize = 2;
 
-pub(crate) fn render(TraceStatus { revision, answer: trace }: &TraceStatus) -> String {
+pub(crate) fn render(TraceStatus { revision, answer: trace, .. }: &TraceStatus) -> String {
     let mut lines = match &trace.verdict {
         Some(verdict) => vec![format!("{verdict} at revision {revision}")],
         None if trace.choices.is_empty() => {

@@ -8,9 +8,10 @@ use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6};
 
 use super::page::{INDENT, Page, Span};
+use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{advice, age, duration, many, number};
+use super::words::{age, duration, many, number};
 
 /// The commands below the table, unless the view is wide.
 const REMEDIES_MAX: usize = 3;
@@ -192,10 +193,11 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: Wanted) -> Vec<String>
 fn remedies(page: &mut Page, listed: &[&Flow], limit: usize) {
     let mut known = BTreeSet::new();
     for flow in listed {
-        let Some(remedy) = &flow.description.remedy else { continue };
-        if known.len() < limit && known.insert(remedy) {
+        let Some(text) = &flow.description.remedy else { continue };
+        let advice = flow.description.advice.as_ref();
+        if known.len() < limit && known.insert(flow.description.remedies()) {
             let connection = format!("{} from {}", port(flow), client(flow));
-            page.message(INDENT, advice(&connection, remedy, flow.description.advice.as_ref()), Tone::Plain);
+            remedy::show(page, &connection, text, advice);
         }
     }
 }

@@ -5,19 +5,21 @@ use appliance_analysis::tracer::NoteKind;
 use appliance_analysis::words::{self, Author, Cause};
 use appliance_protocol::OpenEnum;
 use appliance_protocol::queries::trace::received::{
-    Answer, Choice, Half, LiveStep, LiveTraceStatus, Packet, Step,
+    Answer, Choice, Half, LiveStep, LiveTraceStatus, Packet, Step, TraceStatus,
 };
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{ICMP, ICMP_V6};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, PolicyType};
+use appliance_resources::{Action, EntityRule, PolicyType, Port, Rule};
 
 use super::page::{INDENT, Page, Span};
-use super::port_rows::has_port;
+use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
-use super::words::{advice, many};
-use crate::facts::trace::{ENDED_ELSEWHERE, as_live, distinct_flags, remarks, way, without_verdict};
+use super::words::many;
+use crate::facts::trace::{
+    ENDED_ELSEWHERE, as_live, distinct_flags, not_enforced, remarks, way, without_verdict,
+};
 
 /// The rules that are named as the closest ones.
 const CLOSEST_MAX: usize = 2;
@@ -32,7 +34,11 @@ pub(crate) struct Asked<'a> {
     pub(crate) each_rule: bool,
 }
 
-pub(crate) fn render(screen: Screen, answer: &Answer, asked: &Asked<'_>) -> Page {
+pub(crate) fn render(
+    screen: Screen,
+    TraceStatus { answer, lagging, .. }: &TraceStatus,
+    asked: &Asked<'_>,
+) -> Page {
     let mut page = Page::new(screen);
 
     // The hosts can do the opposite of this answer, so it must not be read without this warning.
@@ -43,9 +49,13 @@ pub(crate) fn render(screen: Screen, answer: &Answer, asked: &Asked<'_>) -> Page
             Tone::Warning,
         );
     }
+    for warning in not_enforced(lagging) {
+        page.message(0, warning, Tone::Warning);
+    }
 
     let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
-    match (&answer.verdict, denying.or(answer.halves.last())) {
+    let deciding = answer.halves.iter().rfind(|half| deciding_step(half).is_some());
+    match (&answer.verdict, denying.or(deciding).or(answer.halves.last())) {
         (Some(_), Some(half)) => decision(&mut page, half, asked),
         (Some(verdict), None) => headline(&mut page, verdict, Vec::new()),
         (None, _) => no_verdict(&mut page, &answer.choices),
@@ -96,23 +106,40 @@ fn headline(page: &mut Page, verdict: &OpenEnum<Verdict>, rest: Vec<Span>) {
     page.paragraph(0, &[vec![page.mark(mark), Span::new(word, mark.tone())], rest].concat());
 }
 
+/// An older node does not name the step.
+fn deciding_step(half: &Half) -> Option<&Step> {
+    match half.decided_by {
+        Some(_) => half.deciding_step(),
+        None => half.steps.iter().rfind(|step| is_final(step.action.as_ref())),
+    }
+}
+
+fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
+    matches!(action, Some(OpenEnum::Known(Action::Allow | Action::Deny)))
+}
+
 fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
-    let last_with_action = half.steps.iter().rfind(|step| step.action.is_some());
-    let Some(last) = last_with_action.or(half.steps.last()) else { return };
-    let why = half.why.clone().unwrap_or_else(|| cause(&as_live(last), last.command.as_deref()).text());
+    let step = deciding_step(half);
+    let why = match (&half.why, step) {
+        // Without a deciding step, the words of an older node name a rule that does not match.
+        (Some(why), _) if half.decided_by.is_some() || step.is_some() => why.clone(),
+        (_, Some(step)) => cause(&as_live(step), step.command.as_deref()).text(),
+        (_, None) => words::NO_DENIAL.to_owned(),
+    };
 
     let what = match (half.reply, &half.direction) {
         (true, _) => " for its answer",
         (false, OpenEnum::Known(PolicyType::Egress)) => " on the way out",
         (false, _) => "",
     };
-    let why = match &last.command {
+    let why = match step.and_then(|step| step.command.as_ref()) {
         Some(_) => [Span::plain(" by "), Span::new(why, Tone::Command)],
         None => [Span::plain(": "), Span::plain(format!("{why}."))],
     };
     headline(page, &half.verdict, [&[Span::plain(format!(" at {}{what}", half.node))], &why[..]].concat());
     page.message(INDENT, format!("From {} to {}", asked.from, asked.to), Tone::Faint);
 
+    let Some(last) = step else { return };
     if let Some(change) =
         last.change.as_ref().filter(|change| last.policy.is_some() && !change.author.is_empty())
     {
@@ -124,8 +151,8 @@ fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
     if matches!(last.check, Some(Check::End | Check::EndOfTier)) {
         closest_rules(page, half, asked);
     }
-    if let Some(remedy) = &half.remedy {
-        page.message(INDENT, advice("it", remedy, half.advice.as_ref()), Tone::Plain);
+    if let Some(text) = &half.remedy {
+        remedy::show(page, "it", text, half.advice.as_ref());
     }
 }
 
@@ -146,6 +173,17 @@ fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>) {
         page.paragraph(INDENT, &[&[Span::plain("Closest rule: ")], &name(step)[..]].concat());
         page.message(2 * INDENT, format!("But {}.", mismatch(step, asked.from)), Tone::Plain);
     }
+}
+
+/// Whether a rule is for this port, whoever the client is.
+fn has_port(rule: &Rule, protocol: u8, port: u16) -> bool {
+    let contains = |ports: &[Port]| ports.iter().any(|named| named.contains(&Port::single(port)));
+    let EntityRule { ports, not_ports, .. } = &rule.destination;
+
+    rule.protocol.is_none_or(|named| named.number() == protocol)
+        && rule.not_protocol.is_none_or(|named| named.number() != protocol)
+        && (ports.is_empty() || contains(ports))
+        && !contains(not_ports)
 }
 
 /// Why a rule does not match.
@@ -251,7 +289,7 @@ fn live_packet(host: &str, packet: &Packet) -> Vec<Span> {
         spans.push(Span::plain(ENDED_ELSEWHERE));
         return spans;
     };
-    let why = match packet.steps.last() {
+    let why = match packet.steps.iter().rfind(|step| is_final(step.action.as_ref())) {
         Some(LiveStep { table: Some(table), .. }) => {
             format!("the table {table} of another program decides")
         }
@@ -261,7 +299,7 @@ fn live_packet(host: &str, packet: &Packet) -> Vec<Span> {
             step.policy.as_ref().and_then(|policy| words::command_in_name(&policy.name)).as_deref(),
         )
         .text(),
-        None => "the host is not protected".to_owned(),
+        None => words::NO_DENIAL.to_owned(),
     };
     let trial = if packet.trial { ", on trial" } else { "" };
 
@@ -280,6 +318,7 @@ mod tests {
     fn denied(mut answer: Value, mut half: Value) -> String {
         half["node"] = "db1".into();
         half["verdict"] = "Deny".into();
+        answer["revision"] = 7.into();
         answer["verdict"] = "Deny".into();
         answer["halves"] = json!([half]);
 
@@ -302,11 +341,27 @@ mod tests {
 x Denied at db1 by three
   From web1 to db1:80
   Added by ana in change 7: \"{reason}\"
-  To allow it, it needs an allow rule, and this deny must go: appliance five
+  To allow it, this deny must go: appliance five
   Note: two
 "
         );
         assert_eq!(denied(json!({"remarks": remarks}), half), expected);
+    }
+
+    #[test]
+    fn silent_host_comes_first_and_each_needed_command_is_listed() {
+        let advice =
+            json!({"kind": "Unblock", "command": "one", "further": [{"kind": "Allow", "command": "two"}]});
+        let half = json!({"steps": [{"check": "blocked", "action": "Deny"}], "remedy": "", "advice": advice});
+
+        let expected = "db1 does not answer. The rules in force there can differ from this answer.
+x Denied at db1: the address is blocked.
+  From web1 to db1:80
+  To allow it, run all of these:
+    appliance one
+    appliance two
+";
+        assert_eq!(denied(json!({"lagging": [{"name": "db1", "cause": "Silent"}]}), half), expected);
     }
 
     #[test]

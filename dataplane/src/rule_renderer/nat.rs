@@ -278,9 +278,13 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         rules.extend(guard.forwarding.iter().map(|name| accept("forwards without NAT too", &from(name))));
         rules.extend(guard.bridges.iter().map(|name| accept("within a bridge", &at_both_sides(name))));
 
-        let mut drop = with(purposes::ONLY_FOR_NAT, &[Expr::Counter], Expr::drop());
-        samples::redirect(&mut drop, table.options.samples);
-        rules.push(drop);
+        // A late packet of a masqueraded connection is invalid, and `drops` must not blame a missing NAT rule for it.
+        let invalid =
+            with(purposes::INVALID, &[Expr::CtState(vec![CtState::Invalid]), Expr::Counter], Expr::drop());
+        for mut rule in [invalid, with(purposes::ONLY_FOR_NAT, &[Expr::Counter], Expr::drop())] {
+            samples::redirect(&mut rule, table.options.samples);
+            rules.push(rule);
+        }
     }
     add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
 }

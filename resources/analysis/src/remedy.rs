@@ -1,4 +1,4 @@
-//! The command that a trace or a flow advises for a denied connection.
+//! The commands that admit a denied connection. [`crate::traffic::Adviser`] finds and tests them.
 
 use appliance_planner::rule_command::RuleCommand;
 use appliance_resources::Message;
@@ -15,6 +15,9 @@ pub struct Remedy {
     /// The rule that an `Allow` adds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<Box<RuleSpec>>,
+    /// The other commands that the connection needs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further: Vec<Remedy>,
 }
 
 /// What a remedy does.
@@ -22,7 +25,7 @@ pub struct Remedy {
 pub enum RemedyKind {
     /// It adds a rule for just this client and port.
     Allow,
-    /// It removes a `deny`. That can open much more, or nothing.
+    /// It removes a `deny`. That can open much more.
     RemoveDeny,
     /// It ends a block.
     Unblock,
@@ -33,16 +36,22 @@ pub enum RemedyKind {
 
 impl Remedy {
     pub(crate) fn new(kind: RemedyKind, command: String) -> Remedy {
-        Remedy { kind, command, rule: None }
+        Remedy { kind, command, rule: None, further: Vec::new() }
     }
 
-    pub(crate) fn allow(rule: RuleSpec) -> Remedy {
+    /// The command that adds a rule.
+    pub fn allow(rule: RuleSpec) -> Remedy {
         let command = RuleCommand::Allow(rule.clone()).to_string();
-        Remedy { kind: RemedyKind::Allow, command, rule: Some(Box::new(rule)) }
+        Remedy { rule: Some(Box::new(rule)), ..Remedy::new(RemedyKind::Allow, command) }
+    }
+
+    /// This command, and then the further ones.
+    pub fn commands(&self) -> impl Iterator<Item = &Remedy> {
+        std::iter::once(self).chain(&self.further)
     }
 
     /// The command as scripts and older clients get it.
-    pub(crate) fn released_text(&self) -> String {
+    pub fn released_text(&self) -> String {
         Message::default().ctl(&self.command).to_string()
     }
 }

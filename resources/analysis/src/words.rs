@@ -24,6 +24,12 @@ pub const DEFAULT: &str = "default";
 /// The cause for a forwarded packet that no NAT rule needs.
 pub const ONLY_FOR_NAT: &str = "the host forwards only for NAT";
 
+/// The cause for a forwarded packet that needs no rule.
+pub const OPEN_FORWARDING: &str = "forwarding is open";
+
+/// The cause for any other packet that passes without a rule.
+pub const NO_DENIAL: &str = "no rule denies it";
+
 /// All clients.
 pub const ANYONE: &str = "anyone";
 

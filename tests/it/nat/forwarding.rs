@@ -1,6 +1,11 @@
 //! The kernel's setting for forwarding: the node switches on what NAT needs, and leaves the administrator's choice alone.
 
-use appliance_tests::eventually::eventually_true;
+use std::net::UdpSocket;
+use std::thread;
+
+use appliance_tests::delivery::until_delivered;
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::netns::Host;
 use appliance_tests::packets::tcp;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::{ctl, units};
@@ -21,6 +26,60 @@ fn open_host_forwards_only_for_nat_and_only_while_it_has_some() {
     gateway.change("port-forward 8080/tcp --remove");
     assert_eq!(gateway.forwarding(), "");
     assert!(!tcp(&p0.namespace, gateway.outside(), 8080));
+}
+
+#[test]
+fn traces_and_drops_show_what_is_not_for_nat() {
+    let gateway = Gateway::new();
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    let trace = format!("trace {} {INNER}:443 --via h1", gateway.p0.ipv4);
+
+    let calculated = eventually("the network of the host", || gateway.ctl(&trace), |output| output.code == 1);
+    assert_has(&calculated.out, &["only for NAT"]);
+
+    thread::scope(|scope| {
+        let live = scope.spawn(|| gateway.ctl(&format!("{trace} --live")));
+        eventually_true("a traced packet", || {
+            !tcp(&gateway.p0.namespace, gateway.p1.ipv4.into(), 443) && live.is_finished()
+        });
+        assert_has(&live.join().expect("ctl has run").out, &["Deny", "no NAT rule needs the packet"]);
+    });
+
+    let drops = eventually("the flow", || gateway.ctl("drops --port 443").out, |text| text.contains(INNER));
+    assert_has(&drops, &["only for NAT"]);
+    assert!(!drops.contains("allowed now") && !drops.contains("To admit"), "{drops}");
+}
+
+#[test]
+fn sever_ends_a_flow_that_began_without_the_table_and_keeps_those_of_nat() {
+    let mut gateway = Gateway::new();
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    let outside = gateway.p0.namespace.clone();
+    let pair = |client: &Host, server: &Host| {
+        [client, server].map(|host| {
+            let socket = host.namespace.inside(|| UdpSocket::bind((host.ipv4, 0))).expect("a port");
+            socket.set_nonblocking(true).expect("a socket");
+            socket
+        })
+    };
+    let inward = pair(&gateway.p0, &gateway.p1);
+    let outward = pair(&gateway.p1, &gateway.p0);
+    let passes = |[client, server]: &[UdpSocket; 2]| {
+        until_delivered(&outside, || client.send_to(b"request", server.local_addr()?))
+            .expect("a sent packet");
+        let Ok((_, sender)) = server.recv_from(&mut [0; 16]) else { return false };
+        until_delivered(&outside, || server.send_to(b"response", sender)).is_ok()
+    };
+
+    gateway.0.node.stop();
+    gateway.shell("nft 'flush ruleset; table inet other { chain input { type filter hook input priority 0; ct state new; }; }'");
+    assert!(passes(&inward));
+    gateway.0.node.run();
+    gateway.node.wait_enforced();
+    assert!(passes(&inward) && passes(&outward));
+
+    let _ = gateway.ctl("sever").success();
+    assert!(!passes(&inward) && passes(&outward));
 }
 
 #[test]

@@ -89,7 +89,8 @@ async fn run(
         return watch(args, env, &client, &spec, wanted).await;
     }
 
-    let path = if screen.is_some() { "traffics?advice=true" } else { "traffics" };
+    let is_data = matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
+    let path = if is_data { "traffics" } else { "traffics?advice=true" };
     let answer = stored::query(&client, path, spec).await?;
     let mut status: TrafficStatus = decode(&answer)?;
     let advised =
@@ -237,9 +238,11 @@ fn report(traffic: &HostTraffic, is_wide: bool, names_flows: bool) -> String {
         .flows
         .iter()
         .filter(|flow| names_flows || !flow.is_broadcast)
-        .filter_map(|flow| flow.description.remedy.as_ref())
-        .filter(|remedy| known.insert(*remedy));
-    let remedies: Vec<String> = remedies.take(listed_max).map(|remedy| format!("  {remedy}")).collect();
+        .map(|flow| flow.description.remedies())
+        .map(|commands| Vec::from_iter(commands.into_iter().filter(|command| known.insert(command.clone()))))
+        .filter(|commands| !commands.is_empty());
+    let remedies: Vec<String> =
+        remedies.take(listed_max).flatten().map(|remedy| format!("  {remedy}")).collect();
     lines.extend((!remedies.is_empty()).then(|| "To admit a flow:".to_owned()));
     text.extend(lines.iter().chain(&remedies).map(|line| printable(line) + "\n"));
     text

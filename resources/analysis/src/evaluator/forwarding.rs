@@ -70,10 +70,23 @@ impl Evaluator {
         earlier.is_some() && earlier != self.own_translation(first)
     }
 
+    /// Whether the host forwards a packet that its policy allows.
+    pub(crate) fn forwards(&self, packet: &Packet) -> bool {
+        self.why_not_forwarded(packet).is_none()
+    }
+
+    /// Whether a forwarded packet needs no rule of the policy.
+    pub(crate) fn has_open_forwarding(&self) -> bool {
+        self.scope().is_none_or(|scope| !scope.closes_forwarding)
+    }
+
     /// Denies a packet that has passed all stages, if the host does not forward it.
     pub(super) fn limit_forwarding(&self, evaluation: &mut Evaluation<'_>) {
+        let Some(kernel) = &self.host.forwarding else { return };
+
         if evaluation.verdict == Verdict::Allow
             && let Some(reason) = self.why_not_forwarded(&evaluation.packet)
+            && (reason == Reason::OnlyForNat || kernel.denies_lost_packets)
         {
             evaluation.deny(Stage::ForwardEgress, reason);
         }
@@ -90,7 +103,7 @@ impl Evaluator {
         if family == Family::V4 && self.nat.iter().any(|nat| nat.needs_forwarding(family)) {
             (!self.is_for_nat(packet)).then_some(Reason::OnlyForNat)
         } else {
-            kernel.denies_lost_packets.then_some(Reason::NotForwarded)
+            Some(Reason::NotForwarded)
         }
     }
 

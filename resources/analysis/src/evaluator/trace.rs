@@ -210,9 +210,14 @@ impl<'a> Evaluation<'a> {
     /// The stage that decided: the one that denied the packet, or the last one that accepted it for a reason. `None` if no
     /// policy applies to the packet.
     pub fn decided_by(&self) -> Option<&StageTrace<'a>> {
-        let has_decided =
-            |stage: &&StageTrace<'_>| !matches!(stage.reason, Reason::NoEndpoint | Reason::Undecided);
-        self.stages.iter().rev().find(has_decided)
+        self.stages.iter().rfind(|stage| stage.has_decided())
+    }
+}
+
+impl StageTrace<'_> {
+    /// Whether the stage has done more than to leave the packet to the next one.
+    pub(crate) fn has_decided(&self) -> bool {
+        !matches!(self.reason, Reason::NoEndpoint | Reason::Undecided)
     }
 }
 

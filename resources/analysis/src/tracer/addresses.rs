@@ -23,6 +23,13 @@ impl Tracer {
             .map(|site| site.node.as_str())
     }
 
+    /// The only host with this address. Many have the same one for their containers.
+    pub(crate) fn only_host_with(&self, address: IpAddr) -> Option<&str> {
+        let mut hosts = self.hosts_with(address);
+        let first = hosts.next()?;
+        hosts.next().is_none().then_some(first)
+    }
+
     /// Whether an address of a host has a meaning only for its guests.
     pub(crate) fn is_only_for_guests(&self, node: &str, address: IpAddr) -> bool {
         self.topology.site(node, address).is_some_and(|site| site.is_internal)

@@ -75,12 +75,15 @@ pub struct Half<V = Verdict, D = PolicyType, S = Step> {
     pub reply: bool,
     /// What the endpoint does with the packet.
     pub verdict: V,
-    /// What was considered, in this order. The last step decided.
+    /// What was considered, in this order.
     pub steps: Vec<S>,
+    /// The cause of the verdict, if the question asks for each rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decided_by: Option<DecidedBy>,
     /// The cause of the verdict in the words for people, if the question asks for each rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Beside `why`: the command that would admit a denied packet.
+    /// Beside `why`: the first of the commands that admit a denied packet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// The `remedy` as data.
@@ -89,6 +92,22 @@ pub struct Half<V = Verdict, D = PolicyType, S = Step> {
     /// The packet, as this host sees it.
     #[serde(skip)]
     pub packet: Option<Packet>,
+}
+
+/// What has decided at one endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub enum DecidedBy {
+    /// A matching rule, or a check.
+    Step {
+        /// Its position in the steps, from 0.
+        index: usize,
+    },
+    /// No rule decides, and the host forwards such packets.
+    OpenForwarding,
+    /// No rule decides, and the packet needs none at this place. A cause of a later version has this value too.
+    #[serde(other)]
+    NoDenial,
 }
 
 /// A policy, or something else that can decide.
@@ -173,6 +192,14 @@ impl Answer {
     /// Adds notes that clients only display.
     pub fn add_notes(&mut self, notes: impl IntoIterator<Item = impl Into<Message>>) {
         notes.into_iter().for_each(|note| self.note(NoteKind::Other, note));
+    }
+}
+
+impl<V, D, S> Half<V, D, S> {
+    /// The step that `decided_by` names.
+    pub fn deciding_step(&self) -> Option<&S> {
+        let DecidedBy::Step { index } = self.decided_by? else { return None };
+        self.steps.get(index)
     }
 }
 

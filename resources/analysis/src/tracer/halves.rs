@@ -1,39 +1,58 @@
 //! Divides the evaluations on a route into the parts of an answer, one for each endpoint.
 
 use appliance_planner::as_command;
+use appliance_resources::packet::Path;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::rule_text::RuleText;
 
 use super::Tracer;
-use super::answer::{self, Half, Step};
+use super::answer::{self, DecidedBy, Half};
 use super::route::{Hop, Route};
 use crate::evaluator::{Evaluation, StageTrace};
 use crate::words;
 
 /// What each endpoint on the route does with the packet, and with the answer if it is denied.
-pub(super) fn halves(route: &Route<'_>, each_rule: bool) -> Vec<Half> {
+pub(super) fn halves(tracer: &Tracer, route: &Route<'_>, each_rule: bool) -> Vec<Half> {
     let mut halves = Vec::new();
     for hop in &route.hops {
         let evaluation = &hop.evaluation;
-        halves.extend(halves_of(hop, &evaluation.request, false, each_rule));
+        halves.extend(halves_of(tracer, hop, &evaluation.request, false, each_rule));
         if let Some(reply) = evaluation.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny) {
-            halves.extend(halves_of(hop, reply, true, each_rule));
+            halves.extend(halves_of(tracer, hop, reply, true, each_rule));
         }
     }
     halves
 }
 
-fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule: bool) -> Vec<Half> {
+fn halves_of(
+    tracer: &Tracer,
+    hop: &Hop<'_>,
+    evaluation: &Evaluation<'_>,
+    reply: bool,
+    each_rule: bool,
+) -> Vec<Half> {
     let path = &evaluation.packet.path;
     let side = |stage: &StageTrace<'_>| stage.stage.info().interface;
     let same = |one: &StageTrace<'_>, next: &StageTrace<'_>| {
         one.endpoint == next.endpoint && side(one) == side(next)
     };
+    let is_forwarded_freely =
+        matches!(path, Path::Through { .. }) && tracer.evaluator(hop.node).has_open_forwarding();
+
     let mut halves = Vec::new();
     for stages in evaluation.stages.chunk_by(same) {
         let Some(last) = stages.last() else { continue };
-        let steps: Vec<Step> = stages.iter().flat_map(|stage| answer::steps(stage, each_rule)).collect();
+        let mut steps = Vec::new();
+        let mut decided_by =
+            if is_forwarded_freely { DecidedBy::OpenForwarding } else { DecidedBy::NoDenial };
+        for stage in stages {
+            steps.extend(answer::steps(stage, each_rule));
+            if stage.has_decided() {
+                decided_by = DecidedBy::Step { index: steps.len().saturating_sub(1) };
+            }
+        }
+
         if steps.is_empty() || (last.endpoint.is_none() && last.verdict == Verdict::Allow) {
             continue;
         }
@@ -45,6 +64,7 @@ fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule:
             reply,
             verdict: last.verdict,
             steps,
+            decided_by: each_rule.then_some(decided_by),
             why: None,
             remedy: None,
             advice: None,

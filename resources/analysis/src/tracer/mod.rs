@@ -12,6 +12,7 @@
 mod addresses;
 mod answer;
 mod comparison;
+mod delivery;
 mod ends;
 mod evaluators;
 mod halves;
@@ -22,9 +23,10 @@ mod route;
 mod sites;
 mod topology;
 mod verdict;
+mod ways;
 
 #[cfg(test)]
-mod network_tests;
+pub(crate) mod network_tests;
 #[cfg(test)]
 mod tests;
 
@@ -36,17 +38,19 @@ use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::nat::{Nat, admission};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::protection::end_observation;
+use appliance_resources::protection::{end_observation, endpoint_key};
 use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey};
 
 pub(crate) use self::answer::steps;
-pub(crate) use self::comparison::{AtAddress, Comparison};
+pub(crate) use self::comparison::{AtAddress, Comparison, HostOutline};
 use self::topology::Topology;
 pub use self::{
-    answer::{Answer, Choice, Half, NoteKind, Step},
+    answer::{Answer, Choice, DecidedBy, Half, NoteKind, Step},
+    delivery::Delivery,
     places::Places,
     question::{Assumptions, NamesAt, Peer, Question, QuestionError},
     topology::Member,
+    ways::PacketAt,
 };
 use crate::evaluator::{Changes, ClusterPolicy, Evaluator, Objects};
 
@@ -125,6 +129,16 @@ impl Tracer {
     /// Does work in advance that the first questions would have to do.
     pub fn prepare_rules(&self) {
         self.policy.prepare_rules();
+    }
+
+    /// Whether a member or the node of an endpoint has this name.
+    pub(crate) fn has_host(&self, node: &str) -> bool {
+        self.topology.has_node(node)
+    }
+
+    /// Whether a host has the endpoint of `protect`.
+    pub(crate) fn is_protected(&self, node: &str) -> bool {
+        self.object(&endpoint_key(node)).is_some()
     }
 
     /// The network of a host. `None` if the host has not described it.

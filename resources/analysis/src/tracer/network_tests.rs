@@ -17,7 +17,7 @@ const POLICY: &str = "
     GlobalNetworkPolicy | name: p | selector: all(), applyOnForward: true, ingress: [{action: Deny, source: {interfaces: [eth0]}}, {action: Allow}], egress: [{action: Allow}]";
 
 /// A router whose interfaces are like `eth0=10.0.0.1/24`. `eth0` and `wan2` are uplinks, and `wg0` is a VPN.
-fn host(name: &str, links: &str) -> Member {
+pub(crate) fn host(name: &str, links: &str) -> Member {
     let mut network = HostNetwork { forwards_ipv4: true, ..HostNetwork::default() };
     let mut routes = Vec::new();
     for (interface, net) in links.split(' ').filter_map(|link| link.split_once('=')) {

@@ -14,7 +14,7 @@ use super::route::Hop;
 use crate::evaluator::Evaluator;
 
 /// What the answer assumes about the way through a host, and why the packet may not take it.
-pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<Message> {
+pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evaluator) -> Vec<Message> {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
     let (source, destination) = (packet.source.ip(), packet.final_destination().ip());
     let mut notes = Vec::new();
@@ -31,10 +31,7 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork) -> Vec<Message> {
         );
     }
     if let Path::Through { from, to } = &packet.path {
-        // A bridge connects its ports without forwarding.
-        let is_bridged =
-            from == to && network.interfaces.get(from).is_some_and(|interface| interface.kind == "bridge");
-        if !network.forwards_packet(packet) && !is_bridged {
+        if !evaluator.forwards(packet) {
             let family = Family::of_address(source);
             let exception =
                 if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };

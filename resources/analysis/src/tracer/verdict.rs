@@ -35,7 +35,7 @@ impl Tracer {
     }
 
     /// All ways that the packet can take: at least one.
-    fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
+    pub(super) fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
         let mut routes = Vec::new();
         for pair in self.pairs(question)? {
             Search::run(self, question, steps, pair, &mut routes).map_err(|TooMany| {
@@ -107,9 +107,9 @@ impl Tracer {
         }
 
         // A route with policy explains more than one without.
-        let shown = routes.iter().find(|route| !halves(route, false).is_empty()).unwrap_or(&routes[0]);
+        let shown = routes.iter().find(|route| !halves(self, route, false).is_empty()).unwrap_or(&routes[0]);
         answer.verdict = Some(verdicts[0]);
-        answer.halves = halves(shown, question.each_rule);
+        answer.halves = halves(self, shown, question.each_rule);
         if question.each_rule {
             answer.halves.iter_mut().for_each(|half| self.add_rules(half));
         }
@@ -121,7 +121,7 @@ impl Tracer {
 
         answer.add_notes(of_nat);
         self.note_way(&mut answer, question, shown);
-        self.note_limits(&mut answer);
+        self.note_limits(&mut answer, shown);
         answer.add_notes(meets_no_host.then_some(NO_HOST));
         answer
     }
@@ -142,7 +142,7 @@ impl Tracer {
                 answer.note(NoteKind::Other, note);
             }
             if let Some(network) = self.network(hop.node) {
-                answer.add_notes(way_notes(hop, network));
+                answer.add_notes(way_notes(hop, network, self.evaluator(hop.node)));
                 answer.add_notes(dhcp_note(hop, network, self.evaluator(hop.node)));
             }
         }
@@ -172,13 +172,16 @@ impl Tracer {
     }
 
     /// Adds the notes about what the verdict does not cover.
-    fn note_limits(&self, answer: &mut Answer) {
+    fn note_limits(&self, answer: &mut Answer, route: &Route<'_>) {
         if answer.halves.is_empty() {
-            let note = Message::default().either(
-                "not policed: no endpoint applies to this connection",
-                "no protected host is on the way",
-            );
-            answer.note(NoteKind::Unprotected, note);
+            let note = |for_people| {
+                Message::default().either("not policed: no endpoint applies to this connection", for_people)
+            };
+            if route.hops.iter().any(|hop| self.is_protected(hop.node)) {
+                answer.note(NoteKind::Other, note("the connection needs no rule on this way"));
+            } else {
+                answer.note(NoteKind::Unprotected, note("no protected host is on the way"));
+            }
         }
 
         let mut notes = Vec::new();

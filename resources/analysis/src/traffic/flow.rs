@@ -140,7 +140,7 @@ pub struct Description {
     /// The time at which it was last seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
-    /// The command that would admit a denied flow.
+    /// The first of the commands that admit a denied flow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// The server for people, in the form of `client`.
@@ -249,6 +249,14 @@ impl Key {
     /// ports does not count, because a denied packet of VRRP or OSPF breaks a service of the host.
     pub fn is_broadcast(&self, network: &HostNetwork) -> bool {
         !has_no_ports(self.protocol) && network.is_group(self.destination)
+    }
+}
+
+impl Description {
+    /// All commands that admit the flow, as scripts get them.
+    pub fn remedies(&self) -> Vec<String> {
+        let further = self.advice.iter().flat_map(|advice| &advice.further);
+        self.remedy.iter().cloned().chain(further.map(Remedy::released_text)).collect()
     }
 }
 

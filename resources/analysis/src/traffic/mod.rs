@@ -1,5 +1,6 @@
-//! The traffic that hosts have seen: its `flow`s, the `names` of their ends, and the policy that they `suggest`.
+//! The traffic that hosts have seen: its `flow`s, the `names` of their ends, the `advice` for denied ones, and the policy that they `suggest`.
 
+mod advice;
 mod flow;
 mod names;
 mod suggest;
@@ -8,6 +9,7 @@ mod tests;
 
 pub use appliance_resources::network::is_public;
 
+pub use self::advice::Adviser;
 pub use self::flow::{
     Broadcasts, Decision, Description, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total,
 };

@@ -14,6 +14,7 @@ use appliance_resources::{Action, EntityRule, Kind, Message, Port, Protocol, Pro
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::advice::Adviser;
 use super::flow::{Direction, Flow, service};
 use super::names::Names;
 
@@ -259,11 +260,14 @@ impl Suggestion {
         hosts: &BTreeMap<String, Observation>,
         blocked: &BTreeSet<IpAddr>,
     ) {
+        let adviser = Adviser::new(names.tracer, &|| true);
         let mut commands = BTreeSet::new();
         for (host, observation) in hosts {
-            let remedy = |flow: &Flow| names.remedy(&Flow { host: host.clone(), ..flow.clone() });
+            let remedy = |flow: &Flow| adviser.for_flow(&Flow { host: host.clone(), ..flow.clone() });
             let wanted = observation.uncovered.iter().filter(|flow| !blocked.contains(&flow.key.source));
-            commands.extend(wanted.filter_map(remedy).map(|remedy| remedy.command));
+            for remedy in wanted.filter_map(remedy) {
+                commands.extend(remedy.commands().map(|one| one.command.clone()));
+            }
         }
         self.needs_review |= !commands.is_empty();
         for command in commands.iter().take(NOTES_MAX) {

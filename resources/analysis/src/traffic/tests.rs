@@ -92,20 +92,21 @@ fn many_addresses_stand_for_a_private_network_or_for_everybody() {
 fn description_has_the_released_fields_in_their_order() {
     let tracer = Tracer::new(objects(OBJECTS), &Default::default(), Vec::new());
     let key =
-        Key { source: [192, 168, 7, 9].into(), destination: [10, 0, 0, 4].into(), protocol: 6, port: 22 };
+        Key { source: [192, 168, 7, 9].into(), destination: [10, 0, 0, 4].into(), protocol: 6, port: 80 };
     let decision = Decision::by(Outcome::Deny, Check::End);
     let mut flow = Flow { host: "db1".to_owned(), ..Flow::new(Direction::Incoming, key, decision) };
     assert_eq!(json!(flow.description), json!({}), "members exchange no description");
 
     let now = "2027-01-01T12:00:00Z";
     Names::new(&tracer).describe(&mut flow, now.parse().expect("a time"));
+    Adviser::new(&tracer, &|| true).add_to(&mut flow);
     assert_eq!(serde_json::from_value::<Flow>(json!(flow)).expect("a flow"), flow);
 
-    let command = "allow 22/tcp --from 192.168.7.9 --to role=db,site=a";
-    let rule = json!({"ports": ["22/tcp"], "from": ["192.168.7.9"], "to": ["role=db,site=a"]});
+    let command = "allow 80/tcp --from 192.168.7.9 --to role=db,site=a";
+    let rule = json!({"ports": ["80/tcp"], "from": ["192.168.7.9"], "to": ["role=db,site=a"]});
     let expected = json!({
         "client": "192.168.7.9 (office)", "destinationName": "db1", "first": now, "last": now,
-        "remedy": format!("appliance ctl {command}"), "server": "db1", "service": "ssh", "sourceName": "office",
+        "remedy": format!("appliance ctl {command}"), "server": "db1", "service": "http", "sourceName": "office",
         "why": "no rule allows it", "advice": {"kind": "Allow", "command": command, "rule": rule},
     });
     assert_eq!(json!(flow.description).to_string(), expected.to_string());

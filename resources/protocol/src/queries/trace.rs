@@ -8,6 +8,8 @@ use appliance_resources::packet::live_trace::Recording;
 use appliance_resources::rule::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
+use crate::enforcement::LaggingHost;
+
 /// The status of a Trace.
 #[derive(Serialize, Deserialize)]
 pub struct TraceStatus<A = Answer> {
@@ -16,6 +18,9 @@ pub struct TraceStatus<A = Answer> {
     /// The result at this revision.
     #[serde(flatten)]
     pub answer: A,
+    /// With the query parameter `lagging`: the hosts on the way that do not enforce the current rules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<LaggingHost>,
 }
 
 /// The status of a Trace with `live`.

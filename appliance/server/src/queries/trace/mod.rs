@@ -8,6 +8,7 @@
 //! of each rule. With [`live`], the hosts trace real packets instead.
 
 pub(crate) mod authors;
+mod lagging;
 pub(crate) mod live;
 mod local_rules;
 mod names;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_analysis::tracer::{NoteKind, Peer, Question, QuestionError};
-use appliance_analysis::traffic::Names;
+use appliance_analysis::traffic::{Adviser, Names};
 use appliance_protocol::queries::trace::TraceStatus;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
@@ -39,6 +40,7 @@ use self::local_rules::LocalRules;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries;
+use crate::request::options::takes_lagging;
 
 const KIND: &str = "Trace";
 
@@ -103,10 +105,10 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         prepared = prepare(api, &spec, clients(&question)).await?;
     }
 
+    let hosts = hosts_on_the_way(&prepared, &question).await?;
     let mut local = LocalRules::default();
     if spec.is_current() {
-        let hosts = prepared.tracer.places(&question).unwrap_or_default().nodes;
-        local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts }).await?;
+        local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts.clone() }).await?;
     }
     let local_objects = local.by_host.values().flat_map(|objects| objects.values().flatten());
     if prepared.tracer.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
@@ -121,6 +123,9 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     })
     .await??;
 
+    if spec.is_current() && takes_lagging(call.query) {
+        status.lagging = lagging::among(api, &hosts, spec.rules).await;
+    }
     status.answer.add_notes(notes);
     if may_be_old {
         let note = Message::from(format!("{} cannot reach a leader, so its ", api.options.node_name));
@@ -133,6 +138,20 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         status.answer.remarks.clear();
     }
     queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
+}
+
+/// The hosts at both ends, the routers between them, and the target of a port forward.
+async fn hosts_on_the_way(
+    prepared: &Arc<Prepared>,
+    question: &Question,
+) -> Result<BTreeSet<String>, ApiError> {
+    let prepared = Arc::clone(prepared);
+    let question = question.clone();
+
+    queries::calculate(move |_| {
+        prepared.tracer.ways(&question).into_iter().flatten().map(|at| at.host).collect()
+    })
+    .await
 }
 
 /// Says whether the answer includes the trial that is open at its revision.
@@ -208,20 +227,23 @@ fn answer(
     let answer = if local.by_host.is_empty() {
         prepared.tracer.answer(question)
     } else {
-        prepared.tracer.with_local_rules(local.by_host).answer(question)
+        prepared.tracer.with_local_rules(local.by_host.clone()).answer(question)
     };
     let mut answer = answer.map_err(Status::from)?;
     answer.add_notes(local.notes);
     if question.each_rule {
         let names = Names::new(&prepared.tracer);
         answer.halves.iter_mut().for_each(|half| names.explain(half));
+
+        let adviser = Adviser::new(&prepared.tracer, may_continue).with_local_rules(local.by_host);
+        adviser.add_to_trace(question, &mut answer);
     }
     Authors::new(history, prepared, may_continue).add_to(&mut answer)?;
     if history.is_compacted(prepared.revision) {
         let note = "only the policy of this revision is kept; nodes, addresses and workloads are newer";
         answer.note(NoteKind::Other, note);
     }
-    Ok(TraceStatus { revision: prepared.revision.0, answer })
+    Ok(TraceStatus { revision: prepared.revision.0, answer, lagging: Vec::new() })
 }
 
 #[cfg(test)]

@@ -1,0 +1,25 @@
+//! The commands that the node has tested for a denied connection.
+
+use appliance_analysis::remedy::{Remedy, RemedyKind};
+use appliance_resources::Message;
+
+use super::page::{INDENT, Page};
+use super::screen::Tone;
+
+/// An older node sends only the `text` of one command, and does not say whether that command alone allows the connection.
+pub(super) fn show(page: &mut Page, connection: &str, text: &str, remedy: Option<&Remedy>) {
+    let start = Message::from(format!("To allow {connection}"));
+    let Some(remedy) = remedy else {
+        return page.message(INDENT, start.then(", begin with: ").shell(text), Tone::Plain);
+    };
+
+    if remedy.further.is_empty() {
+        let how = if remedy.kind == RemedyKind::RemoveDeny { ", this deny must go: " } else { ": " };
+        return page.message(INDENT, start.then(how).ctl(&remedy.command), Tone::Plain);
+    }
+
+    page.message(INDENT, start.then(", run all of these:"), Tone::Plain);
+    for command in remedy.commands() {
+        page.message(2 * INDENT, Message::default().ctl(&command.command), Tone::Plain);
+    }
+}

@@ -1,0 +1,58 @@
+//! The place at which a connection is denied first, and what a command would have to change there.
+
+use appliance_resources::ResourceKey;
+use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
+use appliance_resources::packet::stage::Stage;
+use appliance_resources::rule::verdict::Verdict;
+
+use crate::evaluator::{Reason, StageTrace, Steps};
+use crate::tracer::{PacketAt, Tracer};
+
+/// A command has an effect on a connection if its first denial differs afterwards.
+#[derive(PartialEq)]
+pub(super) struct Denial<'p> {
+    pub(super) at: &'p PacketAt,
+    pub(super) obstacle: Obstacle,
+}
+
+#[derive(PartialEq)]
+pub(super) enum Obstacle {
+    /// This set blocks the client.
+    Block(ResourceKey),
+    /// A rule of this policy denies the packet.
+    Rule(ResourceKey),
+    /// No rule of this stage allows the packet.
+    NoRule(Stage),
+    /// No command removes the cause.
+    Other,
+}
+
+impl<'p> Denial<'p> {
+    /// `None` if all packets pass. The state must know their hosts.
+    pub(super) fn first(state: &Tracer, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
+        for at in packets {
+            let connection = state.evaluator(&at.host).connection(&at.packet, Steps::OnlyMatches);
+            if connection.verdict() == Verdict::Deny {
+                let stage = connection.request.stages.iter().find(|stage| stage.verdict == Verdict::Deny);
+                return Some(Denial { at, obstacle: stage.map_or(Obstacle::Other, Obstacle::of) });
+            }
+        }
+        None
+    }
+}
+
+impl Obstacle {
+    fn of(trace: &StageTrace<'_>) -> Obstacle {
+        match trace.reason {
+            Reason::Blocked(set) => Obstacle::Block(set.clone()),
+            Reason::Rule => {
+                trace.steps.last().map_or(Obstacle::Other, |step| Obstacle::Rule(step.policy.clone()))
+            }
+            Reason::TierDefault { tier: DEFAULT_TIER, .. }
+            | Reason::NothingAllows
+            | Reason::ForwardingClosed
+            | Reason::ContainerAddress => Obstacle::NoRule(trace.stage),
+            _ => Obstacle::Other,
+        }
+    }
+}

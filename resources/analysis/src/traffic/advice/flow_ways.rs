@@ -1,0 +1,98 @@
+//! Finds the packets of a recorded flow, which has neither interfaces nor a translation.
+
+use std::net::SocketAddr;
+
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, IcmpMessage, Message, Packet, Path};
+use appliance_resources::rule::verdict::Verdict;
+
+use crate::evaluator::Steps;
+use crate::tracer::{PacketAt, Question, Tracer};
+use crate::traffic::flow::{Decision, Direction, Flow, Key};
+
+/// The most probable way on which the host of a flow denies it, from that host on. The state must know the host.
+pub(super) fn denied_way(state: &Tracer, flow: &Flow) -> Option<Vec<PacketAt>> {
+    let denial = |way: &Vec<PacketAt>| {
+        let evaluation =
+            state.evaluator(&flow.host).connection(&way.first()?.packet, Steps::OnlyMatches).request;
+        (evaluation.verdict == Verdict::Deny).then(|| Decision::of(flow.decision.verdict, &evaluation))
+    };
+    let has_recorded_cause = |way: &&Vec<PacketAt>| denial(way).as_ref() == Some(&flow.decision);
+
+    let translated = before_nat(state, flow).map(|key| routed_ways(state, flow, key)).unwrap_or_default();
+    let mut direct = routed_ways(state, flow, flow.key);
+    direct.push(vec![at_any_interface(flow)]);
+    for at in direct.iter_mut().filter_map(|way| way.first_mut()) {
+        at.packet.names.destination = flow.domain.iter().cloned().collect();
+    }
+
+    // The policy can have changed since the flow was recorded.
+    let recorded = translated.iter().chain(&direct).find(has_recorded_cause);
+    recorded.or(direct.first()).filter(|way| denial(way).is_some()).cloned()
+}
+
+/// The rules for forwarded packets record a flow after its translation. This is the published port that leads to its server.
+fn before_nat(state: &Tracer, flow: &Flow) -> Option<Key> {
+    if flow.direction != Direction::Forwarded {
+        return None;
+    }
+
+    let Key { source, destination, protocol, port } = flow.key;
+    let network = state.network(&flow.host)?;
+    let published = network.published().find(|found| {
+        found.target == Some(destination) && found.target_port == port && found.protocol == protocol
+    })?;
+    let arriving = network.arriving(source, destination);
+    let (_, own) = network
+        .links()
+        .find(|(name, net)| arriving.contains(name) && net.addr().is_ipv4() == source.is_ipv4())?;
+
+    Some(Key { destination: published.at.unwrap_or(own).addr(), port: published.port, ..flow.key })
+}
+
+fn routed_ways(state: &Tracer, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
+    let message = message(key);
+    let Ok(mut question) = Question::new(&message.client(key.source), &message.server(key.destination))
+    else {
+        return Vec::new();
+    };
+    question.via = Some(flow.host.clone());
+    question.assumptions.tries_all_uplinks = true;
+
+    let from_host =
+        |way: Vec<PacketAt>| Vec::from_iter(way.into_iter().skip_while(|at| at.host != flow.host));
+    let ways = state.ways(&question).into_iter().map(from_host);
+    ways.filter(|way| way.first().is_some_and(|at| has_direction(&at.packet, flow.direction))).collect()
+}
+
+fn has_direction(packet: &Packet, direction: Direction) -> bool {
+    match packet.path {
+        Path::Out { .. } | Path::Loopback => direction == Direction::Outgoing,
+        _ if packet.translated_to.is_some() => direction != Direction::Outgoing,
+        Path::In { .. } => direction == Direction::Incoming,
+        Path::Through { .. } => direction == Direction::Forwarded,
+    }
+}
+
+/// The packet for a host whose stored network does not explain the flow, as after a change of its address.
+fn at_any_interface(flow: &Flow) -> PacketAt {
+    let any = Some(ANY_INTERFACE);
+    let path = match flow.direction {
+        Direction::Incoming => Path::between(any, None),
+        Direction::Outgoing => Path::between(None, any),
+        Direction::Forwarded => Path::between(any, any),
+    };
+    let message = message(flow.key);
+    let server = SocketAddr::new(flow.key.destination, message.port);
+
+    PacketAt { host: flow.host.clone(), packet: message.first_packet(path, flow.key.source, server) }
+}
+
+fn message(Key { protocol, port, .. }: Key) -> Message {
+    match (protocol, u8::try_from(port)) {
+        (ICMP | ICMP_V6, Ok(r#type)) => {
+            Message { protocol, source_port: 0, port: 0, icmp: Some(IcmpMessage { r#type, code: 0 }) }
+        }
+        _ => Message { protocol, source_port: if port == 0 { 0 } else { CLIENT_PORT }, port, icmp: None },
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds the commands that admit a denied connection, and tests them before anybody sees them.
+//!
+//! The first `denial` on the way has some `candidates`. The planner turns each into changes (`planning`), and the packets are evaluated
+//! again. This repeats until all hosts allow the connection. If no candidate removes a denial, there is no advice at all.
+//! A recorded flow has no interfaces, so `flow_ways` finds its packets first.
+
+mod candidates;
+mod denial;
+mod flow_ways;
+mod planning;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
+
+use appliance_resources::command::CommandSpec;
+use appliance_resources::packet::Packet;
+use appliance_resources::packet::check::Check;
+use appliance_resources::rule::verdict::Verdict;
+
+use self::denial::Denial;
+use super::flow::{Flow, Outcome};
+use crate::evaluator::Changes;
+use crate::remedy::Remedy;
+use crate::tracer::{Answer, PacketAt, Question, Tracer};
+
+/// Upper limit for the commands that admit one connection.
+const COMMANDS_MAX: usize = 6;
+
+/// The time for a test grows with the number of objects. This is the upper limit for the product of tests and objects.
+const TESTED_OBJECTS_MAX: usize = 100_000;
+
+/// The tests that are possible with any number of objects.
+const TESTS_MIN: usize = 32;
+
+/// Gives advice for the connections of one response. They share a limited number of tests, so the important ones must come first.
+pub struct Adviser<'a> {
+    state: &'a Tracer,
+    after_observation: OnceCell<Tracer>,
+    local_rules: BTreeMap<String, Changes>,
+    tests_left: Cell<usize>,
+    may_continue: &'a dyn Fn() -> bool,
+}
+
+impl<'a> Adviser<'a> {
+    /// `state` is the policy that denies the connections. It need not be stored.
+    pub fn new(state: &'a Tracer, may_continue: &'a dyn Fn() -> bool) -> Adviser<'a> {
+        let objects = state.objects().all().count().max(1);
+
+        Adviser {
+            state,
+            after_observation: OnceCell::new(),
+            local_rules: BTreeMap::new(),
+            tests_left: Cell::new(TESTS_MIN.max(TESTED_OBJECTS_MAX / objects)),
+            may_continue,
+        }
+    }
+
+    /// Adds the local rules of some hosts, which no advised command changes.
+    #[must_use]
+    pub fn with_local_rules(self, local_rules: BTreeMap<String, Changes>) -> Adviser<'a> {
+        Adviser { local_rules, ..self }
+    }
+
+    /// Gives each denying part of a trace the commands that open the way from its host on.
+    pub fn add_to_trace(&self, question: &Question, answer: &mut Answer) {
+        for half in answer.halves.iter_mut().filter(|half| half.verdict == Verdict::Deny && !half.reply) {
+            let from_host = |way: Vec<PacketAt>| way.into_iter().skip_while(|at| at.host != half.node);
+            let packets = Vec::from_iter(self.state.ways(question).into_iter().flat_map(from_host));
+
+            half.advice = self.for_packets(self.state, &packets);
+            half.remedy = half.advice.as_ref().map(Remedy::released_text);
+        }
+    }
+
+    /// Adds the advice to the description of a flow.
+    pub fn add_to(&self, flow: &mut Flow) {
+        let advice = self.for_flow(flow);
+
+        flow.description.remedy = advice.as_ref().map(Remedy::released_text);
+        flow.description.advice = advice;
+    }
+
+    /// The commands that admit a flow at the host that has recorded it, and at the hosts behind that one.
+    pub fn for_flow(&self, flow: &Flow) -> Option<Remedy> {
+        // A new connection would not meet the cause of an invalid packet, or of one over a limit.
+        let is_by_policy = matches!(
+            flow.decision.check,
+            None | Some(Check::Blocked | Check::ProtectedHost | Check::End | Check::EndOfTier)
+        );
+        if !is_by_policy || flow.allowed_now || !self.may_test() || !self.state.has_host(&flow.host) {
+            return None;
+        }
+
+        let state = match flow.decision.verdict {
+            Outcome::Allow => return None,
+            Outcome::Deny => self.state,
+            Outcome::WouldDeny => self.after_observation.get_or_init(|| self.state.as_if_enforced(&[])),
+        };
+        self.for_packets(state, &flow_ways::denied_way(state, flow)?)
+    }
+
+    /// The commands that admit a packet at one host.
+    pub fn for_packet(&self, host: &str, packet: &Packet) -> Option<Remedy> {
+        if !self.state.has_host(host) {
+            return None;
+        }
+        self.for_packets(self.state, &[PacketAt { host: host.to_owned(), packet: packet.clone() }])
+    }
+
+    /// The policy after a wider `allow` that the caller has chosen, so that the caller can test it.
+    pub fn state_after(&self, allow: &Remedy) -> Option<Tracer> {
+        self.plan(
+            self.state,
+            &CommandSpec { allow: allow.rule.as_deref().cloned(), ..CommandSpec::default() },
+        )
+    }
+
+    fn for_packets(&self, state: &Tracer, packets: &[PacketAt]) -> Option<Remedy> {
+        let mut commands = Vec::new();
+        let mut changed = None;
+        while let Some(denial) = self.first_denial(changed.as_ref().unwrap_or(state), packets) {
+            if commands.len() == COMMANDS_MAX {
+                return None;
+            }
+            let (command, after) = self.remove(&denial, changed.as_ref().unwrap_or(state), packets)?;
+            commands.push(command);
+            changed = Some(after);
+        }
+
+        let mut commands = commands.into_iter();
+        let first = commands.next()?;
+        Some(Remedy { further: commands.collect(), ..first })
+    }
+
+    /// The first command that removes a denial, and the state after it.
+    fn remove(&self, denial: &Denial<'_>, state: &Tracer, packets: &[PacketAt]) -> Option<(Remedy, Tracer)> {
+        for candidate in candidates::against(denial, state) {
+            if let Some(after) = self.plan(state, &candidate.spec)
+                && self.first_denial(&after, packets).as_ref() != Some(denial)
+            {
+                return Some((candidate.remedy, after));
+            }
+        }
+        None
+    }
+
+    /// Uses up one test.
+    fn plan(&self, state: &Tracer, spec: &CommandSpec) -> Option<Tracer> {
+        if !self.may_test() {
+            return None;
+        }
+        self.tests_left.set(self.tests_left.get() - 1);
+        planning::state_after(state, spec)
+    }
+
+    fn first_denial<'p>(&self, state: &Tracer, packets: &'p [PacketAt]) -> Option<Denial<'p>> {
+        if self.local_rules.is_empty() {
+            Denial::first(state, packets)
+        } else {
+            Denial::first(&state.with_local_rules(self.local_rules.clone()), packets)
+        }
+    }
+
+    fn may_test(&self) -> bool {
+        self.tests_left.get() > 0 && (self.may_continue)()
+    }
+}

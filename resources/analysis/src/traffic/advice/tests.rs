@@ -1,0 +1,127 @@
+//! The advice for traces and flows, and the causes beside it.
+
+use appliance_resources::packet::TCP;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::evaluator::tests::objects;
+use crate::tracer::network_tests::host;
+use crate::traffic::{Decision, Direction, Key, Names};
+
+/// Both hosts are protected, and their outgoing connections are closed.
+const HOSTS: &str = "
+    Node | name: a |
+    Node | name: b |
+    HostEndpoint | name: protected-a, labels: {appliance/protected: 'true', appliance/host: a} | node: a, interfaceName: '*', expectedIPs: [10.0.0.1]
+    HostEndpoint | name: protected-b, labels: {appliance/protected: 'true', appliance/host: b} | node: b, interfaceName: '*', expectedIPs: [10.0.0.2]
+    NatPolicy | name: redirect | selector: all(), from: [10.0.0.7], portForward: {port: 81, toPort: 8081}";
+
+/// On host a, a service address leads to its own port 7443, and port 8080 to a guest.
+fn cluster(more: &str, commands: Value) -> Tracer {
+    let mut a = host("a", "eth0=10.0.0.1/24 eth0=fd00::1/64 cni0=10.42.0.1/24");
+    let rule = |at: Value, port: u16, target: Value| json!({"table": "ip nat", "conditions": [at, {"protocols": [6]}, {"ports": [[port, port]]}], "target": target});
+    let rules = json!([
+        rule(json!({"destination": ["10.43.0.1/32"]}), 443, json!({"address": "10.0.0.1", "port": 7443})),
+        rule(json!("local"), 8080, json!({"address": "10.42.0.5", "port": 80, "interface": "cni0"})),
+    ]);
+    a.network.nat = serde_json::from_value(rules).unwrap();
+
+    let members = vec![a, host("b", "eth0=10.0.0.2/24")];
+    let mut state = Tracer::new(objects(&format!("{HOSTS}\n{more}")), &Default::default(), members);
+    for spec in serde_json::from_value::<Vec<_>>(commands).unwrap() {
+        state = planning::state_after(&state, &spec).expect("a valid command");
+    }
+    state
+}
+
+fn trace(adviser: &Adviser<'_>, from: &str, to: &str) -> Answer {
+    let question = Question { each_rule: true, ..Question::new(from, to).unwrap() };
+    let mut answer = adviser.state.answer(&question).unwrap();
+
+    answer.halves.iter_mut().for_each(|half| Names::new(adviser.state).explain(half));
+    adviser.add_to_trace(&question, &mut answer);
+    answer
+}
+
+fn text(remedy: Option<Remedy>) -> String {
+    Vec::from_iter(remedy.iter().flat_map(Remedy::commands).map(|one| one.command.as_str())).join("; ")
+}
+
+fn advice(state: &Tracer, from: &str, to: &str) -> String {
+    let halves = trace(&Adviser::new(state, &|| true), from, to).halves;
+
+    text(halves.into_iter().find(|half| half.verdict == Verdict::Deny).expect("a denial").advice)
+}
+
+fn denied_flow(direction: Direction, from: &str, to: &str, port: u16) -> Flow {
+    let key = Key { source: from.parse().unwrap(), destination: to.parse().unwrap(), protocol: TCP, port };
+
+    Flow { host: "a".to_owned(), ..Flow::new(direction, key, Decision::by(Outcome::Deny, Check::End)) }
+}
+
+#[test]
+fn rule_has_the_port_that_the_denying_stage_sees() {
+    let state = cluster("", json!([]));
+
+    assert_eq!(advice(&state, "10.42.0.2", "10.43.0.1:443"), "allow 7443/tcp --from 10.42.0.2 --to a");
+    assert_eq!(advice(&state, "10.0.0.9", "10.0.0.1:8080"), "allow 8080/tcp --from 10.0.0.9 --to a");
+    assert_eq!(advice(&state, "10.0.0.9", "10.0.0.1:81"), "allow 81/tcp --from 10.0.0.9 --to a");
+    assert_eq!(advice(&state, "fd00::9", "[fd00::1]:53/udp"), "allow 53/udp --from fd00::9 --to a");
+}
+
+#[test]
+fn both_closed_ends_get_a_rule() {
+    let state = cluster("", json!([]));
+    let expected = "allow 80/tcp --out --from a --to b; allow 80/tcp --from a --to b";
+    assert_eq!(advice(&state, "a", "b:80"), expected);
+
+    let flow = denied_flow(Direction::Outgoing, "10.0.0.1", "10.0.0.2", 80);
+    assert_eq!(text(Adviser::new(&state, &|| true).for_flow(&flow)), expected);
+}
+
+#[test]
+fn each_obstacle_gets_a_command() {
+    let commands = json!([
+        {"block": {"addresses": ["10.0.0.9"]}},
+        {"deny": {"ports": ["80/tcp"], "to": ["a"]}},
+        {"deny": {"ports": ["79-80/tcp"], "to": ["a"]}},
+    ]);
+
+    assert_eq!(
+        advice(&cluster("", commands), "10.0.0.9", "a:80"),
+        "unblock 10.0.0.9; deny 79-80/tcp --to a --remove; deny 80/tcp --to a --remove; allow 80/tcp --from 10.0.0.9 --to a"
+    );
+}
+
+#[test]
+fn obstacle_that_no_command_removes_leaves_no_advice() {
+    let from_yaml =
+        "GlobalNetworkPolicy | name: no-web | order: 1, selector: all(), ingress: [{action: Deny}]";
+    let deny = json!([{"deny": {"ports": ["80/tcp"], "to": ["a"]}}]);
+    assert_eq!(advice(&cluster(from_yaml, deny), "10.0.0.9", "a:80"), "");
+
+    let state = cluster("", json!([]));
+    let local = objects(from_yaml).into_iter().map(|object| (object.key(), Some(object))).collect();
+    let adviser = Adviser::new(&state, &|| true).with_local_rules([("a".to_owned(), local)].into());
+    assert_eq!(trace(&adviser, "10.0.0.9", "a:80").halves[0].advice, None);
+}
+
+#[test]
+fn advice_ends_with_the_last_test() {
+    let state = cluster("", json!([]));
+    let adviser = Adviser { tests_left: Cell::new(1), ..Adviser::new(&state, &|| true) };
+    let flow = denied_flow(Direction::Incoming, "10.0.0.9", "10.0.0.1", 80);
+
+    assert_eq!(adviser.for_flow(&Flow { host: "removed".to_owned(), ..flow.clone() }), None);
+    assert!(adviser.for_flow(&flow).is_some());
+    assert_eq!(adviser.for_flow(&flow), None);
+}
+
+#[test]
+fn rule_that_does_not_decide_is_not_the_cause() {
+    let state = cluster("", json!([{"deny": {"ports": ["25/tcp"], "forward": true, "at": ["a"]}}]));
+    let why = |to| trace(&Adviser::new(&state, &|| true), "10.42.0.2", to).halves[0].why.clone().unwrap();
+
+    assert_eq!(why("10.0.0.9:80"), "forwarding is open");
+    assert!(why("10.0.0.9:25").starts_with("deny 25/tcp"));
+}
