@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_analysis::effects::narrowed_ssh::{self, SshServer};
+use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
 use appliance_analysis::tracer::Tracer;
 use appliance_planner::protect::SshSearch;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::TCP;
 use appliance_resources::protection::{SSH_PORT, Ssh};
 use appliance_resources::{AnyResource, Kind};
 
@@ -38,44 +39,53 @@ pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> 
     risks
 }
 
-/// Those of the `members` at which the change denies a client of SSH that was allowed.
+/// Those of the `members` at which the change takes SSH from a client. A host also counts if its comparison reaches a limit.
 pub(crate) fn narrowed_hosts(
     before: &Tracer,
     after: &Tracer,
     members: BTreeMap<String, SshSearch>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
-    // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
-    let mut servers = servers(before, after, members);
-    servers.retain(|_, server| server.depends_on_rules);
+    let mut narrowed = BTreeSet::new();
+    for (ports, hosts) in hosts_by_ports(before, after, members) {
+        let ports = ports.into_iter().map(|port| (TCP, port)).collect();
+        let scope = ChangeScope { hosts: Some(hosts), ports: Some(ports), ..ChangeScope::default() };
 
-    if servers.is_empty() {
-        BTreeSet::new()
-    } else {
-        narrowed_ssh::hosts(before, after, &servers, may_continue)
+        for group in AccessChange::new(before, after, &scope, may_continue).groups {
+            let has_loss = group.rows.iter().any(|row| !row.lost.is_nobody());
+            if has_loss || group.unknown.contains(&Unknown::LimitReached) {
+                narrowed.extend(group.hosts);
+            }
+        }
     }
+    narrowed
 }
 
-/// Only those `members` that were asked have found ports.
-fn servers(
+/// The hosts whose SSH depends on rules, grouped by their SSH ports. Only those `members` that were asked have found ports.
+fn hosts_by_ports(
     before: &Tracer,
     after: &Tracer,
     members: BTreeMap<String, SshSearch>,
-) -> BTreeMap<String, SshServer> {
-    let (mut earlier, mut later) = (settings(before), settings(after));
-    let mut servers = BTreeMap::new();
+) -> BTreeMap<BTreeSet<u16>, BTreeSet<String>> {
+    let mut earlier = settings(before);
+    let mut later = settings(after);
+
+    let mut hosts: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for (host, search) in members {
-        let (earlier, later) =
-            (earlier.remove(&host).unwrap_or_default(), later.remove(&host).unwrap_or_default());
-        let mut ports: BTreeSet<u16> = search.found.into_iter().chain(earlier.ports).collect();
+        let mut ports = earlier.remove(&host).unwrap_or_default().ports;
+        ports.extend(search.found);
         if ports.is_empty() {
             ports.insert(SSH_PORT);
         }
         ports.extend(search.session);
-        let depends_on_rules = later.is_restricted() || !ports.is_subset(&later.ports);
-        servers.insert(host, SshServer { ports, depends_on_rules });
+
+        // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
+        let ssh = later.remove(&host).unwrap_or_default();
+        if ssh.is_restricted() || !ports.is_subset(&ssh.ports) {
+            hosts.entry(ports).or_default().insert(host);
+        }
     }
-    servers
+    hosts
 }
 
 fn settings(policy: &Tracer) -> BTreeMap<String, Ssh> {
