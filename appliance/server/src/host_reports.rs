@@ -58,7 +58,7 @@ fn is_enforced(outline: &Outline) -> bool {
 }
 
 /// The last wanted revision that changes an enforced object. The changes of the others, which can be thousands, are not read.
-fn find_recent(reader: &Reader, is_wanted: impl Fn(Revision) -> bool) -> Option<u64> {
+pub(crate) fn find_recent(reader: &Reader, is_wanted: impl Fn(Revision) -> bool) -> Option<u64> {
     let revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX).map(Revision);
     let changes_policy =
         |revision: &Revision| reader.outline(*revision).ok().flatten().as_ref().is_some_and(is_enforced);

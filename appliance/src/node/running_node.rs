@@ -16,6 +16,7 @@ use appliance_consensus::StopReason;
 use appliance_registry::registry::Registry;
 use appliance_resources::AnyResource;
 use appliance_server::api::{Api, ApiOptions};
+use appliance_server::enforcement::last_report;
 use appliance_server::listen::connection::Responder;
 use appliance_server::listen::tls_listener::TlsListener;
 use appliance_server::listen::unix_listener::SocketListener;
@@ -73,8 +74,9 @@ impl RunningNode {
         if !matches!(result, Ok(Ending::Restart)) {
             systemd::notify(systemd::STOPPING);
         }
+        let is_requested = matches!(result, Ok(Ending::Stop));
         tokio::select! {
-            () = self.stop() => result,
+            () = self.stop(is_requested) => result,
             never = signals.exit_on_next() => match never {},
         }
     }
@@ -123,9 +125,18 @@ impl RunningNode {
         Ok(Ending::Restart)
     }
 
-    async fn stop(self) {
+    /// After a stop that `is_requested` by a signal, the host may stay away for long.
+    async fn stop(self, is_requested: bool) {
         self.servers.stop().await;
+
+        if is_requested {
+            last_report::wait_until_received(&self.cluster, self.enforcer.report()).await;
+        }
         drop(self.tasks);
+        if is_requested {
+            last_report::store_if_leader(&self.cluster, self.enforcer.report()).await;
+        }
+
         lost_identity::repair(&self.cluster, &self.identity);
         self.enforcer.stop().await;
         self.member.stop().await;

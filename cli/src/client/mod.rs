@@ -23,14 +23,14 @@ use std::time::{Duration, Instant};
 use appliance_client::{Body, Sender};
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::header::{
-    LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SILENT_HOSTS_HEADER,
-    SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER,
+    DELETED_WITHIN_HEADER, LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER,
+    SILENT_HOSTS_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::message::Flag;
 use appliance_resources::{FailureCause, Message};
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
@@ -455,11 +455,7 @@ impl Client {
                 if let Some(node) = response.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
                     self.node.get_or_init(|| node.to_owned());
                 }
-                if let Some(value) = response.headers().get(SILENT_HOSTS_HEADER) {
-                    self.has_silent_hosts
-                        .get_or_init(AtomicBool::default)
-                        .store(value == "true", Ordering::Relaxed);
-                }
+                self.note_for_tick(response.headers());
                 self.warnings.add(warnings::of(response.headers()));
                 self.warnings.mark_as_state(warnings::of_state(response.headers()));
                 if self.options.checks_version {
@@ -479,6 +475,18 @@ impl Client {
                 &outgoing.method,
                 format!("no response within {} s", self.response_timeout.as_secs()),
             )),
+        }
+    }
+
+    /// Keeps what the check for a tick needs of a response.
+    fn note_for_tick(&self, headers: &HeaderMap) {
+        if let Some(value) = headers.get(SILENT_HOSTS_HEADER) {
+            self.has_silent_hosts.get_or_init(AtomicBool::default).store(value == "true", Ordering::Relaxed);
+        }
+
+        let bounds = headers.get_all(DELETED_WITHIN_HEADER).iter();
+        for revision in bounds.filter_map(|value| value.to_str().ok()?.parse().ok()) {
+            self.outcome.record().note_stored(revision);
         }
     }
 }

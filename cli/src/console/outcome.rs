@@ -122,7 +122,8 @@ impl Record {
         }
     }
 
-    fn note_stored(&mut self, revision: u64) {
+    /// Extends the revisions that the command has written. 0 stands for an unknown one.
+    pub(crate) fn note_stored(&mut self, revision: u64) {
         if revision != 0 {
             let first = self.stored.as_ref().map_or(revision, |earlier| *earlier.start());
             self.stored = Some(first..=revision);

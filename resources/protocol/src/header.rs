@@ -30,5 +30,7 @@ pub const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluste
 pub const STATE_WARNINGS_HEADER: HeaderName = HeaderName::from_static("appliance-state-warnings");
 /// In a response to `ctl`: `true` if the node knows of a host that is down, else `false`. Such a node serves `/cluster/enforcement`.
 pub const SILENT_HOSTS_HEADER: HeaderName = HeaderName::from_static("appliance-silent-hosts");
+/// Twice in a response to `ctl`: the first and the last revision that can be those of a deletion, whose Status names none.
+pub const DELETED_WITHIN_HEADER: HeaderName = HeaderName::from_static("appliance-deleted-within");
 /// In a response to `ctl`: all `Warning` headers once more, as a JSON list of messages with their parts.
 pub const WARNING_PARTS_HEADER: HeaderName = HeaderName::from_static("appliance-warning-parts");

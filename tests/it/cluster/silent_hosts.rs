@@ -2,10 +2,11 @@
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{self, CommandOutput};
+use appliance_tests::enforcement::enforcing_cluster;
 use appliance_tests::eventually::eventually;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites::appliance;
-use appliance_tests::replicas::add_replicas;
+use appliance_tests::replicas::{add_replicas, add_restricted};
 use appliance_tests::rng::seed;
 use serde_json::Value;
 
@@ -46,7 +47,10 @@ fn commands_name_a_silent_host_if_they_concern_it() {
 
     let unrelated = node.view("allow 81/tcp --to h1").success();
     assert_eq!(unrelated, "* Allowed 81/tcp from anywhere to h1\n");
-    assert_eq!(script(node, "allow 82/tcp --to h1").err, "");
+    for line in ["allow 82/tcp --to h1", "delete felixconfiguration node.h1"] {
+        let output = script(node, line);
+        assert!(output.code == 0 && !output.err.contains("h3"), "{line}: {output:?}");
+    }
 
     for line in [
         "deny 80/tcp --from 192.0.2.1 --to all",
@@ -92,4 +96,19 @@ fn wait_ignores_an_unaffected_host_after_a_restart_of_the_leader_but_covers_earl
     let _ = script(leader, "allow 82/tcp --to h3").success();
     let error = script(leader, "allow 83/tcp --to h1 --wait --timeout 0").failure();
     assert!(error.contains("not yet enforced") && error.contains("h3 ("), "{error}");
+}
+
+#[test]
+fn wait_ignores_a_device_that_stops_right_after_its_join_and_a_leader_that_stops() {
+    let mut cluster = enforcing_cluster();
+    cluster.make_leader(0);
+    let device = add_restricted(&mut cluster);
+    eventually("the device to serve", || cluster.ctl(device, &["get", "nodes"]).code, |code| *code == 0);
+    cluster.nodes[device].stop();
+
+    wait_until_known(&cluster.nodes[1], true);
+    cluster.nodes[0].stop();
+    cluster.wait_leader(&[1, 2]);
+
+    let _ = script(&cluster.nodes[1], "allow 81/tcp --to h2 --wait").success();
 }

@@ -8,7 +8,8 @@ use appliance_cluster::records::{self, MemberRecord, author};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_protocol::enforcement::{LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
-use appliance_resources::EnforcementState;
+use appliance_resources::{EnforcementState, NodeReportStatus};
+use tokio::sync::watch;
 
 use crate::api::Api;
 use crate::host_reports::{self, Hosts};
@@ -67,7 +68,7 @@ pub(super) async fn of_members(
     if members.iter().any(|member| member.id != cluster.member) {
         reports = host_reports::of_leader(cluster).await?.unwrap_or_default();
     }
-    reports.insert(cluster.member, own_report(api));
+    reports.insert(cluster.member, own_status(cluster, &api.options.report));
 
     // A node without a connection cannot withdraw what it has reported.
     let connected = reports.values().filter(|report| report.connected);
@@ -105,24 +106,25 @@ pub(super) fn of_silent(cluster: &ClusterHandle) -> Result<Vec<Standing>, ApiErr
 }
 
 /// This node knows its own state earlier than the leader does.
-fn own_report(api: &Api) -> HostStatus {
-    let report = api.options.report.borrow();
+pub(super) fn own_status(cluster: &ClusterHandle, report: &watch::Receiver<NodeReportStatus>) -> HostStatus {
+    let report = report.borrow();
     HostStatus {
         state: report.state,
         revision: report.revision,
         connected: true,
         lost_changes: report.lost_changes.clone(),
-        contested_members: api.cluster().reports.contested(),
+        contested_members: cluster.reports.contested(),
         ..HostStatus::default()
     }
 }
 
 /// The revision that the kernel of a host has.
-fn enforced(report: &HostStatus) -> Option<u64> {
+pub(super) fn enforced(report: &HostStatus) -> Option<u64> {
     (report.state == EnforcementState::Enforcing && report.lost_changes.is_none()).then_some(report.revision)
 }
 
-fn cause(report: &HostStatus) -> LagCause {
+/// Why a connected host lacks a change, if it does.
+pub(super) fn cause(report: &HostStatus) -> LagCause {
     match report.state {
         EnforcementState::Disabled => LagCause::Disabled,
         EnforcementState::Disarmed => LagCause::Disarmed,

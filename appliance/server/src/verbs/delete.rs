@@ -1,5 +1,6 @@
 //! DELETE of one object, with its dependents. An object with finalizers stays until they are removed.
 
+use appliance_protocol::header::DELETED_WITHIN_HEADER;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::DeleteOptions;
 use appliance_registry::warnings::unprotected;
@@ -23,10 +24,18 @@ pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
     let renderer = call.renderer()?;
     let key = scope.key();
     let opened = opened_by(api, &key);
+    let first = api.registry.reader().revision().next();
+
     match remove(api, call, &key, &options).await? {
         Deleted::Removed(record) => {
             let status = Status::success(key.kind, &key.name, uid_of(&record.value).as_deref());
-            Ok(warn(json(StatusCode::OK, &status), &opened))
+            let mut response = warn(json(StatusCode::OK, &status), &opened);
+            if call.ctl_version().is_some() && !options.dry_run {
+                for revision in [first, api.registry.reader().revision()] {
+                    response.headers_mut().append(DELETED_WITHIN_HEADER, revision.0.into());
+                }
+            }
+            Ok(response)
         }
         Deleted::Waiting(record) => {
             let body = renderer.object(Stored::of(key.kind, &record))?;
