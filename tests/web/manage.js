@@ -3,7 +3,7 @@
 const assert = require('node:assert/strict');
 const { after, before, describe, it } = require('node:test');
 
-const { checkLooks, launch, open, setLook } = require('./browser.js');
+const { checkLooks, launch, open, setLook, show } = require('./browser.js');
 const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
 let cluster, browser, page;
@@ -69,12 +69,13 @@ describe('changes on the page', () => {
 
   it('protects and labels three hosts', async () => {
     await page.getByRole('link', { name: 'Choose a host to protect' }).click();
-    await tableRow('Hosts', /db1 not protected 10\.0\.1\.21 .*443\/tcp/);
+    await tableRow('Hosts', /db1 not protected 10\.0\.1\.21 all ports/);
 
     await click('Protect… db1');
     await checkLooks('form of protect', page);
     await preview({});
-    await sees(/Will be closed:.*5432\/tcp/);
+    await tableRow('db1 after this change', /5432\/tcp .*anyone nobody/);
+    assert.doesNotMatch(await dialog().innerText(), /Will be closed/);
     await checkLooks('preview of protect', page);
     assert.ok(await cluster.reaches('laptop', 'db1', 5432));
     await save();
@@ -91,7 +92,7 @@ describe('changes on the page', () => {
       await expectOpen('internet', host, 9100, false);
       assert.ok(await cluster.reaches('internet', host, 443));
     }
-    await tableRow('Hosts', /db1 protected 10\.0\.1\.21 role=db 22\/tcp /);
+    await tableRow('Hosts', /db1 protected 10\.0\.1\.21 role=db 22 - /);
   });
 
   it('searches and sorts the hosts', async () => {
@@ -119,7 +120,7 @@ describe('changes on the page', () => {
     await preview({ 'Port or service': 'postgresql' });
     await sees('appliance allow postgresql --from role=web --to role=db');
     await sees(/^Would allow 5432\/tcp from role=web to role=db$/);
-    await sees(/^Opens 5432\/tcp on db1 from 10\.0\.1\.11/);
+    await tableRow('db1 after this change', /5432\/tcp .*nobody role=web \(2 hosts\)/);
     await save();
 
     await expectOpen('web1', 'db1', 5432, true);
@@ -133,10 +134,11 @@ describe('changes on the page', () => {
   it('changes a rule in one step, which one click undoes', async () => {
     await click('Change… allow 5432/tcp --from role=web --to role=db');
     await preview({ From: 'web2', Comment: '' });
-    await sees(/^Closes 5432\/tcp on db1 from 10\.0\.1\.11/);
+    await tableRow('db1 after this change', /5432\/tcp .*role=web \(2 hosts\) web2/);
     await save();
     await expectOpen('web1', 'db1', 5432, false);
     assert.ok(await cluster.reaches('web2', 'db1', 5432));
+    await page.locator('.note.saved .t-ok').waitFor();
     await checkLooks('saved change', page);
 
     await click('Undo');
@@ -208,7 +210,7 @@ describe('changes on the page', () => {
   it('removes a rule, and finds that change in the history', async () => {
     await go('Rules');
     await click('Remove… allow 443/tcp --to web2');
-    await sees(/^Closes 443\/tcp on web2/);
+    await tableRow('web2 after this change', /443\/tcp .*anyone nobody/);
     await save();
     await expectOpen('internet', 'web2', 443, false);
 
@@ -237,10 +239,32 @@ describe('changes on the page', () => {
     await click('Labels… of web2');
     await click('Remove… role=web');
     await sees('fewer clients can reach SSH on db1');
+    await tableRow('db1 after this change', /22\/tcp .*\(2 hosts\).*\(1 host\)/);
+    assert.equal(await dialog().locator('.t-ok').count(), 0);
     await click('Cancel');
   });
 
+  it('shows no tick for a change that a silent host lacks', async () => {
+    await go('Rules');
+    await cluster.without(['db1'], async () => {
+      await click('Add a rule…');
+      await preview({ 'Port or service': '873/tcp', To: 'db1' });
+      await sees(/^Unknown: /, dialog());
+      await save();
+
+      const notice = page.getByRole('region', { name: 'Last change' });
+      await sees('Saved, but not in force on all hosts', notice);
+      await sees(/^db1 /, notice);
+      assert.equal(await notice.locator('.t-ok').count(), 0);
+
+      await show(page, 'trace/10.0.9.7/db1/TCP/873');
+      await page.locator('main .callout', { hasText: 'db1' }).waitFor();
+    });
+    await click('Dismiss');
+  });
+
   it('gives the command for a new host', async () => {
+    await go('Hosts');
     await click('Add a host…');
     await dialog().getByLabel(/^Restricted/).check();
     await click('Get the command');

@@ -38,6 +38,7 @@ const TYPES = [
  * @type {[type: string, file: string, struct: string, fields: string][]}
  */
 const RARE = [
+  ['Advice', 'resources/analysis/src/remedy.rs', 'Remedy', 'command further'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Answer', 'choices remarks'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Choice', 'from to via interface verdict'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Remark', 'kind text'],
@@ -56,18 +57,13 @@ const RARE = [
   ['HostState', 'resources/src/host/state.rs', 'Gap', 'name'],
   ['HostState', 'resources/src/host/state.rs', 'HostState', 'policyMayBeOld'],
   ['Impact', 'resources/analysis/src/policy_tests/outcome.rs', 'CaseReport', 'test case'],
-  ['Impact', 'resources/protocol/src/queries/impact.rs', 'Example', 'from to yours'],
-  ['Impact', 'resources/protocol/src/queries/impact.rs', 'NodeConnections', 'count examples'],
-  ['Impact', 'resources/protocol/src/queries/impact.rs', 'UnknownNode', 'node'],
   ['ListedRule', 'resources/analysis/src/exposure/rules.rs', 'RuleExposure', 'isHidden isBypassed absentInterfaces'],
   ['Nat', 'resources/analysis/src/exposure/host.rs', 'ListedNat', 'rule expires lacksIpv6Forwarding'],
-  ['Opening', 'resources/analysis/src/exposure/service.rs', 'Opening', 'onlyBroadcasts closedForNewClients'],
-  ['Ports', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'nat protocols'],
+  ['Ports', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'nat'],
   ['Ports', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'followedNames'],
   ['Report', 'resources/src/kinds/node_report.rs', 'DriftReport', 'lastRepair lastChange'],
   ['Report', 'resources/src/kinds/node_report.rs', 'NodeReportStatus', 'message drift'],
   ['Revision', 'resources/src/kinds/revision.rs', 'RevisionSpec', 'person action'],
-  ['Service', 'resources/analysis/src/exposure/service.rs', 'Service', 'publishedAs forwardedAt redirectedTo isOpenByGap cannotSend'],
 ];
 
 /** @param {import('playwright-core').Page} page */

@@ -7,6 +7,8 @@ const { after, before, describe, it } = require('node:test');
 const { VIEWS, checkLooks, launch, open, show, skipTime, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
+const ACCESS = 'Who can reach what';
+
 let cluster, browser, url, page;
 
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
@@ -75,7 +77,7 @@ describe('the page', () => {
     assert.match(rules, /allow 5432\/tcp --from role=web --to role=db/);
     assert.equal(end, 'Everything else is denied');
     assert.match(await page.locator('.facts').innerText(), /10\.0\.1\.21 eth0\s+Labels\s+role=db/);
-    await Promise.all([tableRow('Listening', /5432\/tcp.*open to some clients/), tableRow('Listening', /9100\/tcp.*closed/), tableRow('Lists', /spam/)]);
+    await Promise.all([tableRow(ACCESS, /5432\/tcp.*role=web \(2 hosts\) allow 5432/), tableRow(ACCESS, /9100\/tcp.*nobody no rule allows it/), tableRow('Lists', /spam/)]);
     assert.doesNotMatch(await page.locator('main').innerText(), /Tier|allow-|\{"/);
 
     await page.getByText('Details for authors of YAML').click();
@@ -87,8 +89,7 @@ describe('the page', () => {
   it('shows each change as its command, and what its undoing closes', async () => {
     await show(page, 'changes');
     await page.getByRole('link', { name: /^allow 5432\/tcp --from role=web --to role=db the shop needs its database/ }).click();
-    await sees(/^Closes 5432\/tcp on db1 from 10\.0\.1\.11/);
-    await sees('It would stop 2 flows');
+    await tableRow('db1 after this change', /5432\/tcp .*role=web \(2 hosts\) nobody 10\.0\.1\.11 .*10\.0\.1\.12/);
   });
 
   it('names the person behind a change, and a restricted host', async () => {
@@ -157,7 +158,7 @@ describe('the page', () => {
 
     await allow(page).click();
     await sees('Would allow 5432/tcp from 10.0.9.7 to db1');
-    await sees('Opens 5432/tcp on db1 from 10.0.9.7');
+    await tableRow('db1 after this change', /5432\/tcp .*10\.0\.9\.7/);
     await button('Save').click();
     await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);
     assert.ok(await cluster.reaches('laptop', 'db1', 5432));
@@ -172,7 +173,7 @@ describe('the page', () => {
     await cluster.startTrial('10m');
     await show(page, 'changes');
     await sees('It stops 2 flows');
-    const effects = await page.locator('.effect').innerText();
+    const effects = await page.locator('.stopped').innerText();
     assert.match(effects, /web2 → db1 5432\/tcp/);
     // The laptop was already denied before this trial.
     assert.doesNotMatch(effects, /10\.0\.9\.7/);
@@ -295,7 +296,7 @@ describe('the page', () => {
   it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
     await show(page, 'hosts/web2');
     await sees('Everything else is denied');
-    await tableRow('Listening', /6443\/tcp the cluster open to all clients/);
+    await tableRow(ACCESS, /6443\/tcp .*anyone the cluster needs this port/);
     cluster.ctl('protect web2 --observe --ssh-port 22 --yes');
     await sees('It is only observed');
     await sees('Everything else would be denied');

@@ -8,7 +8,9 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::interface;
 
-use super::port_rows::{NOT_KNOWN, PortState, has_server, incoming, is_complete, is_of_cluster};
+use super::port_rows::{
+    NOT_KNOWN, PortState, has_server, incoming, is_complete, is_of_cluster, numbers_text,
+};
 
 /// The ports in one cell, unless the view is wide.
 pub(crate) const PORTS_MAX: usize = 6;
@@ -56,8 +58,7 @@ impl OpenPorts {
 /// TCP goes without saying.
 fn name(row: &AccessRow) -> String {
     match row.target.ports {
-        Ports::Range { protocol: TCP, first, last } if first == last => first.to_string(),
-        Ports::Range { protocol: TCP, first, last } => format!("{first}-{last}"),
+        Ports::Range { protocol: TCP, first, last } => numbers_text(first, last),
         ref other => other.to_string(),
     }
 }

@@ -13,13 +13,13 @@ use appliance_analysis::words::Author;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::nat::admission;
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::packet::{ICMP, ICMP_V6, TCP, WITH_PORTS};
+use appliance_resources::packet::{ICMP, ICMP_V6, TCP, UDP, WITH_PORTS};
 use appliance_resources::rule_text::{RuleText, shared_ports_text};
-use appliance_resources::services::{port_text, protocol_text};
+use appliance_resources::services::protocol_text;
 use appliance_resources::{Port, Rule};
 use serde::Serialize;
 
-use super::reason::{Reason, STAYS_OPEN, absence, groups, incoming_rules, is_default};
+use super::reason::{Reason, STAYS_OPEN, groups, incoming_rules, is_default};
 use super::service_lines;
 
 pub(crate) const NOT_KNOWN: &str = "not known";
@@ -71,11 +71,16 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
         reader.add_unknown_services(&mut rows);
     }
     if !reader.is_unprotected {
-        reader.add_failsafe_ports(&mut rows);
+        if table.rows.is_empty() {
+            reader.add_failsafe_ports(&mut rows);
+        }
         reader.add_other_rules(&mut rows);
     }
 
     rows.sort_by_key(|row| row.position);
+    if !is_wide {
+        rows.dedup_by(|next, row| row.absorb_udp(next));
+    }
     rows
 }
 
@@ -216,26 +221,29 @@ impl<'a> Reader<'a> {
 
     /// What admits the clients, and then the rules that keep others out. A default is named only if it closes the port for all.
     fn reasons(&self, row: &AccessRow) -> Vec<Reason> {
+        let access = &row.access;
+        let is_published = is_published(row);
         let is_named = |decision: &&Decision| {
             let is_own_deny = is_rule_of_user(&decision.cause) && self.is_own(row, &decision.cause);
-            decision.passes() || is_own_deny || row.access.admitted.is_nobody()
+            // The clients that a forward does not translate, such as those of the other IP version, do not explain why it is closed.
+            let is_for_server = !is_published || decision.translation.is_some();
+
+            decision.passes() || is_own_deny || (access.admitted.is_nobody() && is_for_server)
         };
 
         let mut seen = BTreeSet::new();
-        let decisions = row.access.shares.iter().map(|share| &share.decision).filter(is_named);
+        let decisions = access.shares.iter().map(|share| &share.decision).filter(is_named);
         let distinct = decisions.map(|decision| &decision.cause).filter(|cause| seen.insert(*cause));
-        distinct.map(|cause| self.reason(cause)).collect()
+        distinct.map(|cause| self.reason(&row.target.ports, cause)).collect()
     }
 
-    fn reason(&self, cause: &Cause) -> Reason {
+    fn reason(&self, ports: &Ports, cause: &Cause) -> Reason {
         match cause {
             Cause::Rule(rule) => match self.listed(rule) {
                 group if group.is_empty() => Reason::new(rule),
                 group => Reason::of_rules(&group),
             },
-            Cause::Ssh | Cause::Failsafe => {
-                Reason { change: self.host.failsafe_change.clone(), ..Reason::new(cause) }
-            }
+            Cause::Ssh | Cause::Failsafe => Reason::of_failsafe(self.host, ports, cause),
             Cause::Unprotected if !self.is_unprotected => Reason::new("open until the problems are solved"),
             _ => Reason::new(cause),
         }
@@ -263,16 +271,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Adds those that the table cannot show.
     fn add_failsafe_ports(&self, rows: &mut Vec<PortRow<'a>>) {
         let exposure = &self.host.exposure;
-        for open in exposure.failsafes.iter().filter(|open| open.is_absent || self.table.rows.is_empty()) {
-            let reason = Reason {
-                problem: if open.is_absent { absence(open.interface.as_slice()) } else { None },
-                change: self.host.failsafe_change.clone(),
-                ..Reason::new(exposure.purpose_of(open))
-            };
-            self.add_without_clients(rows, port_text(open.protocol, open.port), open.port, reason);
+        for open in &exposure.failsafes {
+            let ports = Ports::Range { protocol: open.protocol, first: open.port, last: open.port };
+            let reason = Reason::of_failsafe(self.host, &ports, exposure.purpose_of(open));
+            self.add_without_clients(rows, ports.to_string(), open.port, reason);
         }
     }
 
@@ -343,10 +347,37 @@ impl<'a> PortRow<'a> {
     pub(crate) fn source_with(&self, protocol: u8, port: u16) -> Option<&'a AccessRow> {
         self.source.filter(|source| source.target.ports.contains(protocol, port))
     }
+
+    /// Whether the row is only about DHCP, IGMP or the DNS of guests.
+    pub(crate) fn is_housekeeping(&self) -> bool {
+        self.is_standard && self.source.is_some_and(AccessRow::is_housekeeping)
+    }
+
+    /// Joins the open rows that one command has made for TCP and UDP, and returns whether `next` was such a row.
+    fn absorb_udp(&mut self, next: &PortRow<'_>) -> bool {
+        let (Some(tcp), Some(udp)) = (self.source, next.source) else { return false };
+        let Ports::Range { protocol: TCP, first, last } = tcp.target.ports else { return false };
+
+        let is_pair = udp.target.ports == Ports::Range { protocol: UDP, first, last }
+            && tcp.target.at.is_all()
+            && udp.target.at.is_all()
+            && tcp.access == udp.access
+            && self.state == PortState::Open
+            && (next.program.is_empty() || next.program == self.program);
+        if is_pair {
+            self.port = numbers_text(first, last);
+        }
+        is_pair
+    }
 }
 
 pub(crate) fn causes(row: &AccessRow) -> impl Iterator<Item = &Cause> {
     row.access.shares.iter().map(|share| &share.decision.cause)
+}
+
+/// A range of ports without its protocol.
+pub(super) fn numbers_text(first: u16, last: u16) -> String {
+    if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
 fn is_for_all_others(row: &AccessRow) -> bool {

@@ -1,6 +1,9 @@
 //! Why a port is open or closed, or why a rule has no effect, in the words of `status`, `report` and the page.
 
-use appliance_analysis::exposure::{Exposure, LastChange, RuleExposure, RuleUsage};
+use std::collections::BTreeSet;
+
+use appliance_analysis::access::Ports;
+use appliance_analysis::exposure::{Exposure, HostExposure, LastChange, RuleExposure, RuleUsage};
 use appliance_analysis::words::Author;
 use appliance_resources::expiry::Time;
 use appliance_resources::rule_text::RuleText;
@@ -25,6 +28,18 @@ pub(crate) struct Reason {
 impl Reason {
     pub(super) fn new(text: impl ToString) -> Reason {
         Reason { text: text.to_string(), ..Reason::default() }
+    }
+
+    pub(super) fn of_failsafe(host: &HostExposure, ports: &Ports, text: impl ToString) -> Reason {
+        let failsafes = host.exposure.failsafes.iter();
+        let absent = failsafes.filter(|open| open.is_absent && ports.contains(open.protocol, open.port));
+        let interfaces = BTreeSet::from_iter(absent.filter_map(|open| open.interface.clone()));
+
+        Reason {
+            problem: absence(&Vec::from_iter(interfaces)),
+            change: host.failsafe_change.clone(),
+            ..Reason::new(text)
+        }
     }
 
     /// `group` has one rule, or those that one command has written.
@@ -59,7 +74,7 @@ impl Reason {
     }
 }
 
-pub(super) fn absence(interfaces: &[String]) -> Option<String> {
+fn absence(interfaces: &[String]) -> Option<String> {
     (!interfaces.is_empty()).then(|| format!("the interface {} is absent", interfaces.join(",")))
 }
 

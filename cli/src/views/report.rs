@@ -9,12 +9,16 @@ use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::Tone;
 use super::table::{Cell, plain};
 use super::words::{ago, duration, since};
+use crate::facts::fact::{Fact, FactKind};
 use crate::facts::port_rows::{self, PortState};
 use crate::facts::reason::Reason;
 
 pub(crate) fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable, now: Time) {
+    let mut rows = port_rows::of(host, table, true);
+    rows.retain(|row| row.state != PortState::Closed && !row.is_housekeeping());
+
     let mut all = Vec::new();
-    for row in port_rows::of(host, table, true).iter().filter(|row| row.state != PortState::Closed) {
+    for row in rows {
         let start = vec![plain(&row.port), state_cell(&row.clients, row.state)];
         all.extend(lines(start, row.reasons.iter().map(|reason| cells(reason, now))));
     }
@@ -22,6 +26,12 @@ pub(crate) fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable
     page.separate();
     page.paragraph(0, &[Span::new(&host.name, Tone::Strong)]);
     page.table(&["PORT", "OPEN TO", "LAST USE", "RULE"], &all);
+
+    let exemptions = host.exposure.without_rule.iter().flat_map(|exemptions| &exemptions.incoming);
+    let texts = Vec::from_iter(exemptions.map(|exemption| exemption.describe().for_people()));
+    if !texts.is_empty() && !host.state().is_unprotected() {
+        page.facts(&[Fact::new(FactKind::AlsoOpen, texts.join(", "))]);
+    }
     for doubt in port_rows::doubts(table) {
         page.message(INDENT, format!("Unknown: {doubt}"), Tone::Warning);
     }

@@ -8,7 +8,8 @@ use std::ffi::OsString;
 use std::io;
 use std::process::{Output, Stdio};
 
-use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_protocol::queries::login_check::Risk;
+use appliance_resources::command::CommandWarning;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,11 +17,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::changes::is_name;
-use super::rules;
+use super::{rules, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::cluster::token::join_command;
+use crate::commands::gate::{self, Choice, Session, WriteKind, WriteMode};
 use crate::console::outcome::Record;
+use crate::environment::terminal::PAGE_VARIABLE;
 use crate::error::ClientError;
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
@@ -39,10 +42,6 @@ const COMMANDS: [(&str, &[&str]); 7] = [
 /// None of these names a file, a URL or another cluster, and none skips a check.
 const FLAGS: &str = "--for= --reason= --list= --label= --allow= --ssh-from= --remove --observe --restricted";
 
-/// The warnings of a change that can lock somebody out.
-const RISKS: [WarningReason; 3] =
-    [WarningReason::CutsOffOperator, WarningReason::NarrowsSsh, WarningReason::NotChecked];
-
 /// Runs `ctl` with the connection of the page.
 pub(super) struct Actions {
     /// The arguments with which `ctl` reaches the same node.
@@ -57,6 +56,16 @@ struct Preview {
     record: Record,
     /// The reasons for a trial.
     needs_trial: Vec<String>,
+}
+
+impl Preview {
+    fn for_page(&self) -> Value {
+        let mut value = json!(self);
+        if let Some(impact) = value.get_mut("impact") {
+            tables::add_plan(impact);
+        }
+        value
+    }
 }
 
 impl Actions {
@@ -78,7 +87,7 @@ impl Actions {
                 let words = Vec::from_iter(words.iter().map(String::as_str));
                 match action {
                     "words" => Ok(json!({"words": words})),
-                    "preview" => self.preview(&words).await.map(|preview| json!(preview)),
+                    "preview" => self.preview(&words).await.map(|preview| preview.for_page()),
                     _ => self.run(&words, body["trial"] == true).await,
                 }
             }
@@ -110,7 +119,7 @@ impl Actions {
 
         let preview = self.preview(command).await?;
         if preview.record.error.is_some() || !preview.needs_trial.is_empty() {
-            return Ok(json!(preview));
+            return Ok(preview.for_page());
         }
         self.json(command, &[yes, direct].concat(), "").await
     }
@@ -169,7 +178,7 @@ impl Actions {
 
     async fn ctl(&self, arguments: &[&str], input: &str) -> io::Result<Output> {
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("appliance").arg("ctl").args(&self.connection).args(arguments);
+        command.arg0("appliance").arg("ctl").args(&self.connection).args(arguments).env(PAGE_VARIABLE, "1");
 
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -220,13 +229,18 @@ fn split_operands<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
 
 /// The node names the risks for everybody, and the warnings those for the user of the page.
 fn reasons_for_trial(of_node: Option<Vec<String>>, warnings: &[CommandWarning]) -> Vec<String> {
-    let mut reasons = of_node
-        .unwrap_or_else(|| vec!["the node is too old to tell whether it can lock anybody out".to_owned()]);
+    let mut found = match of_node {
+        Some(reasons) => Vec::from_iter(reasons.into_iter().map(|reason| (Risk::NarrowsSsh, reason))),
+        None => {
+            vec![(Risk::Unknown, "the node is too old to tell whether it can lock anybody out".to_owned())]
+        }
+    };
+    found.push((gate::risk_in(warnings), "it may lock you out, as the warning says".to_owned()));
 
-    if warnings.iter().any(|warning| RISKS.contains(&warning.reason)) {
-        reasons.push("it may lock you out, as the warning says".to_owned());
-    }
-    reasons
+    found.retain(|(risk, _)| {
+        gate::write_mode(risk, WriteKind::Page, Session::default(), Choice::default()) != WriteMode::Direct
+    });
+    found.into_iter().map(|(_, reason)| reason).collect()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -235,6 +249,8 @@ fn text(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use appliance_resources::command::WarningReason;
+
     use super::*;
 
     fn passes(line: &str) -> bool {

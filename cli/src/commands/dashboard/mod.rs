@@ -1,13 +1,15 @@
 //! `dashboard`: serves the web page on loopback, with the rights of the caller.
 //!
-//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. Two modules have
-//! what the API does not: `changes` has the difference of a change, and `actions` the commands behind the buttons.
+//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. Three modules have
+//! what the API does not: `changes` has the difference of a change, `tables` the words for ports and plans, and `actions` the commands
+//! behind the buttons.
 
 mod actions;
 mod changes;
 mod older_node;
 mod requests;
 mod rules;
+mod tables;
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::actions::Actions;
-use super::{changes, older_node, rules};
+use super::{changes, older_node, rules, tables};
 use crate::client::Client;
 use crate::enforcement::host_states;
 use crate::error::ClientError;
@@ -44,8 +44,16 @@ const READS: [&str; 6] = [
     "/apis/projectcalico.org/v3/nodes",
 ];
 
-/// The queries that it sends. None of them changes anything.
-const QUERIES: [&str; 7] = [
+/// The queries whose responses get the words of the terminal.
+const WITH_ACCESS: &str = "/apis/appliance/v1/exposures?view=true&access=true";
+const WITH_PLAN: &str = "/apis/appliance/v1/impacts?plan=true";
+const WITH_LAGGING: &str = "/apis/appliance/v1/traces?lagging=true";
+
+/// The queries that the page sends. None of them changes anything.
+const QUERIES: [&str; 10] = [
+    WITH_LAGGING,
+    WITH_ACCESS,
+    WITH_PLAN,
     "/apis/appliance/v1/exposures",
     "/apis/appliance/v1/impacts",
     "/apis/appliance/v1/ruleusages",
@@ -64,7 +72,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 27] = files!(
+const FILES: [(&str, &str); 26] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -82,7 +90,6 @@ const FILES: [(&str, &str); 27] = files!(
     "/protocols.js",
     "/rule_form.js",
     "/rules.js",
-    "/verdicts.js",
     "/views/overview.js",
     "/views/blocks.js",
     "/views/host.js",
@@ -170,6 +177,12 @@ impl Server {
         if let Some(status) = response.get_mut("status") {
             older_node::add_rules(status);
             rules::add_titles(status);
+            match path {
+                WITH_ACCESS => tables::add_ports(status),
+                WITH_PLAN => tables::add_plan(status),
+                WITH_LAGGING => tables::add_lagging(status),
+                _ => {}
+            }
         }
         Ok(response)
     }

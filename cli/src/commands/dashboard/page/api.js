@@ -15,11 +15,12 @@
 /** @typedef {Record<string, string[] | string | boolean>} Spec The fields of a rule, also those that the page does not know. */
 /** @typedef {Record<string, Spec>} RuleCommand Its only key is the verb. */
 /** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string}} Decision */
+/** @typedef {{command: string, rule?: Spec, further?: {command: string}[]}} Advice The connection needs the `further` commands too. */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
  *   count: number, answered: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
  *   allowedNow?: boolean, isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string,
- *   advice?: {command: string, rule?: Spec}}} Flow
+ *   advice?: Advice}} Flow
  */
 /**
  * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,
@@ -38,6 +39,9 @@
 /** @typedef {{items: Revision[], metadata: {continue?: string}}} Revisions */
 
 const KEY = 'secret';
+
+/** The query for hosts with their tables of access. */
+export const WITH_ACCESS = 'exposures?view=true&access=true';
 
 /** A response that is no success. */
 export class Refusal extends Error {

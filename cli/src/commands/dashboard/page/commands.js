@@ -6,8 +6,8 @@
 import { request } from './api.js';
 import { button, code, h, icon } from './dom.js';
 import { commandLine } from './format.js';
-import { closeDialog, confirmation, readState, say, showDialog, state, writingButton } from './frame.js';
-import { effects } from './impact.js';
+import { closeDialog, confirmation, readState, say, showDialog, showNotInForce, state, writingButton } from './frame.js';
+import { plan } from './impact.js';
 
 /**
  * A rule is data, and any other command is its words. In those, typed text follows the `=` of its flag or the word `--`.
@@ -20,11 +20,8 @@ import { effects } from './impact.js';
 /**
  * The response to an action. Most fields are those of `ctl --json`.
  * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: {message: string}[], revision?: number | null,
- *   trial?: string | null, impact?: Impact, needsTrial?: string[], words?: string[], joinCommand?: string}} Result
+ *   trial?: string | null, impact?: Impact, needsTrial?: string[], notInForce?: string[], words?: string[], joinCommand?: string}} Result
  */
-
-/** The preview of these commands says what closes more briefly than a list of ports would. */
-const WITHOUT_PORTS = ['protect', 'unprotect', 'block', 'unblock'];
 
 /**
  * @param {string} action
@@ -70,16 +67,15 @@ const shownCommand = ({ typed }) => typed && h('p.remedy', code(typed));
  * @param {Result} result
  */
 function showPreview(proposal, { error, changed, preview = [], warnings = [], impact, needsTrial = [] }) {
-  const { title, command, back } = proposal;
+  const { title, back } = proposal;
   const backButton = back && button('Back', back);
   if (error) return showDialog(title, [shownCommand(proposal), problem(error)], backButton);
 
-  const hasPorts = 'rule' in command || !WITHOUT_PORTS.includes(command.words[0]);
   const text = [
     shownCommand(proposal),
     preview.length > 0 && h('pre', preview.join('\n')),
+    changed ? impact && plan(impact) : h('p', 'This changes nothing.'),
     warnings.map(({ message }) => h('p.callout', `Warning: ${message}`)),
-    changed ? impact && effects(impact, { verb: 'would stop', hasPorts }) : h('p', 'This changes nothing.'),
     changed && needsTrial.length > 0 && trialNote(needsTrial),
   ];
   const choice = needsTrial.length > 0 ? button('Start the trial', () => save(proposal, true)) : button('Save', () => save(proposal, false));
@@ -110,8 +106,9 @@ async function save(proposal, trial) {
   closeDialog();
   const words = proposal.undo ?? ['undo', String(result.revision)];
   const undo = { title: 'Undo the change', command: { words }, typed: commandLine(words) };
-  state.saved = result.changed && !result.trial ? { command: proposal.typed, undo: () => save(undo, false) } : undefined;
+  state.saved = result.changed && !result.trial ? { command: proposal.typed, notInForce: result.notInForce ?? [], undo: () => save(undo, false) } : undefined;
   say(result.trial ? `${result.trial} is on trial` : result.changed ? 'The change is saved' : 'Nothing has changed');
+  if (!state.saved) showNotInForce(result.notInForce);
 
   await readState();
   state.refresh();

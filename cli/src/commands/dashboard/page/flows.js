@@ -78,7 +78,7 @@ export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flowTex
  * @param {Flow} flow
  */
 export function allowButton(flow) {
-  const allow = flow.advice?.rule;
+  const allow = !flow.advice?.further && flow.advice?.rule;
 
   return allow && !passesNow(flow) && proposeButton('Allow…', { title: 'Allow this flow', command: { rule: { allow } } }, flowText(flow));
 }

@@ -42,7 +42,7 @@ export const state = {
   labels: new Map(),
   /** @type {Trial | undefined} */
   trial: undefined,
-  /** @type {{command: string, undo: () => unknown} | undefined} The last change of this page that has needed no trial. */
+  /** @type {{command: string, notInForce: string[], undo: () => unknown} | undefined} The last change of this page that has needed no trial. */
   saved: undefined,
   /** @type {Facts} */
   facts: { confirmsTrials: false, earlierTrial: null, services: [] },
@@ -210,13 +210,23 @@ export function writingButton(label, onclick, description) {
 export async function runAction(action, target) {
   closeDialog();
   /** @type {import('./commands.js').Result} */
-  const { trial, error } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
+  const { trial, error, notInForce } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
   if (error) showDialog('That did not work', [h('p', error), action === 'keep' && confirmation(target.name)]);
   else if (action === 'enforce') say(trial ? `${trial} is on trial` : 'Nothing has changed');
   else say(`${target.name} is ${action === 'keep' ? 'kept' : 'reverted'}`);
+  if (!error) showNotInForce(notInForce);
 
   await readState();
   state.refresh();
+}
+
+/** @param {string[]} sentences They name the hosts that lack a change. */
+export function showNotInForce(sentences = []) {
+  if (sentences.length > 0)
+    showDialog(
+      'Not in force on all hosts',
+      sentences.map(sentence => h('p.callout', sentence)),
+    );
 }
 
 /**
@@ -273,12 +283,20 @@ function askToKeep(name) {
   );
 }
 
+/** The tick means that all hosts that the change concerns enforce it. */
 function savedNotice() {
-  const { saved } = state;
-  const dismiss = button('Dismiss', () => ((state.saved = undefined), drawFrame()));
+  if (!state.saved) return undefined;
 
-  return (
-    saved && h('section.note.saved', { 'aria-label': 'Last change' }, icon('ok'), h('p', 'Saved: ', code(saved.command)), h('.acts', writingButton('Undo', saved.undo), dismiss))
+  const { command, notInForce, undo } = state.saved;
+  const isInForce = notInForce.length === 0;
+  const dismiss = button('Dismiss', () => ((state.saved = undefined), drawFrame()));
+  return h(
+    isInForce ? 'section.note.saved' : 'section.note.pending',
+    { 'aria-label': 'Last change' },
+    icon(isInForce ? 'ok' : 'warn'),
+    h('p', isInForce ? 'Saved: ' : 'Saved, but not in force on all hosts: ', code(command)),
+    h('.acts', writingButton('Undo', undo), dismiss),
+    notInForce.map(sentence => h('p.whole', sentence)),
   );
 }
 

@@ -1,28 +1,40 @@
-// The ports and protocols of a host, to whom they are open, and what the host forwards. The node has decided all of it.
+// Who can reach what on a host, in the words of `status`, and what the host forwards.
 
-import { code, h, icon, row, sheet, table } from './dom.js';
-import { some, time } from './format.js';
-import { portText } from './protocols.js';
+import { code, h, row, sheet, table } from './dom.js';
+import { number, some, time } from './format.js';
 
-/** @typedef {{interface: string, partly?: boolean, onlyBroadcasts?: boolean, closedForNewClients?: boolean}} Opening */
-/** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, redirectedTo?: number, isOpen: boolean, isOpenByGap?: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
+/** @typedef {{text: string, isCommand: boolean, remark: string}} Reason */
+/** @typedef {{port: string, program: string, clients: string, state: string, reasons: Reason[]}} PortRow */
+/** @typedef {{rows: PortRow[], moreRows: number, notes: string[], toAnyone: string, toSome: string}} ShownPorts */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
 /** @typedef {{rule: string, expires?: string, lacksIpv6Forwarding?: boolean}} Nat */
-/** @typedef {{answered: boolean, nat?: Nat[], services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
+/** @typedef {{answered: boolean, nat?: Nat[], shown?: ShownPorts, forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
 
-const TITLE = 'Listening';
+const TITLE = 'Who can reach what';
 const FOLLOWED = 'Clients by name';
 
+/** @type {Record<string, string>} The class for the clients of a row, by its state. */
+const TONES = { unfiltered: '.t-deny', closed: '.dim', idle: '.dim', unknown: '.t-trial' };
+
 /** @param {Ports} ports */
-export function portsSheet({ services, protocols = [], forwarding, clusterPorts }) {
-  const rows = [...services, ...protocols].map(service =>
-    row(
-      h('td.nw', code(portText(service))),
-      clusterPorts.includes(service.port) && service.protocol === 6 ? 'the cluster' : user(service),
-      h('.ico', icon(service.isOpen ? 'ok' : 'deny'), h('span', service.isOpen ? `open to ${audience(service)}` : 'closed', service.isOpenByGap && ', until the problems are solved', broadcasts(service), service.cannotSend && '; cannot send')),
-    ),
+export function portsSheet({ shown, forwarding }) {
+  return (
+    shown &&
+    sheet(
+      TITLE,
+      forwarding && h('span.dim', forwardingText(forwarding)),
+      shown.rows.length > 0 && table('.dense.access', TITLE, ['Port', 'Program', 'Open to', 'Rule'], shown.rows.map(portRow)),
+      shown.moreRows > 0 && h('p.dim', `and ${number(shown.moreRows)} more`),
+      shown.notes.map(note => h('p.dim', note)),
+    )
   );
-  return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('.dense', TITLE, ['Port', 'Used by', 'State'], rows));
+}
+
+/** @param {PortRow} shown */
+function portRow({ port, program, clients, state, reasons }) {
+  const reason = (/** @type {Reason} */ { text, isCommand, remark }) => h('', isCommand ? code(text) : text, remark && h('span.dim', ` (${remark})`));
+
+  return row(code(port), program || null, h(`td${TONES[state] ?? ''}`, { 'data-heading': 'Open to' }, clients || null), reasons.map(reason));
 }
 
 /** @param {Ports} ports */
@@ -34,33 +46,14 @@ export function followedSheet({ followedNames = {} }) {
 /** @param {Ports} ports */
 export function natSheet({ nat = [] }) {
   const item = (/** @type {Nat} */ { rule, expires, lacksIpv6Forwarding }) =>
-    h('li', code(rule), expires && h('span.dim', `until ${time(new Date(expires))}`), lacksIpv6Forwarding && h('span.dim', '(no effect for IPv6, which the host does not forward)'));
+    h(
+      'li',
+      code(rule),
+      expires && h('span.dim', `until ${time(new Date(expires))}`),
+      lacksIpv6Forwarding && h('span.dim', '(no effect for IPv6, which the host does not forward)'),
+    );
 
   return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed', nat.map(item)));
-}
-
-/** @param {Service} service */
-function user({ process, publishedAs, forwardedAt, redirectedTo }) {
-  if (forwardedAt) return `published at ${forwardedAt}`;
-  if (redirectedTo) return `redirected to ${redirectedTo}`;
-  return publishedAs ? 'published' : (process ?? '');
-}
-
-/** @param {Service} service */
-function audience({ audience, openOn = [] }) {
-  // An older node does not say to whom.
-  if (!audience) return 'some or all clients';
-  const interfaces = [...new Set(openOn.map(open => open.interface))].join(', ');
-  const clients = openOn.every(open => open.partly) ? 'some clients' : 'all clients';
-  if (audience === 'guests') return `${clients} among the guests on ${interfaces}`;
-  return audience === 'interfaces' ? `${clients} on ${interfaces}` : clients;
-}
-
-/** @param {Service} service */
-function broadcasts({ openOn = [] }) {
-  const closed = openOn.filter(open => open.closedForNewClients).map(open => open.interface);
-  if (closed.length > 0) return `; closed on ${some(closed)} for clients that have no address yet`;
-  return openOn.length > 0 && openOn.every(open => open.onlyBroadcasts) && '; only broadcasts';
 }
 
 /** @param {Forwarding} forwarding */

@@ -10,7 +10,7 @@ import { proposeButton } from '../commands.js';
 import { address, button, code, h, search } from '../dom.js';
 import { many, summary, time, who } from '../format.js';
 import { obstacle, state } from '../frame.js';
-import { effects } from '../impact.js';
+import { plan, stoppedFlows } from '../impact.js';
 
 /** @typedef {{kind: 'Equal' | 'Removed' | 'Added' | 'Omitted', text: string}} Line */
 /**
@@ -81,7 +81,7 @@ async function describe(id, heading) {
   /** @type {[Change, Revision | undefined]} */
   const [change, revision] = await Promise.all([request(`/changes/${id}`), trial ? undefined : request(`/apis/appliance/v1/revisions/${id}`)]);
   const [isPolicy, key] = [change.impact.objects.length + change.impact.delete.length > 0, `${id} ${state.cluster.revision} ${state.cluster.quorum}`];
-  if (isPolicy && last?.key !== key) last = { key, impact: orError(query('impacts', change.impact)) };
+  if (isPolicy && last?.key !== key) last = { key, impact: orError(query('impacts?plan=true', change.impact)) };
   /** @type {Promise<TrialImpact | Error> | undefined} */
   const ofTrial = trial && orError(query('impacts', { trial: id }));
   const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
@@ -102,9 +102,8 @@ async function describe(id, heading) {
       ),
     impact && [
       h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
-      impact instanceof Error
-        ? h('p.dim.remedy', impact.message)
-        : effects(impact, { verb: trial ? 'stops' : 'would stop', stopped: stopped instanceof Error ? undefined : stopped?.flows }),
+      impact instanceof Error ? h('p.dim.remedy', impact.message) : plan(impact),
+      stopped && !(stopped instanceof Error) && stoppedFlows(stopped.flows),
     ],
     hasManifest ? differences : h('details.objects', h('summary', 'Details in YAML'), differences),
     revision &&

@@ -5,7 +5,7 @@
 /** @import {Host} from '../frame.js' */
 /** @import {Exposures, HostExposure} from '../rules.js' */
 
-import { orError, query, request, traffic } from '../api.js';
+import { WITH_ACCESS, orError, query, request, traffic } from '../api.js';
 import { code, fact, h, icon, link, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration } from '../format.js';
@@ -38,7 +38,7 @@ export async function describe(host) {
   /** @type {Promise<{status: Report}>} */
   const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
   /** @type {(tiers: boolean) => Promise<WithTiers | Error>} */
-  const ask = tiers => orError(query('exposures', { hosts: [host.name], tiers }));
+  const ask = tiers => orError(query(tiers ? 'exposures' : WITH_ACCESS, { hosts: [host.name], tiers }));
   const [answer, exposures, withTiers, denied] = await Promise.all([
     orError(reported),
     ask(false),
@@ -54,8 +54,8 @@ export async function describe(host) {
     notes(host, exposure, report).map(note => h('p.callout', [note])),
     h(
       '.stack',
+      exposure && portsSheet(exposure),
       exposures instanceof Error ? h('p.dim', `Its rules are not known: ${exposures.message}`) : rulesSheets(exposures),
-      exposure?.answered && portsSheet(exposure),
       exposure && natSheet(exposure),
       exposure?.answered && followedSheet(exposure),
       denied && sheet('Denied here in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),

@@ -3,15 +3,15 @@
 /** @import {Page} from '../app.js' */
 /** @import {Values} from '../forms.js' */
 /** @import {Host} from '../frame.js' */
+/** @import {ShownPorts} from '../ports.js' */
 /** @import {Exposures} from '../rules.js' */
 
-import { orError, query } from '../api.js';
+import { WITH_ACCESS, orError, query } from '../api.js';
 import { act, problem, proposeButton } from '../commands.js';
 import { button, code, h, icon, link, pages, row, search, table } from '../dom.js';
-import { ago, many, some } from '../format.js';
+import { ago, many } from '../format.js';
 import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from '../forms.js';
 import { hosts, showDialog, state, writingButton } from '../frame.js';
-import { portText } from '../protocols.js';
 import { describe } from './host.js';
 
 const PAGE = 50;
@@ -39,7 +39,7 @@ const SORTED_BY = {
 const list = { text: '', offset: 0, column: 'State', isReversed: false };
 
 /** The open ports of the hosts that were asked last. */
-const ports = { key: '', time: 0, byHost: /** @type {Map<string, string>} */ (new Map()) };
+const ports = { key: '', time: 0, byHost: /** @type {Map<string, ShownPorts | undefined>} */ (new Map()) };
 
 /** @param {Partial<typeof list>} values */
 const change = values => (Object.assign(list, { offset: 0 }, values), state.refresh());
@@ -102,12 +102,10 @@ async function askForPorts(shown) {
   Object.assign(ports, { key, time: performance.now() });
 
   /** @type {Exposures | Error} */
-  const answer = await orError(query('exposures', { hosts: names }));
-  if (answer instanceof Error || ports.key !== key) return;
+  const answer = await orError(query(WITH_ACCESS, { hosts: names }));
+  if (ports.key !== key) return;
 
-  const open = (/** @type {Exposures['hosts'][number]} */ { services, clusterPorts }) =>
-    new Set(services.filter(service => service.isOpen && !clusterPorts.includes(service.port)).map(portText));
-  ports.byHost = new Map(answer.hosts.filter(host => host.answered).map(host => [host.name, some([...open(host)]) || 'none']));
+  ports.byHost = new Map(answer instanceof Error ? [] : answer.hosts.map(host => [host.name, host.shown]));
   state.refresh();
 }
 
@@ -115,18 +113,20 @@ async function askForPorts(shown) {
 function hostTable(shown) {
   const rows = shown.map(host => {
     const silence = silenceOf(host);
+    const open = host.reachable && ports.byHost.get(host.name);
     return row(
       link(['hosts', host.name], code(host.name)),
       h('.ico', icon(host.icon), h('span', host.text, host.restricted && h('span.dim', '; restricted'))),
       code(addressOf(host)),
       labelsOf(host).map(label => [code(label), ' ']),
-      ports.byHost.has(host.name) ? code(ports.byHost.get(host.name)) : h('span.dim', 'not known'),
+      h('td', { 'data-heading': 'Open to anyone' }, open ? code(open.toAnyone || '-') : h('span.dim', 'not known')),
+      h('td', { 'data-heading': 'Open to some' }, open && code(open.toSome || '-')),
       h('td.only-wide', host.version ?? ''),
       h('td.nw.only-wide', typeof silence === 'number' ? ago(silence / 1000) : 'none'),
       h('.do', buttons(host)),
     );
   });
-  const element = table('.cards.fleet', 'Hosts', ['Host', 'State', 'Address', 'Labels', 'Open ports', 'Version', 'Last contact', ''], rows);
+  const element = table('.cards.fleet', 'Hosts', ['Host', 'State', 'Address', 'Labels', 'Open to anyone', 'Open to some', 'Version', 'Last contact', ''], rows);
 
   for (const heading of element.querySelectorAll('th')) {
     const column = heading.textContent ?? '';

@@ -1,6 +1,6 @@
 // Whether a new connection would pass, and for each rule on its way why it does not match.
 
-/** @import {Flow, Reference, Rule} from '../api.js' */
+/** @import {Advice, Flow, Reference, Rule} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content, Icon} from '../dom.js' */
 
@@ -12,8 +12,8 @@ import { state } from '../frame.js';
 import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string, command?: string}} Step */
-/** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, steps: Step[]}} Half */
-/** @typedef {{verdict?: string, halves: Half[], notes: string[], remarks?: {kind: string, text: string}[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
+/** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, decidedBy?: {index?: number}, advice?: Advice, steps: Step[]}} Half */
+/** @typedef {{verdict?: string, halves: Half[], shown?: string[], notes: string[], remarks?: {kind: string, text: string}[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
 
 /** The last steps of one endpoint that are drawn. */
@@ -26,7 +26,7 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   const way = (via && ` --via ${shellWord(via)}`) + (arriving && ` --interface ${shellWord(arriving)}`);
   const onTrial = policy === 'now' && state.trial !== undefined;
   /** @type {(trial: boolean) => Promise<Answer | Error>} */
-  const ask = trial => orError(query('traces', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
+  const ask = trial => orError(query('traces?lagging=true', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
   const isAsked = from !== '' && to !== '';
   const denied = (/** @type {object} */ filter) =>
     traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow))));
@@ -129,8 +129,33 @@ const verdict = (name, title, ...text) => h('.verdict', icon(name), h('', h('h2.
  */
 const because = decision => (decision.policy ? [' by ', code(decisionText(decision))] : `: ${decisionText(decision)}`);
 
+/**
+ * The step that has decided, if one has. An older node does not say which.
+ * @param {Half} half
+ * @returns {Step | undefined}
+ */
+function decidingStep({ steps, decidedBy }) {
+  if (!decidedBy) return steps.filter(({ action }) => action === 'Allow' || action === 'Deny').at(-1);
+
+  return decidedBy.index === undefined ? undefined : steps[decidedBy.index];
+}
+
 /** @param {Half} half */
-const deciding = half => ({ ...(half.steps.filter(step => step.action).at(-1) ?? half.steps.at(-1)), why: half.why });
+const deciding = half => ({ ...decidingStep(half), why: half.why });
+
+/** @param {Answer} answer */
+const decidingHalf = ({ halves }) => halves.find(half => half.verdict === 'Deny') ?? halves.filter(decidingStep).at(-1) ?? halves.at(-1);
+
+/**
+ * @param {Advice | undefined} advice
+ * @param {Flow | undefined} flow
+ */
+function remedy(advice, flow) {
+  if (!advice) return flow?.remedy && h('p.remedy', 'To admit it:', code(flow.remedy));
+
+  const commands = [advice, ...(advice.further ?? [])].map(({ command }) => code(`appliance ${command}`));
+  return h('p.remedy', 'To admit it:', commands, flow && allowButton({ ...flow, advice }));
+}
 
 /**
  * @param {Question} question
@@ -151,25 +176,25 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
     );
     return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
   }
-  const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
+  const half = decidingHalf(answer);
   const [step, isAllowed] = [half && deciding(half), answer.verdict === 'Allow'];
-  const cause = step ? because(step) : ': no protected host is on the way';
-  const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && stored.halves.at(-1);
+  const isUnprotected = answer.remarks?.some(({ kind }) => kind === 'Unprotected');
+  const cause = step ? because(step) : isUnprotected && ': no protected host is on the way';
+  const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && decidingHalf(stored);
   return [
     verdict(
-      isAllowed ? 'ok' : 'deny',
+      answer.shown ? 'warn' : isAllowed ? 'ok' : 'deny',
       [isAllowed ? 'Allowed' : 'Denied', cause],
       h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
       step?.policy && step.revision && h('p.dim', `It was last changed in change ${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
+    answer.shown?.map(warning => h('p.callout', warning)),
     before &&
       state.trial &&
       h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
     flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied', because(flow), '. A limit, or an earlier rule, does not show here.'),
-    flow?.remedy &&
-      (!isAllowed || flow.verdict === 'WouldDeny') &&
-      h('p.remedy', 'To admit it:', code(flow.advice ? `appliance ${flow.advice.command}` : flow.remedy), allowButton(flow)),
+    (!isAllowed || flow?.verdict === 'WouldDeny') && remedy(half?.advice ?? flow?.advice, flow),
     h(
       '.stack',
       answer.halves.map(known => hop(known, known === half)),
