@@ -3,7 +3,7 @@
 use appliance_cli::testing::Output;
 
 use crate::coverage::{Coverage, Warning};
-use crate::facts::{Fact, Facts, Subject};
+use crate::facts::{Fact, Facts, Subject, without_blocks};
 use crate::model::Model;
 use crate::names::{IpVersion, Machine, address, ip_version, service};
 use crate::step::{Action, Command, Rule, Way, Who};
@@ -70,7 +70,7 @@ pub(crate) fn check(
                 changed.is_empty() && after.filters_everywhere()
             } else {
                 // The probes go to a few ports, so they cannot confirm a warning about ping, or about a rule for all other ports.
-                let is_beyond_probes = warning.contains(" ICMP ")
+                let is_beyond_probes = warning.contains(" ping ")
                     || (warning.contains(" most ports ") && warning.contains(" any "));
                 !is_beyond_probes && !unnamed.iter().any(|one| covers(warning, one.probe))
             }
@@ -84,14 +84,7 @@ pub(crate) fn check(
 
 impl State<'_> {
     fn new(model: &Model) -> State<'_> {
-        let mut facts = model.in_force();
-        facts.retain(|subject, _| {
-            !matches!(
-                subject,
-                Subject::Block(_) | Subject::Ban(_) | Subject::List(_) | Subject::LocalBlock(_)
-            )
-        });
-        State { model, facts }
+        State { model, facts: without_blocks(&model.in_force()) }
     }
 
     /// A conflict of two rules is also told for a host that does not enforce them yet.
@@ -196,9 +189,15 @@ fn ends_exception(changed: &Changed, command: &Command, before: &State<'_>) -> b
     })
 }
 
-/// Whether a warning has the direction, the port and both ends of a connection before it names the cause.
+/// Whether a warning has a row for a connection before it names the cause.
 fn covers(warning: &str, probe: Probe) -> bool {
-    let connections = warning.split(": ").nth(1).unwrap_or_default();
+    let rows = warning.split(": ").nth(1).unwrap_or_default();
+
+    rows.split(", and ").any(|row| row == "further connections" || row_covers(row, probe))
+}
+
+/// Whether a row has the direction, the port and both ends of a connection.
+fn row_covers(connections: &str, probe: Probe) -> bool {
     let Some((start, end)) = connections.split_once(" to ") else { return false };
     let (way, hosts, others) = match end.split_once("forwarded by") {
         Some((_, hosts)) => (Way::Forwarded, hosts, start),
@@ -212,10 +211,10 @@ fn covers(warning: &str, probe: Probe) -> bool {
 
 fn has_machine(text: &str, machine: Machine) -> bool {
     let whole_version = match ip_version(machine) {
-        IpVersion::V4 => "IPv4 addresses",
-        IpVersion::V6 => "IPv6 addresses",
+        IpVersion::V4 => "any IPv4 address",
+        IpVersion::V6 => "any IPv6 address",
     };
-    let groups = ["anywhere", "most addresses", "some addresses", " more", whole_version];
+    let groups = ["anywhere", "anyone", "list ", " host", " more", whole_version];
 
     groups.iter().any(|group| text.contains(group))
         || text.contains(machine)

@@ -24,6 +24,8 @@ pub struct Plan {
     pub warnings: Vec<CommandWarning>,
     /// The rules of `allow` and `deny` whose effect the results announce. The node checks that with the evaluator.
     pub stated_rules: Vec<StatedRule>,
+    /// The host whose sockets the new port forwards were compared with.
+    pub with_known_sockets: Option<String>,
     /// What ends and begins, as commands. It is complete when [`crate::request::Request::plan`] returns.
     pub difference: Vec<DifferenceLine>,
 }

@@ -100,7 +100,7 @@ impl Protect {
                 let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
                 let wanted = Wanted::plain(comment, &self.profiles);
                 write::add_unless_permanent(source, &mut plan, &id, &ends, wanted, facts.now)?;
-                protocols::explain(&id, &mut plan);
+                protocols::explain(&id, &self.allow, &mut plan);
                 plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
             }
         }

@@ -101,8 +101,9 @@ pub(super) async fn run(
 /// Whether a released node has refused a command because of the field `profiles`.
 pub(super) fn refuses_profiles(error: &ClientError) -> bool {
     let ClientError::Api(status) = error else { return false };
+    let text = status.message.to_string();
 
-    status.message.contains("unknown field") && status.message.contains(".profiles\"")
+    text.contains("unknown field") && text.contains(".profiles\"")
 }
 
 /// The command for such a node, which removes a rule even if another profile needs it.

@@ -1,108 +1,51 @@
-//! Compares what happens to one packet with what a change has named.
+//! Compares what happens to the connections of one cell with what a change has named.
 
 use appliance_planner::as_command::is_shared;
-use appliance_resources::packet::{ConnectionState, Packet, Path, TCP};
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::{Packet, Path, TCP, UDP};
 use appliance_resources::protection::{DNS_PORT, LOCAL_TIER, SSH_PORT, Ssh, configuration_key};
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, AnyResource, ResourceKey};
 
 use super::conflicts::Conflict;
+use super::finding::{Cause, Exemption, Finding, Obstacle};
 use super::statement::{Claim, Statement};
+use crate::access::HostSearch;
 use crate::evaluator::{Evaluator, Explanation, MatchingRule, Reason};
-use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 
-/// A difference between a change and its statement. The order of the variants is that of the warnings.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Finding {
-    /// Connections get this verdict, although the change does not name them.
-    SideEffect { verdict: Verdict, cause: Cause },
-    /// A new rule takes these connections from an earlier one, which its author has probably meant to keep.
-    Overrules { verdict: Verdict, new: ResourceKey, earlier: ResourceKey },
-    /// An added rule does not decide, because this policy comes first.
-    Overridden(ResourceKey),
-    /// A rule loses to a rule of another policy, and a manifest of the change has one of them.
-    Conflict(Conflict),
-    /// An added Allow does not decide, because this tier comes first and denies at its end.
-    ClosedTier(String),
-    /// An added Allow does not decide, because the host denies the connections before all rules.
-    AlwaysClosed(Obstacle),
-    /// A Deny, or the removal of an Allow, has no effect.
-    AlwaysOpen(Exemption),
-    /// This policy gives the connections of a removed rule the same verdict.
-    Remains { verdict: Verdict, policy: ResourceKey },
-    /// This policy comes first with the same action, so its option applies instead of the stated one.
-    OtherOption(ResourceKey),
-    /// This policy comes first with a limit, and the command names no option.
-    OtherLimit(ResourceKey),
-}
-
-/// Why a verdict changes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cause {
-    RuleEnds(ResourceKey),
-    RuleBegins(ResourceKey),
-    /// Another rule of the same policy matches.
-    OtherRule(ResourceKey),
-    /// The default action of this tier decides before or after the change.
-    EndOfTier(String),
-    /// The settings of the host, or the order of the policies.
-    Other,
-}
-
-/// Why a host accepts a packet before all rules.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Exemption {
-    /// With the clients and the interfaces that `protect` admits, and whether the rule names interfaces.
-    Ssh {
-        from: Vec<String>,
-        on: Vec<String>,
-        names_interfaces: bool,
-    },
-    Cluster,
-    OutgoingDns,
-    Failsafe,
-    Dhcp,
-    Resolver,
-}
-
-/// Why a host denies a packet before all rules.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Obstacle {
-    ClusterAccess,
-    Unusable(ResourceKey),
-}
-
-/// The policy of one host in the states that a change is judged by.
+/// The first packet of a cell, as the NAT and the routes of each state leave it.
 #[derive(Clone, Copy)]
-pub(super) struct Evaluators<'a> {
-    pub(super) before: &'a Evaluator,
-    pub(super) after: &'a Evaluator,
-    pub(super) with_stated: &'a Evaluator,
+pub(super) struct Cell<'a> {
+    pub(super) before: &'a Packet,
+    pub(super) after: &'a Packet,
 }
 
 /// The judge for the packets of one host.
 pub(super) struct Judge<'a> {
     host: &'a str,
-    statement: &'a Statement,
-    /// The cluster after the change.
-    cluster: &'a Tracer,
-    names: Option<&'a StandIns>,
-    before: &'a Evaluator,
-    after: &'a Evaluator,
+    pub(super) statement: &'a Statement,
+    /// The cluster after the change, together with the rules that the command removes.
+    pub(super) cluster: &'a Tracer,
+    pub(super) network: &'a HostNetwork,
+    pub(super) before: &'a Evaluator,
+    pub(super) after: &'a Evaluator,
     with_stated: &'a Evaluator,
-    ssh: Ssh,
+    pub(super) ssh: Ssh,
 }
 
 impl<'a> Judge<'a> {
+    /// `states` are those of the search: before the change, after it, and if it removes rules, after it with those rules.
     pub(super) fn new(
-        host: &'a str,
+        search: &'a HostSearch<'_>,
+        states: &[&'a Tracer],
         statement: &'a Statement,
-        cluster: &'a Tracer,
-        names: Option<&'a StandIns>,
-        Evaluators { before, after, with_stated }: Evaluators<'a>,
     ) -> Judge<'a> {
+        let host = search.host();
+        let last = states.len() - 1;
+        let cluster = states[last];
+
         let mut ssh = match cluster.objects().get(&configuration_key(host)) {
             Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
             _ => Ssh::default(),
@@ -110,34 +53,30 @@ impl<'a> Judge<'a> {
         if ssh.ports.is_empty() {
             ssh.ports.insert(SSH_PORT);
         }
-        Judge { host, statement, cluster, names, before, after, with_stated, ssh }
+
+        let [before, after, with_stated] = [0, 1, last].map(|state| search.evaluator(state));
+        Judge { host, statement, cluster, network: search.network(1), before, after, with_stated, ssh }
     }
 
-    /// The findings for the connection that begins with this packet.
-    pub(super) fn findings(&self, packet: &Packet) -> Vec<Finding> {
-        if packet.connection == ConnectionState::Invalid || self.is_for_another_host(packet) {
-            return Vec::new();
-        }
+    /// The findings for the connections of one cell.
+    pub(super) fn findings(&self, cell: Cell<'_>) -> Vec<Finding> {
+        let packet = cell.after;
         let stated = self.with_stated.matching_rules(packet, |policy| self.statement.states(policy));
-        let has_changed = self.before.verdict(packet) != self.after.verdict(packet);
+        let has_changed = self.before.verdict(cell.before) != self.after.verdict(packet);
         if stated.is_empty() && !has_changed {
             return Vec::new();
         }
 
         let after = self.after.explain(packet);
-        if self.denies_stand_in_by_address(&after, packet) {
-            return Vec::new();
-        }
-
-        let mut findings: Vec<Finding> =
-            stated.iter().filter_map(|rule| self.shortfall(rule, &after, packet)).collect();
+        let mut findings = Vec::from_iter(stated.iter().flat_map(|rule| self.shortfalls(rule, &after, cell)));
         if stated.iter().any(|rule| self.statement.written.contains(rule.policy)) {
             findings.extend(self.conflicts(&after, packet));
         }
+        findings.extend(self.taken_port(cell));
+
         if has_changed {
-            let before = self.before.explain(packet);
             if !stated.iter().any(|rule| self.announces(rule, after.verdict)) {
-                findings.extend(self.side_effect(&before, &after, packet));
+                findings.extend(self.side_effect(&self.before.explain(cell.before), &after, cell));
             }
 
             let of_command = |rule: &&MatchingRule<'_>| self.statement.rules.contains_key(rule.policy);
@@ -157,49 +96,81 @@ impl<'a> Judge<'a> {
         is_its_verdict && matches!(self.statement.rules.get(rule.policy), Some(Claim::Added { .. }))
     }
 
-    /// A rule that names its server by address applies to all hosts, but only one of them gets such packets.
-    fn is_for_another_host(&self, packet: &Packet) -> bool {
-        let own_end = match packet.path {
-            Path::In { .. } => packet.destination,
-            Path::Out { .. } => packet.source,
-            Path::Through { .. } | Path::Loopback => return false,
+    /// Why a stated rule does not have the effect that its author expects.
+    fn shortfalls(&self, rule: &MatchingRule<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> Vec<Finding> {
+        let has_its_verdict = (rule.action() == Action::Allow) == (after.verdict == Verdict::Allow);
+
+        let finding = match (self.statement.rules.get(rule.policy), has_its_verdict) {
+            (Some(Claim::Added { sets_option }), true) => {
+                match self.other_option(rule, after, *sets_option) {
+                    None => return self.leftovers(rule, after, cell),
+                    finding => finding,
+                }
+            }
+            (Some(Claim::Added { .. }), false) => {
+                self.overriding(rule, after).or_else(|| self.exemption(rule, after, cell.after))
+            }
+            (Some(Claim::Removed), true) => self.remaining(rule, after, cell.after),
+            (Some(Claim::Removed), false) | (None, _) => None,
         };
-        let owners: Vec<&str> = self.cluster.hosts_with(own_end.ip()).collect();
-
-        !owners.is_empty() && !owners.contains(&self.host)
+        Vec::from_iter(finding)
     }
 
-    /// The addresses that stand for DNS names are reserved, and a list of such networks says nothing about the real ones.
-    fn denies_stand_in_by_address(&self, after: &Explanation<'_>, packet: &Packet) -> bool {
-        let Some(names) = self.names else { return false };
-        let (Verdict::Deny, Some(policy)) = (after.verdict, after.policy()) else { return false };
-
-        let has_stand_in =
-            [packet.source, packet.destination].iter().any(|end| names.name_of(end.ip()).is_some());
-        has_stand_in
-            && self.after.matching_rules(packet, |key| key == policy).iter().any(MatchingRule::names_peers)
-    }
-
-    /// Why a stated rule does not have its effect on this packet.
-    fn shortfall(
+    /// What gives a packet of a removed rule the same verdict.
+    fn remaining(
         &self,
         rule: &MatchingRule<'_>,
         after: &Explanation<'_>,
         packet: &Packet,
     ) -> Option<Finding> {
-        let has_its_verdict = (rule.action() == Action::Allow) == (after.verdict == Verdict::Allow);
+        let remains =
+            |policy: &ResourceKey| Finding::Remains { verdict: after.verdict, policy: policy.clone() };
 
-        match (*self.statement.rules.get(rule.policy)?, has_its_verdict) {
-            (Claim::Added { sets_option }, true) => self.other_option(rule, after, sets_option),
-            (Claim::Added { .. }, false) => {
-                self.overriding(rule, after).or_else(|| self.exemption(rule, after, packet))
-            }
-            (Claim::Removed, true) => match after.policy() {
-                Some(policy) => Some(Finding::Remains { verdict: after.verdict, policy: policy.clone() }),
-                None => self.exemption(rule, after, packet),
-            },
-            (Claim::Removed, false) => None,
+        // The removal of NAT only promises that the translation ends.
+        if self.is_nat(rule.policy) {
+            let others = self.after.matching_rules(packet, |policy| self.is_nat(policy));
+            let other = others.iter().find(|other| other.is_for_forwarding() == rule.is_for_forwarding())?;
+            return Some(remains(other.policy));
         }
+
+        match after.policy() {
+            Some(policy) => Some(remains(policy)),
+            None if after.verdict == Verdict::Allow && self.forwards_without_rule(rule, packet) => {
+                Some(Finding::AlwaysOpen(Exemption::Forwarding))
+            }
+            None => self.exemption(rule, after, packet),
+        }
+    }
+
+    /// The planner knows the UDP sockets only of its own host. On the other hosts, a rule for the port shows that a service needs it.
+    fn taken_port(&self, cell: Cell<'_>) -> Option<Finding> {
+        let leaves_host =
+            matches!((&cell.before.path, &cell.after.path), (Path::In { .. }, Path::Through { .. }));
+        if !leaves_host || cell.after.protocol != UDP || self.statement.knows_sockets_of(self.host) {
+            return None;
+        }
+
+        let before = self.before.explain(cell.before);
+        let policy = before.policy().filter(|policy| !self.is_nat(policy))?;
+        let rules = self.before.matching_rules(cell.before, |key| key == policy);
+
+        let is_for_service =
+            before.verdict == Verdict::Allow && rules.iter().any(MatchingRule::has_single_port);
+        is_for_service.then(|| Finding::TakesPort(policy.clone()))
+    }
+
+    pub(super) fn is_nat(&self, policy: &ResourceKey) -> bool {
+        self.cluster.nat_source(policy).is_some()
+    }
+
+    pub(super) fn changes_translation(&self, cell: Cell<'_>) -> bool {
+        self.before.own_translation(cell.before) != self.after.own_translation(cell.after)
+    }
+
+    pub(super) fn is_ssh(&self, packet: &Packet) -> bool {
+        matches!(packet.path, Path::In { .. })
+            && packet.protocol == TCP
+            && self.ssh.ports.contains(&packet.destination.port())
     }
 
     /// What gives a packet of an added rule the other verdict, unless the packet is exempt from all rules.
@@ -278,15 +249,12 @@ impl<'a> Judge<'a> {
         after: &Explanation<'_>,
         packet: &Packet,
     ) -> Option<Finding> {
-        let is_ssh = matches!(packet.path, Path::In { .. })
-            && packet.protocol == TCP
-            && self.ssh.ports.contains(&packet.destination.port());
         let is_outgoing_dns =
             matches!(packet.path, Path::Out { .. }) && packet.destination.port() == DNS_PORT;
 
         let exemption = match after.reason {
             Reason::ClusterConnection => Exemption::Cluster,
-            Reason::Failsafe if is_ssh => Exemption::Ssh {
+            Reason::Failsafe if self.is_ssh(packet) => Exemption::Ssh {
                 from: self.ssh.from.clone(),
                 on: self.ssh.on.clone(),
                 names_interfaces: rule.names_arriving_interfaces(),
@@ -306,14 +274,17 @@ impl<'a> Judge<'a> {
         &self,
         before: &Explanation<'_>,
         after: &Explanation<'_>,
-        packet: &Packet,
+        cell: Cell<'_>,
     ) -> Option<Finding> {
+        if self.changes_translation(cell) && self.statement.changes_nat() {
+            return None;
+        }
         let mut deciding = [before, after].into_iter().filter_map(|state| Some(state.last_match?.0));
         if deciding.any(|policy| self.statement.names_policy(policy)) {
             return None;
         }
 
-        let cause = self.cause(before, after, packet);
+        let cause = self.cause(before, after, cell);
         let is_setting = match &cause {
             Cause::RuleEnds(policy) | Cause::RuleBegins(policy) => self.is_setting_of_protect(policy),
             Cause::OtherRule(_) | Cause::EndOfTier(_) => false,
@@ -325,21 +296,21 @@ impl<'a> Judge<'a> {
         Some(Finding::SideEffect { verdict: after.verdict, cause })
     }
 
-    fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, packet: &Packet) -> Cause {
+    fn cause(&self, before: &Explanation<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> Cause {
         if comes_before_rules(before.reason) || comes_before_rules(after.reason) {
             return Cause::Other;
         }
 
-        let is_absent = |state: &Evaluator, policy: &ResourceKey| {
+        let is_absent = |state: &Evaluator, packet: &Packet, policy: &ResourceKey| {
             state.matching_rules(packet, |key| key == policy).is_empty()
         };
         if let Some((policy, _)) = before.last_match
-            && is_absent(self.after, policy)
+            && is_absent(self.after, cell.after, policy)
         {
             return Cause::RuleEnds(policy.clone());
         }
         if let Some((policy, _)) = after.last_match
-            && is_absent(self.before, policy)
+            && is_absent(self.before, cell.before, policy)
         {
             return Cause::RuleBegins(policy.clone());
         }
@@ -368,7 +339,7 @@ impl<'a> Judge<'a> {
         let is_local = self.tier_of(new.policy) == Some(LOCAL_TIER);
         let verdict = if new.action() == Action::Allow { Verdict::Allow } else { Verdict::Deny };
         let is_lost = |earlier: &MatchingRule<'_>| match (new.action(), earlier.action()) {
-            (Action::Deny, Action::Allow) => earlier.is_narrower_than(new),
+            (Action::Deny, Action::Allow) => self.is_exception(earlier, new),
             // A local rule exists to correct the rules of the cluster.
             (Action::Allow, Action::Deny) => !is_local,
             _ => false,
@@ -385,6 +356,17 @@ impl<'a> Judge<'a> {
         })
         .collect()
     }
+
+    /// Whether the author of an Allow probably expects it to win over a Deny.
+    fn is_exception(&self, allow: &MatchingRule<'_>, deny: &MatchingRule<'_>) -> bool {
+        match (allow.is_for_forwarding(), deny.is_for_forwarding()) {
+            // The Deny sees a forwarded or published port only after its translation.
+            (false, true) => !deny.names_peers(),
+            // Masquerading has no ports, so a Deny is the only way to leave some out.
+            (true, true) if self.is_nat(allow.policy) && !allow.has_ports_within(deny) => false,
+            _ => allow.is_narrower_than(deny) || (allow.names_domains() && !deny.names_peers()),
+        }
+    }
 }
 
 /// Whether a packet with this reason meets no rule.
@@ -396,6 +378,8 @@ fn comes_before_rules(reason: Reason<'_>) -> bool {
             | Reason::NothingAllows
             | Reason::Undecided
             | Reason::ForwardingClosed
+            | Reason::OnlyForNat
+            | Reason::NotForwarded
             | Reason::ContainerAddress
             | Reason::OwnContainer
     )

@@ -6,16 +6,18 @@
 //!   policy before and after ────────────┘
 //! ```
 //!
-//! The evaluator divides the packets of each host into cells with one verdict, so no case depends on a pattern for it.
-//! `conflicts` says which conflicts between policies in YAML are worth a warning. [`narrowed_ssh`] is the search for the guard of `sync`,
-//! which concerns the SSH clients of all hosts, and must refuse a change even if it cannot finish.
+//! The cells and the words are those of [`crate::access`], so no case depends on a pattern for it. A finding is a row of the plan that
+//! the change has not named, or a row that it names and does not change. `leftover` and `defaults` are about what stays beside a new rule.
+//! `conflicts` says which conflicts between policies in YAML are worth a warning.
 //!
 //! Blocks are left out. They change only what they name, and a long one would make each command slow.
 
 mod conflicts;
 mod connections;
+mod defaults;
+mod finding;
 mod judge;
-pub mod narrowed_ssh;
+mod leftover;
 mod search;
 mod statement;
 #[cfg(test)]
@@ -26,16 +28,45 @@ use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::rule::overlap::Comparer;
 
 pub use self::conflicts::{loses_all_packets, loses_by_name};
-use self::search::{States, find};
+use self::finding::Finding;
+use self::search::{Judged, find};
 pub use self::statement::Change;
 use self::statement::Statement;
 use self::wording::Wording;
-use crate::evaluator::Budget;
-use crate::stand_ins::StandIns;
+use crate::access::AccessChange;
 use crate::tracer::Tracer;
 
 /// Compares the policy before and after a change. If `may_continue` returns false, the last warning says so.
 pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool) -> Vec<CommandWarning> {
+    compare(stored, change, may_continue, |judged, wording| {
+        let mut warnings = wording.warnings(&judged.findings);
+        if judged.is_incomplete || !may_continue() {
+            warnings.push(not_checked());
+        }
+        warnings
+    })
+}
+
+/// Sets `is_named` in the rows of the plan for this change. A row with a side effect is not named.
+pub fn mark_named(plan: &mut AccessChange, stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool) {
+    let mut findings = compare(stored, change, may_continue, |judged, _| judged.findings);
+    findings.retain(|finding, _| matches!(finding, Finding::SideEffect { .. }));
+
+    for group in &mut plan.groups {
+        for row in &mut group.rows {
+            row.is_named =
+                !findings.values().any(|connections| connections.concern(&group.hosts, &row.target));
+        }
+    }
+}
+
+/// Judges a change, and calls `read` while its states exist.
+fn compare<T>(
+    stored: &Tracer,
+    change: Change,
+    may_continue: &dyn Fn() -> bool,
+    read: impl FnOnce(Judged, Wording<'_>) -> T,
+) -> T {
     let (statement, changes) = Statement::new(stored, change);
 
     let with_named_sets =
@@ -43,35 +74,15 @@ pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool
     let before = with_named_sets.as_ref().unwrap_or(stored);
     let after = before.with_changes(changes.others);
     let with_removed = (!changes.removed_rules.is_empty()).then(|| after.with_changes(changes.removed_rules));
-    let states = States { before, after: &after, with_stated: with_removed.as_ref().unwrap_or(&after) };
+    let states = Vec::from_iter([before, &after].into_iter().chain(&with_removed));
 
-    let mut budget = Budget::new(may_continue);
-    let names = StandIns::of(states.before, states.with_stated);
-    let findings = match &names {
-        Some(names) => {
-            let [before, after, with_stated] = &states.map(|state| names.replace_in(state));
-            find(&States { before, after, with_stated }, &statement, Some(names), &mut budget)
-        }
-        None => find(&states, &statement, None, &mut budget),
-    };
-
-    let wording = Wording {
-        before: states.before,
-        after: states.after,
-        statement: &statement,
-        names: names.as_ref(),
-        comparer: Comparer::default(),
-    };
-    let mut warnings = wording.warnings(&findings);
-    if !budget.incomplete.is_empty() || !may_continue() {
-        warnings.push(not_checked());
-    }
-    warnings
+    let judged = find(&states, &statement, may_continue);
+    read(judged, Wording { before, after: &after, statement: &statement, comparer: Comparer::default() })
 }
 
 /// The warning for a change that is too large for the comparison.
 pub fn not_checked() -> CommandWarning {
     let message = "the effect of this change was not checked, because the comparison took too long. Before you make a change, \
                    `--impact` checks it for up to 30 seconds";
-    CommandWarning::new(WarningReason::NotChecked, message)
+    CommandWarning { is_in_plan: true, ..CommandWarning::new(WarningReason::NotChecked, message) }
 }

@@ -1,119 +1,122 @@
-//! Lets the judge see each cell of packets, at each host that a change concerns.
+//! Lets the judge see the cells of the plan, and those of the stated rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::protection::{self, endpoint_key};
-use appliance_resources::{AnyResource, Kind};
+use appliance_resources::{AnyResource, Kind, ResourceKey};
 
-use super::connections::{self, Connections, Way};
-use super::judge::{Evaluators, Exemption, Finding, Judge};
+use super::finding::{Exemption, Finding, Findings, OpenByDefault};
+use super::judge::{Cell, Judge};
 use super::statement::Statement;
-use crate::evaluator::{self, Budget, Changes, Inquiry};
-use crate::stand_ins::StandIns;
+use crate::access::search_hosts;
+use crate::evaluator::Changes;
 use crate::tracer::{Comparison, Tracer};
 
-pub(super) type Findings = BTreeMap<(Finding, Way), Connections>;
-
-/// The policy of the cluster in the states that a change is judged by.
-pub(super) struct States<'a> {
-    pub(super) before: &'a Tracer,
-    pub(super) after: &'a Tracer,
-    /// The state after the change, together with the rules that the command has removed or has not found.
-    pub(super) with_stated: &'a Tracer,
+/// The result for all hosts.
+#[derive(Default)]
+pub(super) struct Judged {
+    pub(super) findings: Findings,
+    /// Whether the search at some host has reached a limit.
+    pub(super) is_incomplete: bool,
 }
 
-struct Search<'a, 'b> {
-    statement: &'a Statement,
-    names: Option<&'a StandIns>,
-    budget: &'a mut Budget<'b>,
-    findings: Findings,
+/// Whether a host can deny packets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Filtering {
+    Continues,
+    Begins,
+    Observed,
+    Unprotected,
 }
 
-impl States<'_> {
-    pub(super) fn map(&self, change: impl Fn(&Tracer) -> Tracer) -> [Tracer; 3] {
-        [self.before, self.after, self.with_stated].map(change)
+/// `states` has the policy before the change, after it, and if the change removes rules, after it with those rules.
+pub(super) fn find(states: &[&Tracer], statement: &Statement, may_continue: &dyn Fn() -> bool) -> Judged {
+    let is_stated = |policy: &ResourceKey| statement.states(policy);
+    let mut judged = Judged::default();
+
+    for (filtering, hosts) in host_groups(states[0], states[1], statement) {
+        let protected: Vec<Tracer>;
+        let states = match filtering {
+            Filtering::Continues => states.to_vec(),
+            _ if !statement.states_any() => continue,
+            // The first protection of a host names all that it closes there, so only the stated rules remain to be judged.
+            Filtering::Begins => [&states[1..2], &states[1..]].concat(),
+            // Users write their rules before they close a host, and that is the time to tell them of a conflict.
+            Filtering::Observed | Filtering::Unprotected => {
+                protected = states.iter().map(|state| as_if_protected(state)).collect();
+                protected.iter().collect()
+            }
+        };
+
+        let results = search_hosts(&states, &hosts, &is_stated, may_continue, |search| {
+            let judge = Judge::new(search, &states, statement);
+            search.find(&|_, packets| {
+                let mut findings = judge.findings(Cell { before: &packets[0], after: &packets[1] });
+                findings.retain(|finding| filtering.can_have(finding));
+                findings
+            })
+        });
+
+        for (hosts, rows) in results {
+            judged.is_incomplete |= rows.is_none();
+            for row in rows.into_iter().flatten() {
+                judged.findings.entry(row.result.clone()).or_default().add(&hosts, row);
+            }
+        }
+    }
+    judged
+}
+
+impl Filtering {
+    fn can_have(self, finding: &Finding) -> bool {
+        match (self, finding) {
+            (Filtering::Continues | Filtering::Begins, _) => true,
+            // Only a change of its own endpoint opens a whole host, and that change names the host.
+            (_, Finding::SideEffect { .. }) => false,
+            // `protect` will choose these defaults, and replace the failsafe ports.
+            (Filtering::Unprotected, Finding::AlwaysOpen(exemption)) => {
+                matches!(exemption, Exemption::Cluster | Exemption::Ssh { .. })
+            }
+            (Filtering::Unprotected, Finding::StaysOpen(default)) => {
+                matches!(default, OpenByDefault::Cluster | OpenByDefault::Ssh { .. })
+            }
+            _ => true,
+        }
     }
 }
 
-/// Judges all hosts. `names` are those that the states have replaced by addresses.
-pub(super) fn find(
-    states: &States<'_>,
+/// The search visits only one of several equal hosts, so those that the judge treats differently must be in different groups.
+fn host_groups<'a>(
+    before: &'a Tracer,
+    after: &'a Tracer,
     statement: &Statement,
-    names: Option<&StandIns>,
-    budget: &mut Budget<'_>,
-) -> Findings {
-    let may_continue = budget.may_continue;
-    let mut search = Search { statement, names, budget, findings: Findings::new() };
+) -> Vec<(Filtering, Vec<&'a str>)> {
+    let filtered = filtering_hosts(before);
+    let filters = filtering_hosts(after);
 
-    // Only a change of its own endpoint opens a whole host, and that change names the host. So an open host has no side effects.
-    let mut open_hosts = Vec::new();
-    for host in Comparison::new(states.before, states.after).hosts().take_while(|_| may_continue()) {
-        if filters(states.after, host) {
-            search.judge_host(states, host, |_| true);
-        } else {
-            open_hosts.push(host);
-        }
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for host in Comparison::new(before, after).hosts() {
+        let filtering = match (filtered.contains(host), filters.contains(host)) {
+            (true, true) => Filtering::Continues,
+            (false, true) => Filtering::Begins,
+            (_, false) if after.object(&endpoint_key(host)).is_some() => Filtering::Observed,
+            (_, false) => Filtering::Unprotected,
+        };
+        let key = (filtering, statement.names_settings_of(host), statement.knows_sockets_of(host));
+        groups.entry(key).or_default().push(host);
     }
-
-    // Users write their rules before they close a host, and that is the time to tell them of a conflict.
-    if !open_hosts.is_empty() && statement.states_any() {
-        let [before, after, with_stated] = &states.map(as_if_protected);
-        for host in open_hosts.into_iter().take_while(|_| may_continue()) {
-            let has_own_settings = states.after.objects().get(&endpoint_key(host)).is_some();
-            search.judge_host(&States { before, after, with_stated }, host, |finding| match finding {
-                Finding::SideEffect { .. } => false,
-                // `protect` will replace the failsafe ports.
-                Finding::AlwaysOpen(exemption) => has_own_settings || *exemption == Exemption::Cluster,
-                _ => true,
-            });
-        }
-    }
-    search.findings
+    groups.into_iter().map(|((filtering, ..), hosts)| (filtering, hosts)).collect()
 }
 
-impl Search<'_, '_> {
-    fn judge_host(&mut self, states: &States<'_>, host: &str, is_wanted: impl Fn(&Finding) -> bool) {
-        let evaluator = |state: &Tracer| state.evaluator_of(host).without_blocks();
-        let after = evaluator(states.after);
-        // The first protection of a host names all that it closes there, so only the stated rules remain to be judged.
-        let before = filters(states.before, host).then(|| evaluator(states.before));
-        let with_stated = self.statement.removes_rules().then(|| evaluator(states.with_stated));
-
-        let evaluators = Evaluators {
-            before: before.as_ref().unwrap_or(&after),
-            after: &after,
-            with_stated: with_stated.as_ref().unwrap_or(&after),
-        };
-        let judge = Judge::new(host, self.statement, states.after, self.names, evaluators);
-        let inquiry = Inquiry {
-            before: evaluators.before,
-            after: evaluators.after,
-            is_stated: &|policy| self.statement.states(policy),
-            with_stated: evaluators.with_stated,
-            judge: &|packet| judge.findings(packet).into_iter().filter(&is_wanted).collect(),
-        };
-
-        let may_continue = self.budget.may_continue;
-        let own_addresses = [states.before.addresses_of(host), states.after.addresses_of(host)].concat();
-        for found in evaluator::search(&inquiry, self.budget).into_iter().take_while(|_| may_continue()) {
-            let Some(packets) = connections::with_other_machines(&found, &own_addresses) else { continue };
-            self.findings
-                .entry((found.verdict.clone(), Way::of(&found)))
-                .or_default()
-                .add(host, &found, &packets);
-        }
-    }
-}
-
-/// Whether a host has an endpoint that can deny packets.
-fn filters(state: &Tracer, host: &str) -> bool {
-    state.of_kind(Kind::HostEndpoint).chain(state.of_kind(Kind::WorkloadEndpoint)).any(
-        |object| match object {
-            AnyResource::HostEndpoint(endpoint) => endpoint.spec.node == host && !endpoint.is_observed(),
-            AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.node == host,
-            _ => false,
-        },
-    )
+/// The hosts with an endpoint that can deny packets.
+fn filtering_hosts(state: &Tracer) -> BTreeSet<&str> {
+    let endpoints = state.of_kind(Kind::HostEndpoint).chain(state.of_kind(Kind::WorkloadEndpoint));
+    let hosts = endpoints.filter_map(|object| match object {
+        AnyResource::HostEndpoint(endpoint) if !endpoint.is_observed() => Some(endpoint.spec.node.as_str()),
+        AnyResource::WorkloadEndpoint(endpoint) => Some(endpoint.spec.node.as_str()),
+        _ => None,
+    });
+    hosts.collect()
 }
 
 /// The same cluster after a `protect` of each host that is observed or has no endpoint.

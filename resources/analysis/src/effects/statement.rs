@@ -19,6 +19,7 @@ pub struct Change {
     objects: Changes,
     rules: Vec<StatedRule>,
     origin: Origin,
+    with_known_sockets: Option<String>,
 }
 
 /// How the author has written a change.
@@ -54,6 +55,8 @@ pub(super) struct Statement {
     hosts: BTreeSet<String>,
     /// Whether settings change that can apply to any host.
     has_common_settings: bool,
+    /// The host whose sockets the planner has compared with the forwards.
+    with_known_sockets: Option<String>,
 }
 
 /// The objects of a change, by their part in the comparison.
@@ -78,17 +81,22 @@ impl Change {
             };
             objects.insert(step.key.clone(), object);
         }
-        Change { objects, rules: plan.stated_rules.clone(), origin: Origin::Command }
+        Change {
+            objects,
+            rules: plan.stated_rules.clone(),
+            origin: Origin::Command,
+            with_known_sockets: plan.with_known_sockets.clone(),
+        }
     }
 
     /// The change of a write in YAML.
     pub fn of_manifests(objects: Changes) -> Change {
-        Change { objects, rules: Vec::new(), origin: Origin::Manifests }
+        Change { objects, rules: Vec::new(), origin: Origin::Manifests, with_known_sockets: None }
     }
 
     /// The change that a join has made.
     pub fn of_join(objects: Changes) -> Change {
-        Change { objects, rules: Vec::new(), origin: Origin::Join }
+        Change { objects, rules: Vec::new(), origin: Origin::Join, with_known_sockets: None }
     }
 
     /// Whether there is nothing to compare.
@@ -112,6 +120,7 @@ impl Statement {
             policies: BTreeSet::new(),
             hosts: BTreeSet::new(),
             has_common_settings: false,
+            with_known_sockets: change.with_known_sockets,
         };
         let mut changes = SplitChanges::default();
 
@@ -159,8 +168,12 @@ impl Statement {
         !self.rules.is_empty() || !self.written.is_empty()
     }
 
-    pub(super) fn removes_rules(&self) -> bool {
-        self.rules.values().any(|claim| *claim == Claim::Removed)
+    pub(super) fn changes_nat(&self) -> bool {
+        self.changed.iter().any(|key| key.kind == Kind::NatPolicy)
+    }
+
+    pub(super) fn knows_sockets_of(&self, host: &str) -> bool {
+        self.with_known_sockets.as_deref() == Some(host)
     }
 
     pub(super) fn names_policy(&self, key: &ResourceKey) -> bool {

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_planner::as_command::rule_of;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::protection::{COMMAND, configuration_key};
+use appliance_resources::protection::COMMAND;
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Selector};
 
-use super::connections::{Connections, Way};
-use super::judge::{Cause, Exemption, Finding, Obstacle};
-use super::search::Findings;
+use super::connections::Connections;
+use super::defaults::{always_open, stays_open, uncovered_guests};
+use super::finding::{Cause, Finding, Findings, Obstacle};
 use super::statement::{Origin, Statement};
-use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 use crate::words::Author;
 
@@ -29,31 +29,34 @@ pub(super) struct Wording<'a> {
     pub(super) before: &'a Tracer,
     pub(super) after: &'a Tracer,
     pub(super) statement: &'a Statement,
-    pub(super) names: Option<&'a StandIns>,
     pub(super) comparer: Comparer,
 }
 
 impl Wording<'_> {
     pub(super) fn warnings(&self, findings: &Findings) -> Vec<CommandWarning> {
         let mut warnings: Vec<CommandWarning> = Vec::new();
-        for ((finding, way), connections) in findings {
-            let reason = reason(finding);
+        for (finding, connections) in findings {
+            let reason = finding.reason();
             let count = warnings.iter().filter(|known| known.reason == reason).count();
             if count > WARNINGS_OF_REASON_MAX {
                 continue;
             }
 
-            let Some(message) = self.message(finding, *way, connections) else { continue };
+            let Some(message) = self.message(finding, connections) else { continue };
             if warnings.iter().all(|known| known.message != message.to_string()) {
                 let message = if count < WARNINGS_OF_REASON_MAX { message } else { left_out(reason) };
-                warnings.push(CommandWarning::new(reason, message));
+                let is_in_plan = matches!(finding, Finding::SideEffect { .. });
+                warnings.push(CommandWarning { is_in_plan, ..CommandWarning::new(reason, message) });
             }
         }
+
+        let of_guests = uncovered_guests(findings, self.after).into_iter();
+        warnings.extend(of_guests.map(|message| CommandWarning::new(WarningReason::NotEnforced, message)));
         warnings
     }
 
-    fn message(&self, finding: &Finding, way: Way, connections: &Connections) -> Option<Message> {
-        let these = connections.text(way, &|address| self.name_of(address));
+    fn message(&self, finding: &Finding, connections: &Connections) -> Option<Message> {
+        let these = connections.text(&|address| self.host_with(address));
         let about = |policy: &ResourceKey, effect: &str| {
             self.quoted(policy)
                 .then(format!(" {effect} {these}"))
@@ -66,14 +69,9 @@ impl Wording<'_> {
                 also(verdict).then(self.cause(cause, *verdict)).then(". ").then(remedy(self.statement.origin))
             }
             Finding::Conflict(conflict) => conflict.warning(self.after, &self.comparer)?,
-            Finding::Overrules { verdict: verdict @ Verdict::Deny, new, earlier } => also(verdict)
-                .then(self.quoted(earlier))
-                .then(" allows that, but deny wins over allow in any order")
-                .then(self.removal(new, ". To remove the deny")),
-            Finding::Overrules { verdict: verdict @ Verdict::Allow, new, earlier } => also(verdict)
-                .then(self.quoted(earlier))
-                .then(" denies that, but the new rule comes before it in the order of rules")
-                .then(self.removal(new, ". To remove the new rule")),
+            Finding::Overrules { verdict, new, earlier } => {
+                also(verdict).then(self.overruled(*verdict, new, earlier))
+            }
             Finding::Overridden(policy) if self.is_expected_to_win(policy) => return None,
             Finding::Overridden(policy) => about(policy, "wins over this rule for"),
             Finding::ClosedTier(tier) => {
@@ -94,8 +92,38 @@ impl Wording<'_> {
             Finding::Remains { verdict: Verdict::Deny, policy } => about(policy, "still denies"),
             Finding::OtherOption(policy) => about(policy, "comes first, so this option does not apply to"),
             Finding::OtherLimit(policy) => about(policy, "comes first, so its limit still applies to"),
+            Finding::WiderRule { verdict, policy } => self.wider_rule(*verdict, policy),
+            Finding::StaysOpen(default) => stays_open(default, connections, self.after),
+            Finding::TakesPort(policy) => {
+                Message::from(format!("the forward takes {these} from the host's own service, which "))
+                    .then(self.quoted(policy))
+                    .then(" allows")
+            }
+            // The ports and the bridges of one command share a warning.
+            Finding::Guests { .. } => return None,
         };
         Some(message)
+    }
+
+    fn overruled(&self, verdict: Verdict, new: &ResourceKey, earlier: &ResourceKey) -> Message {
+        match verdict {
+            Verdict::Deny => self
+                .quoted(earlier)
+                .then(" allows that, but deny wins over allow in any order")
+                .then(self.removal(new, ". To remove the deny")),
+            Verdict::Allow => self
+                .quoted(earlier)
+                .then(" denies that, but the new rule comes before it in the order of rules")
+                .then(self.removal(new, ". To remove the new rule")),
+        }
+    }
+
+    fn wider_rule(&self, verdict: Verdict, policy: &ResourceKey) -> Message {
+        let effect = if verdict == Verdict::Allow { "allows" } else { "denies" };
+
+        self.quoted(policy)
+            .then(format!(" stays, and still {effect} more than this rule"))
+            .then(self.removal(policy, "; to remove the wider rule"))
     }
 
     /// A rule for everybody is not meant for the addresses that a `deny` of all ports shuts out.
@@ -191,6 +219,10 @@ impl Wording<'_> {
 
     /// The end of a warning with the command that removes a rule. It is empty for a policy in YAML.
     fn removal(&self, policy: &ResourceKey, introduction: &str) -> Message {
+        if let Some(nat) = self.after.nat_source(policy).and_then(|key| rule_of(self.object(&key)?)) {
+            return Message::from(introduction).then(": ").ctl(nat.removal().to_string());
+        }
+
         let Some(rule) = self.rule(policy) else { return Message::default() };
         Message::from(introduction).then(": ").ctl(format!("{} --remove", quoted_words(rule.arguments())))
     }
@@ -199,32 +231,14 @@ impl Wording<'_> {
         RuleId::of_policy(self.object(policy)?)
     }
 
-    fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
-        self.after.objects().get(key).or_else(|| self.before.objects().get(key))
-    }
-
-    fn name_of(&self, address: IpAddr) -> Option<String> {
-        let domain = self.names.and_then(|names| names.name_of(address));
+    fn host_with(&self, address: IpAddr) -> Option<String> {
         let mut hosts = self.after.hosts_with(address).chain(self.before.hosts_with(address));
 
-        domain.or_else(|| hosts.next()).map(str::to_owned)
+        hosts.next().map(str::to_owned)
     }
-}
 
-fn reason(finding: &Finding) -> WarningReason {
-    match finding {
-        Finding::SideEffect { verdict, .. } | Finding::Overrules { verdict, .. } => match verdict {
-            Verdict::Allow => WarningReason::OpensMore,
-            Verdict::Deny => WarningReason::ClosesMore,
-        },
-        Finding::Overridden(_)
-        | Finding::Conflict(_)
-        | Finding::ClosedTier(_)
-        | Finding::AlwaysClosed(_)
-        | Finding::OtherOption(_) => WarningReason::Overridden,
-        Finding::AlwaysOpen(_) => WarningReason::AlwaysOpen,
-        Finding::Remains { .. } => WarningReason::OtherRuleRemains,
-        Finding::OtherLimit(_) => WarningReason::Kept,
+    fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        self.after.objects().get(key).or_else(|| self.before.objects().get(key))
     }
 }
 
@@ -251,43 +265,6 @@ fn verb(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Allow => "opens",
         Verdict::Deny => "closes",
-    }
-}
-
-fn always_open(exemption: &Exemption, connections: &Connections) -> Message {
-    let ports = connections.ports_text();
-    let hosts = connections.hosts_text();
-
-    match exemption {
-        Exemption::Ssh { names_interfaces: true, .. } => {
-            "no rule closes SSH; name the interfaces at which it stays open with `protect --ssh-on INTERFACE`"
-                .into()
-        }
-        Exemption::Ssh { on, .. } if !on.is_empty() => {
-            format!("no rule closes SSH at {}, which `protect --ssh-on` admits", on.join(",")).into()
-        }
-        Exemption::Ssh { from, .. } if !from.is_empty() => {
-            format!("no rule closes SSH for {}, which `protect --ssh-from` admits", from.join(",")).into()
-        }
-        Exemption::Ssh { .. } => {
-            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`".into()
-        }
-        Exemption::Cluster => Message::from(format!("no rule closes the ports of the cluster ({ports})"))
-            .then(". To limit who reaches them: ")
-            .ctl("explain clusteraccess"),
-        Exemption::OutgoingDns => {
-            let no_ports = r#"{"spec":{"failsafeOutboundHostPorts":[]}}"#;
-            let settings = configuration_key(connections.first_host()).name;
-            Message::from(format!("no rule closes outgoing DNS of {hosts}"))
-                .then(", because a protected host always keeps it open. To close it: ")
-                .ctl(quoted_words(["patch", "felixconfig", &settings, "-p", no_ports]))
-        }
-        Exemption::Failsafe => {
-            format!("no rule closes {ports} on {hosts}: the FelixConfiguration has it as a failsafe port")
-                .into()
-        }
-        Exemption::Dhcp => format!("no rule closes {ports} for the DHCP client of {hosts}").into(),
-        Exemption::Resolver => format!("no rule closes {ports} from {hosts} to its own DNS servers").into(),
     }
 }
 

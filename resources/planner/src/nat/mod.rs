@@ -80,6 +80,7 @@ impl NatRules {
 
     /// Says what else the hosts need for these rules.
     pub(crate) fn compare(&self, fleet: &Fleet<'_>, facts: &Facts, plan: &mut Plan) -> Result<(), PlanError> {
+        plan.with_known_sockets = facts.own_host.as_ref().map(|own| own.name.clone());
         check::compare(&self.rules, fleet, facts, plan)
     }
 }
@@ -134,6 +135,9 @@ fn remove(source: &dyn Source, plan: &mut Plan, rule: &NatRule) -> Result<(), Pl
             continue;
         }
 
+        if let Some(policy) = admission::key(&key).and_then(|key| admission::policy(&stored, &key)) {
+            plan.stated_rules.push(StatedRule::Removed(Box::new(policy)));
+        }
         plan.delete(&stored);
         plan.report(ResultLine::new(ResultAction::Remove, earlier.as_ref().unwrap_or(rule).command(), true));
         is_found = true;

@@ -77,17 +77,8 @@ impl<'a> NetworkCheck<'a> {
 
     pub(super) fn run(&self, plan: &mut Plan) {
         let Some(id) = self.ids.first() else { return };
-        for host in self
-            .hosts
-            .iter()
-            .filter(|host| id.action == Action::Allow && !host.network.other_firewalls.is_empty())
-        {
-            let message = format!(
-                "another firewall on {} can still drop these connections: {}. To switch it off, run there: ",
-                host.name,
-                first_names(&host.network.other_firewalls, NAMED_MAX)
-            );
-            plan.warn(WarningReason::OtherFirewall, Message::from(message).ctl("import --steps"));
+        if id.action == Action::Allow {
+            self.other_firewalls(plan);
         }
         let learns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
         for host in self.hosts.iter().filter(|host| learns && host.network.lacks_queue) {
@@ -123,6 +114,23 @@ impl<'a> NetworkCheck<'a> {
             for message in self.hosts.iter().filter_map(check).take(NAMED_MAX) {
                 plan.warn(WarningReason::NoMatch, message);
             }
+        }
+    }
+
+    /// All hosts get a rule that names its servers by address, but it concerns only those that have the address.
+    fn other_firewalls(&self, plan: &mut Plan) {
+        let named = &self.ends.own.nets;
+        let is_meant =
+            |host: &&Host<'_>| named.is_empty() || named.iter().any(|net| host.has_address_in(*net));
+
+        for host in self.hosts.iter().filter(|host| !host.network.other_firewalls.is_empty()).filter(is_meant)
+        {
+            let message = format!(
+                "another firewall on {} can still drop these connections: {}. To switch it off, run there: ",
+                host.name,
+                first_names(&host.network.other_firewalls, NAMED_MAX)
+            );
+            plan.warn(WarningReason::OtherFirewall, Message::from(message).ctl("import --steps"));
         }
     }
 

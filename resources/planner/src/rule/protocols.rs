@@ -14,8 +14,13 @@ const FTP_PORT: u16 = 21;
 /// An example: each FTP server has its own range.
 const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protocol: Some(ProtocolName::Tcp) };
 
-pub(crate) fn explain(id: &RuleId, plan: &mut Plan) {
-    if id.action == Action::Allow && id.ports.is_only_tcp_port(FTP_PORT) {
+/// `all_ports` are those of the whole command.
+pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut Plan) {
+    let can_be_passive = |ports: &Ports| matches!(*ports, Ports::Range { first, last, .. } if FTP_PORT < first && first < last);
+    if id.action == Action::Allow
+        && id.ports.is_only_tcp_port(FTP_PORT)
+        && !all_ports.iter().any(can_be_passive)
+    {
         let example = command(RuleId { ports: PASSIVE_PORTS, ..id.clone() }.arguments());
         let advice = "FTP sends listings and files through passive ports, which this rule does not open. Set their range in the \
                       server, and allow it too, for example: ";

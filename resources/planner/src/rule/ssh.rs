@@ -14,9 +14,13 @@ use crate::source::PlanError;
 use crate::text::{NAMED_MAX, command, first_names};
 
 /// Checks an incoming Allow.
-pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mut Plan) {
-    let Some(port) = ssh_port(id, host, plan) else { return };
-    let (name, from) = (&host.name, host.ssh.from.join(","));
+pub(super) fn check_opening(id: &RuleId, host: &Host, plan: &mut Plan) {
+    if !has_ssh_port(id, host) {
+        return check_port(id, host, plan);
+    }
+
+    let name = &host.name;
+    let from = host.ssh.from.join(",");
     if id.is_for_everybody() && !from.is_empty() {
         let message = format!(
             "this opens SSH of {name} to everybody, and not only to {from}; to keep that, remove the rule and add it with --from {from}"
@@ -28,22 +32,19 @@ pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mu
             WarningReason::OpensMore,
             format!("this opens SSH of {name} at other interfaces than {on}, in spite of --ssh-on"),
         );
-    } else if has_limit {
-        plan.warn(WarningReason::ClosesMore, "the limit applies to your own logins too");
-    } else if is_meant_to_restrict(id, port) && is_open_to_all(host, port) {
-        plan.warn(
-            WarningReason::AlwaysOpen,
-            format!("SSH stays open to everybody else too; use {}", remedy(id)),
-        );
     }
 }
 
-/// Checks a Deny, or the removal of an Allow. For a protected host, the evaluator finds the ports that stay open.
-pub(super) fn check_closing(id: &RuleId, host: &Host, plan: &mut Plan) {
-    if ssh_port(id, host, plan).is_some() && host.is_open {
+/// Warns of a rule for the usual port of SSH, if the host has another one.
+pub(super) fn check_port(id: &RuleId, host: &Host, plan: &mut Plan) {
+    if id.direction == PolicyType::Ingress
+        && id.ports.is_only_tcp_port(SSH_PORT)
+        && !has_ssh_port(id, host)
+        && let Some(port) = host.ssh.ports.first()
+    {
         plan.warn(
-            WarningReason::AlwaysOpen,
-            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`",
+            WarningReason::NoMatch,
+            format!("SSH of {} has the port {port}, and not {SSH_PORT}", host.name),
         );
     }
 }
@@ -112,16 +113,8 @@ fn remedy(id: &RuleId) -> &'static str {
     if id.on.is_empty() { "`protect --ssh-from NETWORK`" } else { "`protect --ssh-on INTERFACE`" }
 }
 
-/// The port of the host's SSH server, if the rule has it. Warns if the rule has only the usual port.
-fn ssh_port(id: &RuleId, host: &Host, plan: &mut Plan) -> Option<u16> {
-    let has = |port: u16| id.direction == PolicyType::Ingress && id.ports.has(ProtocolName::Tcp, port);
-    let found = host.ssh.ports.iter().copied().find(|port| has(*port));
-    if found.is_none() && has(SSH_PORT) {
-        let message =
-            format!("SSH of {} has the port {}, and not {SSH_PORT}", host.name, host.ssh.ports.first()?);
-        plan.warn(WarningReason::NoMatch, message);
-    }
-    found
+fn has_ssh_port(id: &RuleId, host: &Host) -> bool {
+    host.ssh.ports.iter().any(|port| id.ports.has(ProtocolName::Tcp, *port))
 }
 
 /// Whether a rule is only for this port, and its author expects that some clients cannot reach it.

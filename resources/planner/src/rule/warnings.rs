@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
-use appliance_resources::protection;
-use appliance_resources::protection::Scope;
 use appliance_resources::rule::domain;
 use appliance_resources::{Action, AnyResource, Kind, Message, PolicyType, Selector};
 
@@ -54,7 +52,6 @@ impl<'a> Check<'a> {
             self.closing(plan);
         } else if self.first.forward.is_some() {
             self.blocks(plan)?;
-            self.open_forwarding("other forwarded connections pass too", plan);
         } else if self.first.direction == PolicyType::Ingress {
             if self.first.is_for_everybody() && self.ids.iter().any(|id| id.ports == Ports::Any) {
                 plan.warn(
@@ -64,29 +61,22 @@ impl<'a> Check<'a> {
             }
             self.blocks(plan)?;
             for host in &self.hosts {
-                self.ids.iter().for_each(|id| ssh::check_opening(id, host, has_limit, plan));
+                self.ids.iter().for_each(|id| ssh::check_opening(id, host, plan));
             }
         } else {
-            self.outgoing_names(plan);
+            self.wide_patterns(plan);
         }
-        self.ids.iter().for_each(|id| protocols::explain(id, plan));
+
+        let ports = Vec::from_iter(self.ids.iter().map(RuleId::ports));
+        self.ids.iter().for_each(|id| protocols::explain(id, &ports, plan));
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
         Ok(())
     }
 
-    /// A rule by name is usually meant to limit the host to that name.
-    fn outgoing_names(&self, plan: &mut Plan) {
+    fn wide_patterns(&self, plan: &mut Plan) {
         let names = &self.ends.other.domains;
-        let stays_open =
-            |host: &&&Host| host.endpoint.is_protected() && !protection::closes_outgoing(host.labels());
-        let open = first_names(self.hosts.iter().filter(stays_open).map(|host| &host.name), NAMED_MAX);
-        if !names.is_empty() && !open.is_empty() {
-            let message =
-                format!("{open} can connect to all other servers too, until `protect --outgoing closed`");
-            plan.warn(WarningReason::OpensMore, message);
-        }
         for pattern in names.iter().filter(|name| domain::is_wildcard(name) && name.split('.').count() == 2) {
             plan.warn(
                 WarningReason::OpensMore,
@@ -102,10 +92,7 @@ impl<'a> Check<'a> {
 
         let hosts: Vec<String> = self.hosts.iter().map(|host| host.name.clone()).collect();
         self.warn_of_open(&hosts, "all its ports stay open", plan);
-        if self.first.forward.is_some() {
-            self.open_forwarding("such connections can still pass", plan);
-        }
-        self.closing(plan);
+        fleet::warn_of_gaps(&self.hosts, plan);
     }
 
     /// The comparison in the node leaves out the blocks. A rule for everybody is not meant for blocked addresses.
@@ -147,24 +134,7 @@ impl<'a> Check<'a> {
             return;
         }
         for host in &self.hosts {
-            self.ids.iter().for_each(|id| ssh::check_closing(id, host, plan));
-        }
-    }
-
-    /// An Allow restricts nothing on a host that forwards everything.
-    fn open_forwarding(&self, consequence: &str, plan: &mut Plan) {
-        let forwards_all = |host: &&&Host| {
-            !host.is_open && Scope::of(&host.endpoint).is_some_and(|scope| !scope.closes_forwarding)
-        };
-        let open: BTreeSet<&String> = self.hosts.iter().filter(forwards_all).map(|host| &host.name).collect();
-        if let Some(first) = open.first() {
-            let hosts = first_names(&open, NAMED_MAX);
-            let protect = command(["protect", first, "--forward", "closed"]);
-            plan.warn(
-                WarningReason::AlwaysOpen,
-                Message::from(format!("forwarding is open on {hosts}, so {consequence} until: "))
-                    .then(protect),
-            );
+            self.ids.iter().for_each(|id| ssh::check_port(id, host, plan));
         }
     }
 
@@ -181,7 +151,10 @@ impl<'a> Check<'a> {
             let matched: BTreeSet<&String> = matched.iter().map(|host| &host.name).collect();
             named.extend(open.iter().map(|host| &host.name).filter(|name| !matched.contains(name)).cloned());
             let labels = peers::together(labels);
-            if matched.is_empty() && self.fleet.source.list(Kind::WorkloadEndpoint, &labels)?.is_empty() {
+            if matched.is_empty()
+                && open.is_empty()
+                && self.fleet.source.list(Kind::WorkloadEndpoint, &labels)?.is_empty()
+            {
                 let protect = command(["protect", "HOST", "--label", &labels]);
                 plan.warn(
                     WarningReason::NoMatch,

@@ -9,6 +9,7 @@ mod print;
 mod rule_fields;
 mod script;
 mod session;
+mod warnings;
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,158 @@
+//! The warnings about what a host leaves open without a rule of the user, each with the way to close it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_planner::rule::id::RuleId;
+use appliance_planner::rule_command::RuleCommand;
+use appliance_planner::text::quoted_words;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::protection::{HOST, configuration_key, host_label};
+use appliance_resources::{Message, ResourceKey};
+use serde_json::json;
+
+use super::connections::Connections;
+use super::finding::{Exemption, Finding, Findings, OpenByDefault};
+use crate::tracer::Tracer;
+
+/// The guests that some rules of `deny --out` do not cover. The rules differ only in their ports.
+struct Guests<'a> {
+    rule: RuleId,
+    ports: BTreeSet<String>,
+    bridges: BTreeSet<&'a str>,
+    hosts: BTreeSet<&'a str>,
+}
+
+/// The warning for an Allow that restricts nothing.
+pub(super) fn stays_open(default: &OpenByDefault, connections: &Connections, cluster: &Tracer) -> Message {
+    let ports = connections.ports_text();
+    let hosts = connections.hosts_text();
+
+    match default {
+        OpenByDefault::Ssh { from, on, names_interfaces } => {
+            let clients = if from.is_empty() { "everybody else".to_owned() } else { format!("the rest of {}", first_names(from, NAMED_MAX)) };
+            let place = if on.is_empty() { String::new() } else { format!(" at {}", on.join(",")) };
+            let flag = if *names_interfaces { "--ssh-on INTERFACE" } else { "--ssh-from NETWORK" };
+            format!("SSH stays open to {clients}{place} too; use `protect {flag}`").into()
+        }
+        OpenByDefault::Cluster => Message::from(format!("the ports of the cluster ({ports}) stay open to everybody else too"))
+            .then(". To limit who reaches them: ")
+            .ctl("explain clusteraccess"),
+        OpenByDefault::Failsafe => {
+            format!("{ports} of {hosts} stays open to everybody else too: the FelixConfiguration has it as a failsafe port").into()
+        }
+        OpenByDefault::Ping(policy) => Message::from(format!("ping to {hosts} stays open to everybody else too"))
+            .then(", because that is the default of protected hosts. To leave it to your rules: ")
+            .ctl(without_hosts(policy, connections, cluster)),
+        OpenByDefault::Outgoing => {
+            format!("{hosts} can connect to all other servers too, until `protect --outgoing closed`").into()
+        }
+        OpenByDefault::Forwarding => {
+            Message::from(format!("forwarding is open on {hosts}, so other forwarded connections pass too until: "))
+                .ctl(close_forwarding(connections))
+        }
+    }
+}
+
+fn close_forwarding(connections: &Connections) -> String {
+    quoted_words(["protect", connections.first_host(), "--forward", "closed"])
+}
+
+/// The command that takes the hosts out of a shared policy. The next `protect` would restore a deleted one.
+fn without_hosts(policy: &ResourceKey, connections: &Connections, cluster: &Tracer) -> String {
+    let spec = cluster.object(policy).and_then(|object| object.policy());
+    let mut selector = spec.map(|spec| spec.selector.clone()).unwrap_or_default();
+    if selector.contains("||") {
+        selector = format!("({selector})");
+    }
+    for host in connections.hosts() {
+        selector += &format!(" && {HOST} != \"{}\"", host_label(host));
+    }
+
+    quoted_words(["patch", "gnp", &policy.name, "-p", &json!({"spec": {"selector": selector}}).to_string()])
+}
+
+/// One warning for each `deny --out` whose connections the guests can still open.
+pub(super) fn uncovered_guests(findings: &Findings, cluster: &Tracer) -> Vec<Message> {
+    let mut by_ends = BTreeMap::new();
+    for (finding, connections) in findings {
+        let Finding::Guests { policy, bridge } = finding else { continue };
+        let Some(rule) = cluster.object(policy).and_then(RuleId::of_policy) else { continue };
+
+        let ports = rule.ports().to_string();
+        let flags = rule.arguments().split_off(2);
+        let guests = by_ends.entry(flags).or_insert_with(|| Guests {
+            rule,
+            ports: BTreeSet::new(),
+            bridges: BTreeSet::new(),
+            hosts: BTreeSet::new(),
+        });
+        guests.ports.insert(ports);
+        guests.bridges.insert(bridge.as_str());
+        guests.hosts.extend(connections.hosts());
+    }
+    by_ends.into_values().filter_map(Guests::warning).collect()
+}
+
+impl Guests<'_> {
+    fn warning(self) -> Option<Message> {
+        let bridges = first_names(&self.bridges, NAMED_MAX);
+        let hosts = first_names(&self.hosts, NAMED_MAX);
+
+        let RuleCommand::Deny(mut rule) = self.rule.to_command() else { return None };
+        rule.out = false;
+        rule.forward = true;
+        rule.out_on = rule.on.replace(self.bridges.into_iter().map(str::to_owned).collect());
+        rule.from = None;
+        rule.at = Some(self.hosts.into_iter().map(str::to_owned).collect());
+
+        // In `53,80/tcp`, the protocol would also count for 53, so the ports without one come last.
+        rule.ports = Vec::from_iter(self.ports);
+        rule.ports.sort_by_key(|ports| !ports.contains('/'));
+
+        let text =
+            format!("the rule does not cover the containers and guests at {bridges} of {hosts}; for them: ");
+        Some(Message::from(text).ctl(RuleCommand::Deny(rule).to_string()))
+    }
+}
+
+/// The warning for a Deny or a removal that closes nothing.
+pub(super) fn always_open(exemption: &Exemption, connections: &Connections) -> Message {
+    let ports = connections.ports_text();
+    let hosts = connections.hosts_text();
+
+    match exemption {
+        Exemption::Ssh { names_interfaces: true, .. } => {
+            "no rule closes SSH; name the interfaces at which it stays open with `protect --ssh-on INTERFACE`"
+                .into()
+        }
+        Exemption::Ssh { on, .. } if !on.is_empty() => {
+            format!("no rule closes SSH at {}, which `protect --ssh-on` admits", on.join(",")).into()
+        }
+        Exemption::Ssh { from, .. } if !from.is_empty() => {
+            format!("no rule closes SSH for {}, which `protect --ssh-from` admits", from.join(",")).into()
+        }
+        Exemption::Ssh { .. } => {
+            "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`".into()
+        }
+        Exemption::Cluster => Message::from(format!("no rule closes the ports of the cluster ({ports})"))
+            .then(". To limit who reaches them: ")
+            .ctl("explain clusteraccess"),
+        Exemption::OutgoingDns => {
+            let no_ports = r#"{"spec":{"failsafeOutboundHostPorts":[]}}"#;
+            let settings = configuration_key(connections.first_host()).name;
+            Message::from(format!("no rule closes outgoing DNS of {hosts}"))
+                .then(", because a protected host always keeps it open. To close it: ")
+                .ctl(quoted_words(["patch", "felixconfig", &settings, "-p", no_ports]))
+        }
+        Exemption::Failsafe => {
+            format!("no rule closes {ports} on {hosts}: the FelixConfiguration has it as a failsafe port")
+                .into()
+        }
+        Exemption::Forwarding => Message::from(format!(
+            "forwarding is open on {hosts}, so such connections can still pass until: "
+        ))
+        .ctl(close_forwarding(connections)),
+        Exemption::Dhcp => format!("no rule closes {ports} for the DHCP client of {hosts}").into(),
+        Exemption::Resolver => format!("no rule closes {ports} from {hosts} to its own DNS servers").into(),
+    }
+}

@@ -1,0 +1,156 @@
+//! Finds what stays as it was although a new rule is in force: a wider rule, a default of the host, or the connections of its guests.
+
+use std::net::{IpAddr, SocketAddr};
+
+use appliance_resources::address::Family;
+use appliance_resources::packet::{Packet, Path};
+use appliance_resources::protection::{self, COMMAND};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, Kind, PolicyType, ResourceKey, parse_net};
+
+use super::finding::{Finding, OpenByDefault};
+use super::judge::{Cell, Judge};
+use crate::access::stranger;
+use crate::evaluator::{Explanation, MatchingRule, Reason};
+
+impl Judge<'_> {
+    /// The findings for an added rule whose verdict the connection has after the change.
+    pub(super) fn leftovers(
+        &self,
+        rule: &MatchingRule<'_>,
+        after: &Explanation<'_>,
+        cell: Cell<'_>,
+    ) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if rule.action() == Action::Deny {
+            let bridges = self.passing_guests(cell.after).into_iter();
+            findings.extend(bridges.map(|bridge| Finding::Guests { bridge, policy: rule.policy.clone() }));
+        } else if self.forwards_without_rule(rule, cell.after) {
+            findings.push(Finding::StaysOpen(OpenByDefault::Forwarding));
+        }
+
+        // A rule with an option or another translation has an effect beside a wider one.
+        let has_option = rule.options().limit.is_some() || rule.options().rejects;
+        if has_option || self.before.verdict(cell.before) != after.verdict || self.changes_translation(cell) {
+            return findings;
+        }
+
+        findings.extend(self.wider_rules(rule, cell.after));
+        findings.extend(self.wider_exemption(rule, after, cell.after).map(Finding::StaysOpen));
+        findings
+    }
+
+    /// Whether this is a rule of `allow --forward` on a host that forwards what no rule denies.
+    pub(super) fn forwards_without_rule(&self, rule: &MatchingRule<'_>, packet: &Packet) -> bool {
+        let is_open = self.after.scope().is_some_and(|scope| !scope.closes_forwarding);
+        let kernel_forwards = !self.network.is_described() || self.network.forwards(packet.source.ip());
+
+        rule.is_for_forwarding() && !self.is_nat(rule.policy) && is_open && kernel_forwards
+    }
+
+    fn wider_rules(&self, rule: &MatchingRule<'_>, packet: &Packet) -> Vec<Finding> {
+        let others = self.after.matching_rules(packet, |policy| !self.statement.names_policy(policy));
+        let wider = others.iter().filter(|other| {
+            other.action() == rule.action() && rule.is_within(other) && !other.is_within(rule)
+        });
+
+        wider.filter_map(|other| self.wider_rule(rule, other.policy)).collect()
+    }
+
+    /// `None` if the author of the new rule has probably not meant to replace the wider one.
+    fn wider_rule(&self, rule: &MatchingRule<'_>, wider: &ResourceKey) -> Option<Finding> {
+        let stays = |verdict| Finding::WiderRule { verdict, policy: wider.clone() };
+
+        // Policies in YAML often end with a Deny for everything.
+        if rule.action() == Action::Deny {
+            let is_command = self.cluster.object(wider)?.meta().annotations.contains_key(COMMAND);
+            return is_command.then(|| stays(Verdict::Deny));
+        }
+        // A profile decides only without a policy, and a wider `allow` does not translate.
+        if wider.kind == Kind::Profile || (self.is_nat(rule.policy) && !self.is_nat(wider)) {
+            return None;
+        }
+        if protection::policies().iter().all(|shared| shared.key() != *wider) {
+            return Some(stays(Verdict::Allow));
+        }
+
+        // Users allow their outgoing ports before they close the rest. Only a rule that names servers reads as a restriction.
+        match rule.direction {
+            PolicyType::Ingress => Some(Finding::StaysOpen(OpenByDefault::Ping(wider.clone()))),
+            PolicyType::Egress if rule.names_peers() || rule.names_domains() => {
+                Some(Finding::StaysOpen(OpenByDefault::Outgoing))
+            }
+            PolicyType::Egress => None,
+        }
+    }
+
+    /// The setting that opens the only port of a rule to further clients.
+    fn wider_exemption(
+        &self,
+        rule: &MatchingRule<'_>,
+        after: &Explanation<'_>,
+        packet: &Packet,
+    ) -> Option<OpenByDefault> {
+        if !rule.has_single_port() || !matches!(packet.path, Path::In { .. }) || self.is_nat(rule.policy) {
+            return None;
+        }
+
+        let is_ssh = self.is_ssh(packet);
+        let names_interfaces = rule.names_arriving_interfaces() && (!is_ssh || self.ssh.on.is_empty());
+        let default = match after.reason {
+            Reason::ClusterConnection => OpenByDefault::Cluster,
+            Reason::Failsafe if is_ssh => {
+                OpenByDefault::Ssh { from: self.ssh.from.clone(), on: self.ssh.on.clone(), names_interfaces }
+            }
+            Reason::Failsafe if !after.is_dhcp => OpenByDefault::Failsafe,
+            _ => return None,
+        };
+
+        let is_further_client = |client: IpAddr| {
+            let other = from_client(packet, client);
+            let is_named = !self.after.matching_rules(&other, |policy| policy == rule.policy).is_empty();
+            (names_interfaces || !is_named) && self.after.explain(&other).reason == after.reason
+        };
+
+        // A stranger, and the two ends of each network of `--ssh-from` that has this client.
+        let family = Family::of_address(packet.source.ip());
+        let mut clients = vec![family.address(stranger(family))];
+        for net in self.ssh.from.iter().filter_map(|net| parse_net(net)) {
+            if net.contains(&packet.source.ip()) {
+                clients.extend([net.network(), net.broadcast()]);
+            }
+        }
+        clients.into_iter().any(is_further_client).then_some(default)
+    }
+
+    /// The bridges whose guests can open the same connection as the host does with this packet.
+    fn passing_guests(&self, packet: &Packet) -> Vec<String> {
+        let Path::Out { to } = &packet.path else { return Vec::new() };
+        let Some(scope) = self.after.scope() else { return Vec::new() };
+        if scope.bridge(to).is_some() {
+            return Vec::new();
+        }
+
+        let mut bridges = Vec::new();
+        for (bridge, net) in self.network.links().filter(|(name, _)| scope.bridge(name).is_some()) {
+            let Some(guest) = net.hosts().find(|address| *address != net.addr()) else { continue };
+            let path = Path::Through { from: bridge.to_owned(), to: to.clone() };
+
+            if guest.is_ipv4() == packet.source.is_ipv4()
+                && self.after.verdict(&Packet { path, ..from_client(packet, guest) }) == Verdict::Allow
+            {
+                bridges.push(bridge.to_owned());
+            }
+        }
+        bridges
+    }
+}
+
+/// The same packet from another address, without DNS names.
+fn from_client(packet: &Packet, client: IpAddr) -> Packet {
+    Packet {
+        source: SocketAddr::new(client, packet.source.port()),
+        names: Default::default(),
+        ..packet.clone()
+    }
+}

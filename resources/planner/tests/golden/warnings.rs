@@ -1,0 +1,143 @@
+//! Ordinary commands get no warning, and the command in a warning removes its cause. `UPDATE_EXPECT` cannot change these expectations.
+
+use crate::script::Session;
+use crate::session::PlannerSession;
+
+/// Runs steps that are separated by semicolons, and returns their warnings.
+fn warnings(session: &mut PlannerSession, steps: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for step in steps.split(';').map(str::trim) {
+        let (verb, arguments) = step.split_once(' ').unwrap_or((step, ""));
+        let output = session.run(verb, arguments, "").unwrap_or_else(|why| panic!("{step}: {why}"));
+        warnings.extend(output.into_iter().filter(|line| line.starts_with("warning")));
+    }
+    warnings
+}
+
+fn new_session() -> PlannerSession {
+    let mut session = PlannerSession::default();
+    session.reset();
+    session
+}
+
+/// Returns the cluster and the only warning of `command`, which must have the `expected` text.
+#[track_caller]
+fn check(setup: &str, command: &str, expected: &str) -> (PlannerSession, String) {
+    let mut session = new_session();
+    warnings(&mut session, setup);
+
+    let mut found = warnings(&mut session, command);
+    assert!(found.len() == 1 && found[0].contains(expected), "{command}: {found:#?}");
+    (session, found.remove(0))
+}
+
+/// The same, and after the advised command, a repetition must get no warning.
+#[track_caller]
+fn check_advice(setup: &str, command: &str, expected: &str) {
+    let (mut session, warning) = check(setup, command, expected);
+    let (_, advice) = warning.rsplit_once("appliance ctl ").unwrap();
+
+    let step = match &shlex::split(advice).unwrap()[..] {
+        [verb, kind, name, _, patch] if verb == "patch" => format!("apply {kind}/{name} {patch}"),
+        _ => advice.to_owned(),
+    };
+    warnings(&mut session, &step);
+    assert_eq!(warnings(&mut session, command), [""; 0], "after {advice}");
+}
+
+#[test]
+fn commands_that_do_what_they_say_get_no_warning() {
+    for steps in [
+        "members web1 db1; protect --label role=web --allow http; protect db1 --label role=db;
+         allow postgresql --from role=web --to role=db; allow http,https --to role=web; allow ssh; allow ping;
+         allow any --on wg0; allow mysql --on eth0; allow any --from 10.0.0.9; allow ssh --limit 6/30s --to all;
+         deny http --from 198.51.100.0/24; deny smtp --out --reject; allow ntp --out; allow 21,40000-40100/tcp",
+        "members web1; protect --ssh-from 10.0.0.0/24; allow ssh --from 10.0.0.0/24; allow 8080/tcp --from 192.0.2.7;
+         allow 8080/tcp; allow 81/tcp --for 1h; allow 81/tcp --remove;
+         protect --outgoing closed; allow https --out --to deb.example.org; protect --outgoing open;
+         deny 5900/tcp --local --for 30m; unprotect",
+        "members web1; protect --guests eth1; masquerade --on eth1 --out-on eth0; deny smtp --forward; deny smtp --out;
+         allow 8080/tcp; port-forward 8080/tcp --to 10.0.0.5:80; port-forward 8080/tcp --remove;
+         masquerade --on eth1 --out-on eth0 --remove",
+        "members router1; protect --allow 51820/udp --forward closed; masquerade --on wg0 --out-on eth0;
+         allow http --forward --on eth0 --out-on eth1 --to 10.1.0.2; port-forward 53/udp --to 10.1.0.2",
+        "members docker1; protect; allow 8080/tcp; allow postgresql --on docker0; protect --forward closed; deny smtp --out",
+        "members bastion legacy; protect --all; allow 1-1024/tcp; allow mysql --to 192.0.2.31",
+    ] {
+        let mut session = new_session();
+        for step in steps.split(';') {
+            assert_eq!(warnings(&mut session, step), [""; 0], "{step}");
+        }
+    }
+}
+
+#[test]
+fn narrower_rule_says_that_the_wider_one_stays() {
+    for (wider, restriction) in [
+        ("allow 5432/tcp", "--from 192.0.2.7"),
+        ("allow 53", "--from 2001:db8::/64"),
+        ("allow vrrp", "--on eth1"),
+        ("allow 81/tcp", "--from 192.0.2.7 --local --for 1h"),
+        ("allow https --out", "--to deb.example.org"),
+        ("deny smtp", "--from 192.0.2.7"),
+        ("port-forward 2222/tcp --to 10.0.0.5:22", "--from 198.51.100.0/24"),
+        ("port-forward 5353/udp --to :53", "--on eth1"),
+        ("masquerade --on eth1 --out-on eth0", "--from 10.0.0.5"),
+    ] {
+        let setup = format!("members web1; protect --outgoing closed; {wider}");
+        check_advice(&setup, &format!("{wider} {restriction}"), "to remove the wider rule");
+    }
+
+    let forward = "port-forward 2222/tcp --to 10.0.0.5:22";
+    let narrower = format!("{forward} --from 198.51.100.0/24");
+    check_advice(&format!("members web1; {forward}"), &narrower, "to remove the wider rule");
+    check(
+        &format!("members web1; protect; {forward}; {narrower}"),
+        &format!("{narrower} --remove"),
+        "still allows",
+    );
+}
+
+#[test]
+fn narrower_rule_says_that_a_default_stays() {
+    let setup = "members router1; protect";
+
+    check_advice(setup, "allow ping --from 192.0.2.7", "ping to router1 stays open");
+    check_advice(setup, "allow http --forward --to 10.1.0.2", "forwarding is open");
+    check(setup, "allow ssh --from 192.0.2.7", "SSH stays open to everybody else");
+    check(setup, "allow 6443/tcp --from 192.0.2.7", "(6443/tcp) stay open");
+    check(setup, "allow https --out --to 192.0.2.7", "all other servers");
+    check(&format!("{setup} --ssh-from 10.0.0.0/8"), "allow ssh --from 10.1.0.7", "the rest of 10.0.0.0/8");
+}
+
+#[test]
+fn outgoing_deny_says_that_guests_are_not_covered() {
+    check_advice(
+        "members docker1; protect",
+        "deny 25/tcp 465 --out --to 192.168.0.0/16",
+        "at docker0 of docker1",
+    );
+
+    let gateway = "members web1; protect --guests eth1; masquerade --on eth1 --out-on eth0";
+    check_advice(gateway, "deny smtp --out --on eth0", "at eth1 of web1");
+}
+
+#[test]
+fn forward_that_a_deny_stops_is_named_in_both_orders() {
+    let setup = "members web1; protect; masquerade --on eth1 --out-on eth0";
+
+    for forward in ["port-forward 25/tcp --to 10.0.0.5", "port-forward 2525/tcp --to 10.0.0.5:25"] {
+        for deny in ["deny smtp --forward", "deny any --forward --on eth0 --to 10.0.0.5"] {
+            check_advice(&format!("{setup}; {deny}"), forward, "wins over this rule");
+            check(&format!("{setup}; {forward}"), deny, forward);
+        }
+    }
+}
+
+#[test]
+fn forward_names_the_service_that_loses_its_port_on_another_host() {
+    let setup = "members db1 web1 bastion; protect --all --allow 51820/udp";
+
+    check(setup, "port-forward 2200/tcp --to :80 --at bastion", "a service of bastion listens");
+    check(setup, "port-forward 50000-60000/udp --to 10.0.0.5 --at web1", "takes 51820/udp");
+}
