@@ -2,6 +2,7 @@
 //!
 //! * [`evaluator`] calculates what the policy of a host does with a packet.
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
+//! * [`access`] has the table of who can reach what on a host, and the rows that a change of policy changes.
 //! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
 //! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
 //! * [`coverage`] decides how well a host is protected, and [`openings`] what the policy of another store would open on it.
@@ -11,6 +12,7 @@
 //! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`,
 //! it has no I/O, no clock, no threads and no random order.
 
+pub mod access;
 pub mod blocked_address;
 pub mod coverage;
 pub mod effects;

@@ -3,9 +3,9 @@
 //! The addresses are in reserved networks. A set that has such a network hides the change in its IP version, but hardly in both.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use appliance_resources::address::{Family, number};
+use appliance_resources::address::Family;
 use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, Kind, Rule};
@@ -54,12 +54,6 @@ impl StandIns {
         }
         let numbered = self.0.iter().zip(unnamed + 1..);
         numbered.filter(|(_, number)| packets.contains(end, *number)).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// The name that this address stands for.
-    pub(crate) fn name_of(&self, address: IpAddr) -> Option<&str> {
-        let position = number(address).checked_sub(unnamed(Family::of_address(address)) + 1)?;
-        self.0.get(usize::try_from(position).ok()?).map(String::as_str)
     }
 
     /// A rule with names becomes several, because its networks have one IP version and a limit.

@@ -69,7 +69,7 @@ impl AddressClasses {
     }
 
     /// The number of classes; at least one.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.first.len()
     }
 
@@ -78,17 +78,17 @@ impl AddressClasses {
         self.starts.len()
     }
 
-    pub(super) fn first_address(&self, class: usize) -> u128 {
+    pub(crate) fn first_address(&self, class: usize) -> u128 {
         self.first[class]
     }
 
     /// The classes of the addresses in the set at this position.
-    pub(super) fn of_set(&self, position: usize) -> &[usize] {
+    pub(crate) fn of_set(&self, position: usize) -> &[usize] {
         &self.of_set[position]
     }
 
     /// The ranges of the addresses in the wanted classes.
-    pub(super) fn ranges(&self, is_wanted: impl Fn(usize) -> bool) -> impl Iterator<Item = Range> {
+    pub(crate) fn ranges(&self, is_wanted: impl Fn(usize) -> bool) -> impl Iterator<Item = Range> {
         let wanted: Vec<bool> = (0..self.count()).map(is_wanted).collect();
         let ends = self.starts.iter().skip(1).map(|next| next - 1).chain([self.highest]);
         let ranges = self.starts.iter().copied().zip(ends).zip(&self.classes);

@@ -16,7 +16,7 @@ pub struct AddressSet {
 
 /// The addresses that are in at least one of some sets. Selectors share the sets, so a large one exists only once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Addresses(pub(super) Arc<[Arc<AddressSet>]>);
+pub(crate) struct Addresses(pub(crate) Arc<[Arc<AddressSet>]>);
 
 impl FromIterator<IpNet> for AddressSet {
     fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> AddressSet {
@@ -37,7 +37,7 @@ impl AddressSet {
         nets.iter().filter_map(|net| parse_net(net)).collect()
     }
 
-    pub(super) fn union<'a>(sets: impl Iterator<Item = &'a AddressSet> + Clone) -> AddressSet {
+    pub(crate) fn union<'a>(sets: impl Iterator<Item = &'a AddressSet> + Clone) -> AddressSet {
         AddressSet {
             ipv4: Ranges::union(sets.clone().map(|set| &set.ipv4)),
             ipv6: Ranges::union(sets.map(|set| &set.ipv6)),
@@ -74,21 +74,34 @@ impl From<AddressSet> for Addresses {
     }
 }
 
+impl FromIterator<IpNet> for Addresses {
+    fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> Addresses {
+        AddressSet::from_iter(nets).into()
+    }
+}
+
 impl Addresses {
+    /// The ranges of one IP version, set by set.
+    pub(crate) fn ranges(&self, family: Family) -> impl Iterator<Item = Range> {
+        self.0.iter().flat_map(move |set| (0..).map_while(move |position| set.range(family, position)))
+    }
+
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|set| set.contains(address))
     }
 
     /// Whether each range of the other addresses lies within one of these sets.
     pub(super) fn covers(&self, other: &Addresses) -> bool {
-        let has_set = |wanted: &Arc<AddressSet>| {
-            let has_ipv4 = |range| self.0.iter().any(|set| has_range(&set.ipv4, range));
-            let has_ipv6 = |range| self.0.iter().any(|set| has_range(&set.ipv6, range));
+        other.0.iter().all(|set| self.has_set(set))
+    }
 
-            self.0.iter().any(|set| Arc::ptr_eq(set, wanted))
-                || (wanted.ipv4.iter().all(has_ipv4) && wanted.ipv6.iter().all(has_ipv6))
-        };
-        other.0.iter().all(has_set)
+    /// The same for one set.
+    pub(crate) fn has_set(&self, wanted: &Arc<AddressSet>) -> bool {
+        let has_ipv4 = |range| self.0.iter().any(|set| has_range(&set.ipv4, range));
+        let has_ipv6 = |range| self.0.iter().any(|set| has_range(&set.ipv6, range));
+
+        self.0.iter().any(|set| Arc::ptr_eq(set, wanted))
+            || (wanted.ipv4.iter().all(has_ipv4) && wanted.ipv6.iter().all(has_ipv6))
     }
 }
 

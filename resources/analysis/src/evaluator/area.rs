@@ -30,7 +30,7 @@ impl Dimension {
         Dimension::Destination,
     ];
 
-    pub(super) const ADDRESSES: [Dimension; 2] = [Dimension::Source, Dimension::Destination];
+    pub(crate) const ADDRESSES: [Dimension; 2] = [Dimension::Source, Dimension::Destination];
 }
 
 /// All packets whose fields are in these ranges.

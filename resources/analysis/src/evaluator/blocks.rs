@@ -26,7 +26,7 @@ type Block = (ResourceKey, Arc<AddressSet>);
 /// The blocks of one host that have not expired.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Blocks {
-    each: Vec<Block>,
+    pub(super) each: Vec<Block>,
     pub(super) all: Addresses,
 }
 

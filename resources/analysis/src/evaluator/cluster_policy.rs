@@ -166,6 +166,12 @@ impl ClusterPolicy {
         self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
     }
 
+    /// The first policy with each selector.
+    pub(super) fn with_distinct_selectors(&self) -> impl Iterator<Item = &Placement> {
+        let first = self.same_selector.iter().enumerate().filter(|(position, first)| position == *first);
+        first.map(|(position, _)| &*self.policies[position].placement)
+    }
+
     /// The NAT that a host has now.
     pub(crate) fn nat_of(&self, node: &str) -> Vec<Nat> {
         let usable = || self.objects.of_kind(Kind::NatPolicy).filter(|(key, _)| self.objects.is_usable(key));
@@ -279,7 +285,7 @@ impl Placement {
     }
 
     /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint of its namespace.
-    fn selects(&self, labels: &AllLabels<'_>) -> bool {
+    pub(super) fn selects(&self, labels: &AllLabels<'_>) -> bool {
         match &self.selector {
             Some(selector) => selector.matches_with(&|label| labels.get(label).copied()),
             None => {

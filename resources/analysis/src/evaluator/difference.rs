@@ -21,7 +21,7 @@ use super::rule::{Rule, Seen};
 pub(crate) struct Difference<'a> {
     /// The rules before and after the change, at each position where they differ. `None` if more than rules differs, for
     /// example a tier or a setting: then each packet can have another verdict.
-    pub(super) rules: Option<Vec<RulePair<'a>>>,
+    pub(crate) rules: Option<Vec<RulePair<'a>>>,
     /// With untracked policy, rules also decide about the answer of the server.
     pub(super) concerns_replies: bool,
 }
@@ -194,7 +194,11 @@ fn compare_rules<'a>(before: &'a [Rule], after: &'a [Rule]) -> impl Iterator<Ite
 }
 
 /// Two lists without the items with which both begin, and with which both end.
-fn without_same_ends<'a, T>(one: &'a [T], other: &'a [T], same: impl Fn(&T, &T) -> bool) -> [&'a [T]; 2] {
+pub(crate) fn without_same_ends<'a, T>(
+    one: &'a [T],
+    other: &'a [T],
+    same: impl Fn(&T, &T) -> bool,
+) -> [&'a [T]; 2] {
     let start = one.iter().zip(other).take_while(|(one, other)| same(one, other)).count();
     let (one, other) = (&one[start..], &other[start..]);
     let end = one.iter().rev().zip(other.iter().rev()).take_while(|(one, other)| same(one, other)).count();

@@ -77,11 +77,21 @@ impl Endpoint {
     /// The policies of a stage in their order, and then the profiles if they decide there.
     pub(super) fn rules(&self, stage: Stage) -> impl Iterator<Item = &Rules> {
         let policies = self.tiers.get(&stage).into_iter().flatten().flat_map(|tier| &tier.policies);
-        let profiles = self.profiles.iter().filter_map(move |profile| match profile {
+        policies.map(|policy| &**policy).chain(self.deciding_profiles(stage))
+    }
+
+    /// The same with a list for each tier and each profile.
+    pub(super) fn policy_lists(&self, stage: Stage) -> impl Iterator<Item = Vec<&Rules>> {
+        let tiers = self.tiers.get(&stage).into_iter().flatten();
+        let policies = tiers.map(|tier| tier.policies.iter().map(|policy| &**policy).collect());
+        policies.chain(self.deciding_profiles(stage).map(|profile| vec![profile]))
+    }
+
+    fn deciding_profiles(&self, stage: Stage) -> impl Iterator<Item = &Rules> {
+        self.profiles.iter().filter_map(move |profile| match profile {
             Profile::Found(rules) if stage.info().end == AtTheEnd::TiersAndProfiles => Some(rules),
             _ => None,
-        });
-        policies.map(|policy| &**policy).chain(profiles)
+        })
     }
 
     pub(super) fn is_protected(&self) -> bool {
@@ -100,7 +110,7 @@ impl Endpoint {
             if tiers.last().is_none_or(|last| last.name != placement.tier) {
                 let name = Arc::clone(&placement.tier);
                 let default_action = placement.default_action;
-                tiers.push(Tier { name, default_action, policies: Vec::new() });
+                tiers.push(Tier::new(name, default_action));
             }
             tiers.last_mut().expect("a tier was added").policies.push(Arc::clone(rules));
         }

@@ -2,7 +2,7 @@
 
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{Packet, UNPOLICED};
-use appliance_resources::rule::options::RuleOptions;
+use appliance_resources::rule::options::{Limit, RuleOptions};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, PolicyType, ResourceKey};
 
@@ -20,6 +20,10 @@ pub(crate) struct Explanation<'a> {
     pub(crate) last_match: Option<(&'a ResourceKey, RuleResult)>,
     /// Whether the packet belongs to the DHCP client of the host, which has the reason `Failsafe` too.
     pub(crate) is_dhcp: bool,
+    /// The first rate limit in any stage.
+    pub(crate) limit: Option<Limit>,
+    /// Whether connection tracking and NAT apply.
+    pub(crate) is_tracked: bool,
 }
 
 /// The first rule of a policy that matches a packet, whether or not the packet gets that far.
@@ -38,16 +42,27 @@ impl Evaluator {
         let connection = self.connection(first, Steps::OnlyMatches);
         let denied_reply = connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny);
         let evaluation = denied_reply.unwrap_or(&connection.request);
+        let limit = evaluation.stages.iter().find_map(|stage| last_match(stage)?.1.options.limit);
+        let is_tracked = !connection.request.skips_tracking;
 
         let Some(stage) = evaluation.decided_by() else {
             let has_endpoint = evaluation.stages.iter().any(|stage| stage.endpoint.is_some());
             let reason = if has_endpoint { Reason::Undecided } else { Reason::NoEndpoint };
-            return Explanation { verdict: evaluation.verdict, reason, last_match: None, is_dhcp: false };
+            return Explanation {
+                verdict: evaluation.verdict,
+                reason,
+                last_match: None,
+                is_dhcp: false,
+                limit,
+                is_tracked,
+            };
         };
         Explanation {
             verdict: evaluation.verdict,
             reason: stage.reason,
             last_match: last_match(stage),
+            limit,
+            is_tracked,
             is_dhcp: is_dhcp(
                 first.protocol,
                 first.source,
@@ -123,6 +138,27 @@ impl MatchingRule<'_> {
     pub(crate) fn names_arriving_interfaces(&self) -> bool {
         let [arriving, _] = self.rule.interfaces();
         !arriving.is_empty()
+    }
+
+    pub(crate) fn names_domains(&self) -> bool {
+        self.rule.names_domains()
+    }
+
+    /// Whether the rule matches only forwarded connections, as those of `--forward` and `masquerade` do.
+    pub(crate) fn is_for_forwarding(&self) -> bool {
+        let [_, leaving] = self.rule.interfaces();
+        self.direction == PolicyType::Ingress && !leaving.is_empty()
+    }
+
+    /// Whether the other rule has all connections of this one.
+    pub(crate) fn is_within(&self, other: &MatchingRule<'_>) -> bool {
+        self.direction == other.direction
+            && self.is_for_forwarding() == other.is_for_forwarding()
+            && self.rule.is_within(other.rule)
+    }
+
+    pub(crate) fn has_ports_within(&self, other: &MatchingRule<'_>) -> bool {
+        self.rule.has_ports_within(other.rule)
     }
 
     /// Whether this rule reads as an exception to the other one.

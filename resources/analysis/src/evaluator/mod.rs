@@ -11,7 +11,8 @@
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
 //! another verdict. `explanation` names the rules that decide about a packet or match it. `open_ports` evaluates sample packets of
-//! each rule, and `distinctions` finds the packets that stand for all others to a port.
+//! each rule. For a search, `conditions` lists what can decide about a packet, `division` divides the packets by that, and `outline`
+//! finds the hosts with the same policy.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
@@ -22,15 +23,19 @@ mod area;
 mod blocks;
 mod changed_verdicts;
 mod cluster_policy;
+mod conditions;
 mod difference;
-mod distinctions;
+mod division;
 mod endpoint;
 mod explanation;
+mod forwarding;
 mod host;
 mod interfaces;
+mod kernel_forwarding;
 mod members;
 mod objects;
 mod open_ports;
+mod outline;
 mod paths;
 mod policies;
 mod protected_host;
@@ -47,6 +52,7 @@ use std::sync::Arc;
 
 use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::expiry::Time;
+use appliance_resources::nat::Nat;
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
 use appliance_resources::rule::verdict::Verdict;
 
@@ -56,20 +62,26 @@ use self::host::Settings;
 use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
+    address_set::Addresses,
     area::{Area, Dimension},
-    changed_verdicts::{Budget, ChangedVerdict, Inquiry, changed_verdicts, search},
+    changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
-    difference::Difference,
-    distinctions::{Distinctions, DistinctionsId},
+    conditions::PlacedRule,
+    difference::{Difference, without_same_ends},
+    division::divide,
     explanation::{Explanation, MatchingRule},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
-    rule::only_family,
+    outline::PolicyOutline,
+    region::Region,
+    rule::{Rule, only_family},
     trace::Steps,
 };
 pub use self::{
     address_set::AddressSet,
+    forwarding::OwnTranslation,
     host::Host,
+    kernel_forwarding::KernelForwarding,
     objects::Changes,
     tier_order::{EndpointTiers, ListedTier, TierOrder},
     trace::{
@@ -90,6 +102,8 @@ pub struct Evaluator {
     /// The networks of the ClusterAccess, if there is one.
     cluster_access: Option<Vec<IpNet>>,
     blocks: Arc<Blocks>,
+    /// The port forwards and the masquerading of the host.
+    nat: Vec<Nat>,
     /// Whether each source has used up each limit.
     exceeds_limits: bool,
 }
@@ -117,11 +131,7 @@ impl Evaluator {
 
     /// The blocked addresses of one IP version.
     pub(crate) fn blocked(&self, family: Family) -> impl Iterator<Item = Range> {
-        self.blocks
-            .all
-            .0
-            .iter()
-            .flat_map(move |set| (0..).map_while(move |position| set.range(family, position)))
+        self.blocks.all.ranges(family)
     }
 
     /// The addresses that reach the ports of the cluster even if they belong to no member.
@@ -148,6 +158,7 @@ impl Evaluator {
             });
         Evaluator {
             blocks: cluster.blocks(&host.name),
+            nat: cluster.nat_of(&host.name),
             host,
             settings,
             interfaces,
@@ -172,6 +183,16 @@ impl Evaluator {
     }
 
     pub(crate) fn connection(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
+        let mut connection = self.connection_in_stages(first, steps);
+        self.limit_forwarding(&mut connection.request);
+        if connection.request.verdict == Verdict::Deny {
+            connection.reply = None;
+        }
+        connection
+    }
+
+    /// What the policy alone does with a connection, whether or not the host forwards it.
+    pub(crate) fn connection_in_stages(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
         let request = self.packet(first.clone(), steps, false);
         let is_tracked = !request.skips_tracking && first.connection != ConnectionState::Untracked;
         let state = match is_tracked {

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use appliance_planner::as_command;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, values_without_object};
 use appliance_resources::nat::admission::{self, Keys};
+use appliance_resources::protection::COMMENT;
 use appliance_resources::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, Rule, TierAction,
     WorkloadEndpoint, labels,
 };
 
 use super::address_set::AddressSet;
+use crate::words;
 
 /// The objects by key. Each revision has a copy, so the copies share the keys too.
 #[derive(Clone, Default)]
@@ -25,6 +28,7 @@ struct Object {
     expires: bool,
     is_usable: OnceLock<bool>,
     addresses: OnceLock<Arc<AddressSet>>,
+    title: OnceLock<Option<Box<str>>>,
 }
 
 impl Object {
@@ -36,7 +40,14 @@ impl Object {
 
         let has_names = resource.rules().any(Rule::has_domains);
         let expires = resource.expiries().next().is_some();
-        Object { resource, has_names, expires, is_usable: OnceLock::new(), addresses: OnceLock::new() }
+        Object {
+            resource,
+            has_names,
+            expires,
+            is_usable: OnceLock::new(),
+            addresses: OnceLock::new(),
+            title: OnceLock::new(),
+        }
     }
 }
 
@@ -108,6 +119,16 @@ impl Objects {
 
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
         self.0.get(key).map(|object| &object.resource)
+    }
+
+    /// The [`words::title`] of a policy. It takes long to find, and `status` needs it for each rule.
+    pub(crate) fn title(&self, key: &ResourceKey) -> Option<&str> {
+        let object = self.0.get(key)?;
+        let find = || match object.resource.meta().annotations.contains_key(COMMENT) {
+            true => words::title(&object.resource),
+            false => as_command::of_policy(&object.resource),
+        };
+        object.title.get_or_init(|| find().map(Box::from)).as_deref()
     }
 
     /// The addresses of an endpoint, or the networks of a network set.

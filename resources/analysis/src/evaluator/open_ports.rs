@@ -51,6 +51,11 @@ impl Evaluator {
         Evaluator { blocks: Arc::default(), ..self }
     }
 
+    /// The same host without our NAT.
+    pub(crate) fn without_nat(self) -> Evaluator {
+        Evaluator { nat: Vec::new(), ..self }
+    }
+
     /// The same host while its kernel enforces nothing. It keeps its guest bridges.
     pub(crate) fn without_enforcement(mut self) -> Evaluator {
         for endpoint in self.endpoints.values_mut() {

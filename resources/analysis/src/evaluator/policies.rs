@@ -1,7 +1,8 @@
 //! The policies and profiles of an endpoint, with prepared rules.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use appliance_resources::address::Ranges;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Kind, PolicyType, ResourceKey, TierAction};
@@ -10,11 +11,16 @@ use super::members::Members;
 use super::objects::Objects;
 use super::rule::Rule;
 
+/// A packet skips this many policies at once if none of them has a rule for its port.
+const POLICIES_IN_BLOCK: usize = 32;
+
 /// The policies of a tier that apply to an endpoint in one stage.
 pub(super) struct Tier {
     pub(super) name: Arc<str>,
     pub(super) default_action: TierAction,
     pub(super) policies: Vec<Arc<Rules>>,
+    /// The ports that the rules in each block of policies can match.
+    ports: OnceLock<Vec<Ranges>>,
 }
 
 /// The rules of a policy or a profile.
@@ -29,6 +35,31 @@ pub(super) struct Rules {
 pub(super) enum Profile {
     Found(Rules),
     Missing(String),
+}
+
+impl Tier {
+    pub(super) fn new(name: Arc<str>, default_action: TierAction) -> Tier {
+        Tier { name, default_action, policies: Vec::new(), ports: OnceLock::new() }
+    }
+
+    /// The policies in their order. With a port, most of those that cannot match it are left out.
+    pub(super) fn policies_for(&self, port: Option<u16>) -> impl Iterator<Item = &Arc<Rules>> {
+        let ports_of = |block: &[Arc<Rules>]| {
+            Ranges::new(
+                block
+                    .iter()
+                    .flat_map(|policy| policy.ingress.iter().chain(&policy.egress))
+                    .map(Rule::port_span),
+            )
+        };
+        let blocks = self.policies.chunks(POLICIES_IN_BLOCK);
+        let ports = self.ports.get_or_init(|| blocks.clone().map(ports_of).collect());
+
+        blocks
+            .zip(ports)
+            .filter(move |(_, ports)| port.is_none_or(|port| ports.has(port)))
+            .flat_map(|(block, _)| block)
+    }
 }
 
 impl Rules {

@@ -13,11 +13,11 @@ use super::area::{Area, Dimension};
 
 /// The packets of an area that have certain addresses.
 #[derive(Clone)]
-pub(super) struct Region {
+pub(crate) struct Region {
     /// It has all addresses.
-    area: Area,
+    pub(crate) area: Area,
     /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
-    ends: [Option<Addresses>; 2],
+    pub(crate) ends: [Option<Addresses>; 2],
 }
 
 /// Chooses the value of a field from its first and its last range.
@@ -36,7 +36,7 @@ impl Region {
     }
 
     /// Replaces the addresses of one end, if there are some.
-    pub(super) fn with_addresses(mut self, end: Dimension, addresses: Option<&Addresses>) -> Region {
+    pub(crate) fn with_addresses(mut self, end: Dimension, addresses: Option<&Addresses>) -> Region {
         if let Some(addresses) = addresses {
             self.ends[usize::from(end == Dimension::Destination)] = Some(addresses.clone());
         }
@@ -46,6 +46,12 @@ impl Region {
     /// Replaces the addresses of one end by a network, if there is one.
     pub(super) fn with_net(self, end: Dimension, net: Option<IpNet>) -> Region {
         self.with_addresses(end, net.map(|net| AddressSet::from_iter([net]).into()).as_ref())
+    }
+
+    /// Regions with the packets whose replies are in this one.
+    pub(crate) fn requests(&self) -> [Region; 2] {
+        let [source, destination] = &self.ends;
+        self.area.requests().map(|area| Region { area, ends: [destination.clone(), source.clone()] })
     }
 
     /// One packet of the region. Of an address set, only the first range counts. `None` if a set has no address of this IP version.

@@ -1,7 +1,7 @@
 //! The rules of policies and profiles, prepared for fast comparison with packets.
 
 use std::cmp::Ordering;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use appliance_resources::address::{Family, Range};
@@ -66,7 +66,7 @@ impl<'p> Seen<'p> {
 
 /// A prepared rule.
 #[derive(PartialEq)]
-pub(super) struct Rule {
+pub(crate) struct Rule {
     pub(super) action: Action,
     pub(super) options: RuleOptions,
     is_expired: bool,
@@ -179,7 +179,7 @@ impl Rule {
     }
 
     /// The patterns for the arriving and for the leaving interface.
-    pub(super) fn interfaces(&self) -> [&[String]; 2] {
+    pub(crate) fn interfaces(&self) -> [&[String]; 2] {
         [&self.source.interfaces, &self.destination.interfaces]
     }
 
@@ -225,7 +225,7 @@ impl Rule {
     }
 
     /// The lowest and the highest destination port that can match.
-    pub(super) fn port_span(&self) -> Range {
+    pub(crate) fn port_span(&self) -> Range {
         (self.port_span.0.into(), self.port_span.1.into())
     }
 
@@ -246,6 +246,17 @@ impl Rule {
         first_difference == Some(Some(Ordering::Less))
     }
 
+    /// Whether the other rule has all addresses, interfaces and ports of this one, if both match some packet.
+    pub(super) fn is_within(&self, other: &Rule) -> bool {
+        self.has_ports_within(other)
+            && self.source.is_within(&other.source)
+            && self.destination.is_within(&other.destination)
+    }
+
+    pub(super) fn names_domains(&self) -> bool {
+        !self.source.domains.is_empty() || !self.destination.domains.is_empty()
+    }
+
     /// Whether the rule is only for some addresses at the other end.
     pub(super) fn names_peers(&self, direction: PolicyType) -> bool {
         let [peer, _] = self.peer_and_own_end(direction);
@@ -259,7 +270,7 @@ impl Rule {
         }
     }
 
-    fn has_ports_within(&self, other: &Rule) -> bool {
+    pub(super) fn has_ports_within(&self, other: &Rule) -> bool {
         let has_protocol = other.protocol.is_none() || other.protocol == self.protocol;
         has_protocol && other.port_span.0 <= self.port_span.0 && self.port_span.1 <= other.port_span.1
     }
@@ -274,81 +285,25 @@ impl Rule {
         !self.excludes_port(port) && !self.is_expired && self.protocol.is_none_or(|only| only == protocol)
     }
 
-    /// The sets in all conditions. Those of the source are the last.
-    pub(super) fn address_sets(&self) -> impl Iterator<Item = &Addresses> {
-        [&self.destination, &self.source].into_iter().flat_map(|entity| {
-            let Entity {
-                nets,
-                not_nets,
-                selected,
-                not_selected,
-                ports: _,
-                not_ports: _,
-                interfaces: _,
-                domains: _,
-            } = entity;
-            [nets.as_ref(), not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()]
-                .into_iter()
-                .flatten()
-        })
-    }
-
     /// The DNS names of the clients.
-    pub(super) fn client_names(&self) -> &[String] {
+    pub(crate) fn client_names(&self) -> &[String] {
         &self.source.domains
     }
 
     /// The DNS names and patterns of the servers.
-    pub(super) fn server_names(&self) -> &[String] {
+    pub(crate) fn server_names(&self) -> &[String] {
         &self.destination.domains
     }
 
-    pub(super) fn owners_of_named_ports(&self) -> impl Iterator<Item = IpAddr> {
-        let ports = [&self.source, &self.destination]
-            .into_iter()
-            .flat_map(|end| end.ports.iter().chain(&end.not_ports));
-        ports.flat_map(|ports| &ports.named).flat_map(|named| &named.members).map(|(_, _, owner)| *owner)
+    /// Whether both rules do the same with the packets that they match.
+    pub(crate) fn has_effect_of(&self, other: &Rule) -> bool {
+        let effect = |rule: &Rule| (rule.action, rule.options.limit, rule.options.rejects);
+        effect(self) == effect(other)
     }
 
-    /// The source ports on both sides of each end of a range.
-    pub(super) fn source_port_edges(&self) -> impl Iterator<Item = u16> {
-        let ranges = self.source.ports.iter().chain(&self.source.not_ports).flat_map(|ports| {
-            let named =
-                ports.named.iter().flat_map(|named| &named.members).map(|(_, port, _)| (*port, *port));
-            ports.ranges.iter().copied().chain(named)
-        });
-        ranges.flat_map(|(min, max)| [min.saturating_sub(1).max(1), min, max.saturating_add(1)])
-    }
-
-    /// The set that has the source, if the rule has no other condition for its address and port.
-    pub(super) fn clients(&self) -> Option<&Addresses> {
-        let Entity {
-            nets,
-            not_nets: None,
-            selected,
-            not_selected: None,
-            ports: None,
-            not_ports: None,
-            interfaces: _,
-            domains: _,
-        } = &self.source
-        else {
-            return None;
-        };
-        // Validation refuses names beside these two.
-        nets.as_ref().xor(selected.as_deref())
-    }
-
-    /// Whether both rules do the same, each for its own [`Rule::clients`].
-    pub(super) fn differs_only_in_clients(&self, other: &Rule) -> bool {
-        let header = |rule: &Rule| {
-            (rule.action, rule.family, rule.protocol, rule.not_protocol, rule.icmp, rule.not_icmp)
-        };
-        self.clients().is_some()
-            && other.clients().is_some()
-            && header(self) == header(other)
-            && self.source.interfaces == other.source.interfaces
-            && self.destination == other.destination
+    /// For the source and for the destination: the members of `selector` and of `notSelector`.
+    pub(crate) fn selected_sets(&self) -> [[Option<&Addresses>; 2]; 2] {
+        [&self.source, &self.destination].map(|end| [end.selected.as_deref(), end.not_selected.as_deref()])
     }
 
     pub(super) fn is_expired(&self) -> bool {
@@ -371,8 +326,8 @@ impl Rule {
         Some(region)
     }
 
-    /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
-    pub(super) fn regions(&self, family: Family) -> Vec<Region> {
+    /// A region for each further condition, and then the outer region. The rule treats two packets alike if they are in the same regions.
+    pub(crate) fn regions(&self, family: Family) -> Vec<Region> {
         // The outer region has the positive conditions. Interfaces are no part of a region: each path has a search of its own.
         // Neither are DNS names, which the packets of a region lack.
         let Rule {
@@ -389,10 +344,14 @@ impl Rule {
             destination: _,
         } = self;
         let Some(outer) = self.outer_region(family) else { return Vec::new() };
-        let mut regions = vec![
-            outer.clone().map(|area| area.with_value(Dimension::Protocol, *not_protocol)),
-            outer.clone().map(|area| with_message(area, *not_icmp)),
-        ];
+
+        let mut regions = Vec::new();
+        if not_protocol.is_some() {
+            regions.push(outer.clone().map(|area| area.with_value(Dimension::Protocol, *not_protocol)));
+        }
+        if not_icmp.is_some() {
+            regions.push(outer.clone().map(|area| with_message(area, *not_icmp)));
+        }
         for (entity, address, port) in self.ends() {
             let Entity {
                 nets: _,
@@ -404,11 +363,12 @@ impl Rule {
                 interfaces: _,
                 domains: _,
             } = entity;
-            let sets = [not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()];
+            let sets =
+                [not_nets.as_ref(), entity.nets.as_ref().and(selected.as_deref()), not_selected.as_deref()];
             regions.extend(
                 sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
             );
-            for ports in ports.iter().chain(not_ports) {
+            for ports in ports.iter().filter(|ports| !ports.named.is_empty()).chain(not_ports) {
                 regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
                 for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
                     let with_port = |area: Area| {
@@ -468,6 +428,13 @@ impl Entity {
         let others = other.nets.as_ref().or(other.selected.as_deref());
 
         others.is_none_or(|others| own.is_some_and(|own| others.covers(own)))
+    }
+
+    fn is_within(&self, other: &Entity) -> bool {
+        let has_domains = other.domains.is_empty()
+            || (!self.domains.is_empty() && self.domains.iter().all(|name| other.domains.contains(name)));
+
+        has_domains && self.has_interfaces_within(other) && self.has_addresses_within(other)
     }
 
     fn has_interfaces_within(&self, other: &Entity) -> bool {

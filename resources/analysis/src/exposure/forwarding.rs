@@ -1,6 +1,5 @@
 //! Between which interfaces a host forwards the connections for whose port it has no rule.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Not;
 
@@ -9,7 +8,7 @@ use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
 use super::probe::{Probe, UNNAMED_PROTOCOL};
-use super::sides::Side;
+use crate::access::Side;
 
 /// The kinds of interfaces whose clients reach each other through the host: tunnels with several peers, and bridges, whose frames
 /// meet the rules with `br_netfilter`.
@@ -94,7 +93,7 @@ impl Forwarding {
 
     pub(super) fn add_paths(&mut self, probe: &Probe<'_>) {
         for family in Family::ALL.into_iter().filter(|family| self.ip_versions.contains(&family.version())) {
-            let samples = probe.samples(UNNAMED_PROTOCOL, 0, &BTreeSet::new());
+            let samples = probe.samples(UNNAMED_PROTOCOL, 0);
             let mut sides: Vec<&Side<'_>> =
                 probe.sides.iter().filter(|side| side.family == family && !side.routed.is_empty()).collect();
             let uplinks = probe.inventory.network.routing.uplinks(family);
@@ -106,7 +105,7 @@ impl Forwarding {
                 }
                 // Routes of other tables can lead elsewhere, so each range needs its own packets.
                 let destinations: Vec<_> =
-                    to.routed.iter().flat_map(|range| samples.addresses(&[*range], family)).collect();
+                    to.routed.iter().flat_map(|range| probe.addresses(&samples, &[*range], family)).collect();
                 let path = Path::Through { from: from.interface.to_owned(), to: to.interface.to_owned() };
                 let takes_path = |packet: &Packet| packet.translated_to.is_none() && packet.path == path;
                 let outcome = probe.arrive(from, &samples, &from.routed, &destinations, takes_path);

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 use super::exemptions::Exemptions;
 use super::forwarding::Forwarding;
 use super::ineffective::Search;
-use super::inventory::Inventory;
 use super::probe::Probe;
 use super::reach;
 use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing};
 use super::service::{Opening, Service};
+use crate::access::{AccessTable, Inventory, State, narrowed_interfaces};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
 use crate::tracer::Tracer;
@@ -135,6 +135,9 @@ pub struct HostExposure {
     /// The last change of the settings with its failsafe ports, if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failsafe_change: Option<LastChange>,
+    /// Who can reach what, if the request asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access: Option<AccessTable>,
 }
 
 /// A blocked address or list.
@@ -178,11 +181,11 @@ impl Exposure {
     /// The exposure of a host that has described itself.
     pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
         let inventory = &*inventory.with_own_nat(tracer, node);
-        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
+        let state = State::new(tracer, node, &inventory.network).without_blocks();
         let search = Search { tracer, node, network: &inventory.network };
 
-        let mut exposure = Exposure::of_policy(&search, &evaluator, Some(&inventory.network), detail);
-        exposure.examine(&evaluator, inventory, detail);
+        let mut exposure = Exposure::of_policy(&search, &state.evaluator, Some(&inventory.network), detail);
+        exposure.examine(&state, inventory, detail);
         exposure.nat = ListedNat::all(tracer, &inventory.network);
         exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
 
@@ -198,12 +201,13 @@ impl Exposure {
         let mut inventory = Inventory::assumed(tracer.evaluator_of(node).policed_interfaces(), ports);
         inventory.network.resolvers.extend(described.into_iter().flat_map(|network| &network.resolvers));
 
-        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
+        let state = State::new(tracer, node, &inventory.network).without_own_nat().without_blocks();
         let search = Search { tracer, node, network: &inventory.network };
-        let mut exposure = Exposure::of_policy(&search, &evaluator, described, detail);
+        let mut exposure = Exposure::of_policy(&search, &state.evaluator, described, detail);
 
-        let probe = Probe::new(&evaluator, &inventory);
-        for service in inventory.services() {
+        let services = inventory.services();
+        let probe = Probe::new(&state, &inventory, &services);
+        for service in services {
             let Service { protocol, port, process, published_as, redirected_to, open_on, .. } =
                 reach::examine(&probe, service);
             // Unfiltered IPv6 is a gap, which the state of the host adds.
@@ -225,8 +229,8 @@ impl Exposure {
     pub fn ignore_policy(&mut self, tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) {
         let inventory = &*inventory.with_own_nat(tracer, node);
         let were_open: Vec<bool> = self.all_services().map(|service| service.is_open).collect();
-        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks().without_enforcement();
-        self.examine(&evaluator, inventory, detail);
+        let state = State::new(tracer, node, &inventory.network).without_blocks().without_enforcement();
+        self.examine(&state, inventory, detail);
         for (service, was_open) in self.all_services().zip(were_open) {
             service.is_open_by_gap = service.is_open && !was_open;
         }
@@ -243,6 +247,26 @@ impl Exposure {
 
         if let (Some(forwarding), Some(earlier)) = (&mut self.forwarding, &before.forwarding) {
             forwarding.compare(earlier);
+        }
+    }
+
+    /// Notes where a service that is open to only some clients loses one of them. The states are those before and after a change.
+    pub fn compare_clients(&mut self, states: [&Tracer; 2], node: &str, inventory: &Inventory) {
+        let is_partly_open = |service: &&mut Service| {
+            service.forwarded_at.is_none() && service.open_on.iter().any(|open| open.partly)
+        };
+        let services = Vec::from_iter(self.all_services().filter(is_partly_open));
+        if services.is_empty() {
+            return;
+        }
+
+        let ports = Vec::from_iter(services.iter().map(|service| (service.protocol, service.port)));
+        let mut narrowed = narrowed_interfaces(states, node, inventory, &ports);
+        for service in services {
+            let mut interfaces = narrowed.remove(&(service.protocol, service.port)).unwrap_or_default();
+            interfaces
+                .retain(|name| service.open_on.iter().any(|open| open.partly && open.interface == *name));
+            service.closes_on.extend(interfaces);
         }
     }
 
@@ -294,9 +318,10 @@ impl Exposure {
         }
     }
 
-    fn examine(&mut self, evaluator: &Evaluator, inventory: &Inventory, detail: Detail) {
-        let probe = Probe::new(evaluator, inventory);
-        let services = inventory.services().into_iter().map(|service| reach::examine(&probe, service));
+    fn examine(&mut self, state: &State<'_>, inventory: &Inventory, detail: Detail) {
+        let services = inventory.services();
+        let probe = Probe::new(state, inventory, &services);
+        let services = services.into_iter().map(|service| reach::examine(&probe, service));
         (self.protocols, self.services) = services.partition(|service| service.port == 0);
         let forwarding = self.forwarding.insert(Forwarding::new(&probe));
         if detail != Detail::WithoutRules {

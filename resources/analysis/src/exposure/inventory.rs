@@ -1,119 +1,31 @@
-//! The network and the listeners of a host at one moment, and the services that follow from them.
+//! The services that follow from the inventory of a host, and the inventory of a host that tells only its services.
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use appliance_resources::address::Family;
-use appliance_resources::host::listener::{Groups, Listener, protocol_of_group};
+use appliance_resources::host::listener::{Listener, protocol_of_group};
 use appliance_resources::host::nat::{NatCondition, NatRule, NatTarget};
-use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
-use appliance_resources::packet::{LOOPBACK, UNPOLICED};
+use appliance_resources::network::{MAIN_TABLE, Route, RouteKind};
+use appliance_resources::packet::UNPOLICED;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::rule::domain;
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 
 use super::service::Service;
-use crate::tracer::Tracer;
+use crate::access::{Inventory, SERVICES_MAX, assumed_network};
 
-/// Upper limit for the listening ports of a host, and for the published ones. One rule can publish thousands.
-const SERVICES_MAX: usize = 250;
-
-/// Upper limit for the listeners of a host. A port can have one for each address, and IPsec has one for each peer.
-const LISTENERS_MAX: usize = 2_000;
-const LISTENERS_OF_PORT_MAX: usize = 256;
-
-/// Upper limit for the multicast groups of an interface.
-const GROUPS_MAX: usize = 32;
-
-/// Upper limit for the addresses of all followed DNS names.
-const FOLLOWED_MAX: usize = 1_024;
-
-/// Documentation addresses for a host whose own are not known, and for its container.
-const ASSUMED_OWN: [IpAddr; 2] = [
-    IpAddr::V4(Ipv4Addr::new(192, 0, 2, 254)),
-    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0xfffe)),
-];
+/// A documentation address for a container whose own is not known.
 const ASSUMED_TARGET: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 253));
 
-/// What a host tells about itself.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Inventory {
-    /// The summary of its network.
-    pub network: HostNetwork,
-    /// The link-local IPv6 address of each interface, which that summary omits.
-    pub(super) link_local: BTreeMap<String, IpAddr>,
-    pub(super) listeners: Vec<Listener>,
-    pub(super) groups: Groups,
-    /// The addresses of the DNS names in its incoming rules.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub followed: BTreeMap<String, BTreeSet<IpAddr>>,
-}
-
 impl Inventory {
-    /// The same host with the NAT that the policy gives to it.
-    pub(super) fn with_own_nat(&self, tracer: &Tracer, node: &str) -> Cow<'_, Inventory> {
-        match tracer.with_own_nat(node, &self.network) {
-            Cow::Borrowed(_) => Cow::Borrowed(self),
-            Cow::Owned(network) => Cow::Owned(Inventory { network, ..self.clone() }),
-        }
-    }
-
-    /// Takes the complete description of a host.
-    pub fn new(network: HostNetwork, listeners: BTreeSet<Listener>, groups: Groups) -> Inventory {
-        let mut link_local = BTreeMap::new();
-        for (name, net) in network.links().filter(|(_, net)| is_link_local(net.addr())) {
-            link_local.insert(name.to_owned(), net.addr());
-        }
-        let listeners = listeners.into_iter().collect();
-        Inventory { network, link_local, listeners, groups, followed: BTreeMap::new() }.bounded()
-    }
-
-    /// The same within the limits. The member that asks applies them again, because a restricted host can send anything.
-    #[must_use]
-    pub fn bounded(mut self) -> Inventory {
-        self.network = self.network.summary();
-        let ports =
-            self.listeners.chunk_by(|one, next| (one.port, one.protocol) == (next.port, next.protocol));
-        let listeners = ports.take(SERVICES_MAX).flat_map(|port| port.iter().take(LISTENERS_OF_PORT_MAX));
-        self.listeners = listeners.take(LISTENERS_MAX).cloned().collect();
-        self.link_local.retain(|name, _| self.network.interfaces.contains_key(name));
-        self.groups.retain(|name, _| self.network.interfaces.contains_key(name));
-        // A name that is left out counts as one that can have any address.
-        let mut count = 0;
-        self.followed.retain(|name, addresses| {
-            count += addresses.len().max(1);
-            count <= FOLLOWED_MAX && domain::is_name(name)
-        });
-        for groups in self.groups.values_mut() {
-            *groups = groups.iter().copied().take(GROUPS_MAX).collect();
-        }
-        self
-    }
-
-    /// Whether the host is connected to a network. If not, its clients are not known yet.
-    pub fn has_routes(&self) -> bool {
-        self.network.routing.routes.iter().flat_map(|route| &route.interfaces).any(|name| name != LOOPBACK)
-    }
-
     /// For a host that tells only its ports: each listens everywhere, and any client can arrive at each of these interfaces.
     pub(super) fn assumed(interfaces: BTreeMap<String, Vec<IpAddr>>, services: &[Service]) -> Inventory {
-        let route = |to, interfaces| Route { table: MAIN_TABLE, to, interfaces, kind: RouteKind::Usual };
-        let mut routes = vec![route(ASSUMED_TARGET.into(), vec![UNPOLICED.to_owned()])];
-        for own in ASSUMED_OWN {
-            routes.push(route(IpNet::new_assert(own, 0).trunc(), interfaces.keys().cloned().collect()));
-        }
-        let mut network = HostNetwork {
-            routing: Routing::new(routes, Vec::new()),
-            forwards_ipv4: true,
-            ..HostNetwork::default()
-        };
-        for (name, addresses) in interfaces {
-            let addresses = addresses.into_iter().chain(ASSUMED_OWN).map(IpNet::from).collect();
-            network.interfaces.insert(name, Interface { addresses, ..Interface::default() });
-        }
+        let mut network = assumed_network(interfaces);
+        let interfaces = vec![UNPOLICED.to_owned()];
+        let to_target =
+            Route { table: MAIN_TABLE, to: ASSUMED_TARGET.into(), interfaces, kind: RouteKind::Usual };
+        network.routing.routes.insert(0, to_target);
+
         let mut listeners = Vec::new();
         for service in services.iter().take(2 * SERVICES_MAX) {
             for family in Family::ALL {
@@ -176,8 +88,4 @@ fn assumed_rule(service: &Service) -> Option<NatRule> {
         target.interface = Some(UNPOLICED.to_owned());
     }
     Some(NatRule { conditions, target: Some(target), ..NatRule::unknown("") })
-}
-
-pub(super) fn is_link_local(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }

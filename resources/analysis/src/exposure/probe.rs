@@ -1,17 +1,14 @@
-//! Sends packets through the network of a host and through its evaluator, one for each class of addresses.
+//! Sends packets through the network of a host and through its evaluator, one for each cell that `access` tells apart.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
 use std::net::IpAddr;
-use std::rc::Rc;
 
-use appliance_resources::address::{ByFamily, Family, Range};
-use appliance_resources::host::nat::{NatCondition, NatRule};
-use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
+use appliance_resources::address::{Family, Range};
+use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
 
-use super::inventory::{Inventory, is_link_local};
-use super::sides::Side;
-use crate::evaluator::{AddressClasses, Distinctions, DistinctionsId, Evaluator};
+use super::service::Service;
+use crate::access::{Inventory, PortDivision, PortNat, Sampler, Side, State, is_link_local};
+use crate::evaluator::Evaluator;
 
 /// Upper limit for the packets for one host. What is undecided then counts as partly open.
 const PACKETS_MAX: usize = 200_000;
@@ -24,8 +21,8 @@ pub(super) struct Probe<'a> {
     pub(super) evaluator: &'a Evaluator,
     pub(super) inventory: &'a Inventory,
     pub(super) sides: Vec<Side<'a>>,
-    /// Most ports have the same classes, and those of a long list take time.
-    classes: RefCell<BTreeMap<DistinctionsId, Rc<ByFamily<AddressClasses>>>>,
+    state: &'a State<'a>,
+    sampler: Sampler,
     packets_left: Cell<usize>,
     /// The DNS names in its incoming rules.
     client_names: Vec<String>,
@@ -34,12 +31,8 @@ pub(super) struct Probe<'a> {
 /// The packets to one port that can have different verdicts.
 #[derive(Clone)]
 pub(super) struct Samples {
-    pub(super) messages: Vec<Message>,
-    classes: Rc<ByFamily<AddressClasses>>,
-    /// The DNAT rules for the port. The host can have thousands of others.
-    nat: Vec<NatRule>,
-    /// The same if all conditions that the host cannot read are true.
-    all_translated: Vec<NatRule>,
+    division: PortDivision,
+    nat: PortNat,
 }
 
 /// The results of some packets.
@@ -50,64 +43,29 @@ pub(super) struct Outcome {
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn new(evaluator: &'a Evaluator, inventory: &'a Inventory) -> Probe<'a> {
+    pub(super) fn new(state: &'a State<'a>, inventory: &'a Inventory, services: &[Service]) -> Probe<'a> {
+        let evaluator = &state.evaluator;
+        let ports = services.iter().map(|service| (service.protocol, service.port));
+
         Probe {
             evaluator,
             inventory,
             sides: Side::all(inventory, evaluator),
-            classes: RefCell::default(),
+            state,
+            sampler: Sampler::new(state, inventory, ports.chain([(UNNAMED_PROTOCOL, 0)])),
             packets_left: Cell::new(PACKETS_MAX),
             client_names: evaluator.client_names(),
         }
     }
 
-    /// The samples for a port. Each of `bound` gets a class of its own.
-    pub(super) fn samples(&self, protocol: u8, port: u16, bound: &BTreeSet<IpAddr>) -> Samples {
-        let mut distinctions = Distinctions::default();
-        distinctions
-            .nets
-            .extend(bound.iter().filter(|one| !one.is_unspecified()).map(|one| ipnet::IpNet::from(*one)));
-        distinctions.nets.extend(self.inventory.followed.values().flatten().copied().map(ipnet::IpNet::from));
-        let excludes_port = |condition: &NatCondition| match condition {
-            NatCondition::Protocols(numbers) => !numbers.contains(&protocol),
-            NatCondition::Ports(ranges) => {
-                !ranges.iter().any(|(first, last)| (*first..=*last).contains(&port))
-            }
-            _ => false,
-        };
-        let has_port = |rule: &&NatRule| !rule.conditions.iter().any(excludes_port);
-        let nat = Vec::from_iter(self.inventory.network.nat.iter().filter(has_port).cloned());
+    /// The samples for the port of a service, or for [`UNNAMED_PROTOCOL`].
+    pub(super) fn samples(&self, protocol: u8, port: u16) -> Samples {
+        Samples { division: self.sampler.divide(protocol, port), nat: self.state.nat_for(protocol, port) }
+    }
 
-        let mut all_translated = nat.clone();
-        for rule in &mut all_translated {
-            rule.conditions.retain(|condition| *condition != NatCondition::Unknown);
-            rule.unless.retain(|conditions| !conditions.contains(&NatCondition::Unknown));
-        }
-
-        let mut ports = BTreeSet::from([port]);
-        for rule in &nat {
-            distinctions.lists.extend(rule.nets().map(<[_]>::to_vec));
-            ports.extend(rule.target.as_ref().and_then(|target| target.port));
-        }
-        for port in ports {
-            distinctions.add(self.evaluator, protocol, port);
-        }
-        let mut source_ports = vec![0];
-        if port != 0 {
-            source_ports = vec![CLIENT_PORT];
-            source_ports.extend(&distinctions.source_ports);
-        }
-        let mut known = self.classes.borrow_mut();
-        let classes = known
-            .entry(distinctions.id())
-            .or_insert_with(|| Rc::new(ByFamily::from_fn(|family| distinctions.classes(family))));
-        let message = |source_port| Message { protocol, source_port, port, icmp: None };
-        Samples {
-            messages: source_ports.into_iter().map(message).collect(),
-            classes: Rc::clone(classes),
-            nat,
-            all_translated,
-        }
+    /// One address in these ranges for each part that can have another verdict.
+    pub(super) fn addresses(&self, samples: &Samples, ranges: &[Range], family: Family) -> Vec<IpAddr> {
+        self.sampler.addresses(&samples.division, ranges, family)
     }
 
     /// What happens to the packets of some clients. `is_wanted` gets each packet after translation and routing, and a
@@ -120,13 +78,14 @@ impl<'a> Probe<'a> {
         destinations: &[IpAddr],
         is_wanted: impl Fn(&Packet) -> bool,
     ) -> Outcome {
-        let clients = samples.addresses(clients, side.family);
+        let clients = self.addresses(samples, clients, side.family);
         let mut total = Outcome::default();
         for destination in destinations {
             let mut outcome = Outcome::default();
             let mut some_are_lost = false;
-            for (client, message) in
-                clients.iter().flat_map(|client| samples.messages.iter().map(move |one| (client, one)))
+            for (client, message) in clients
+                .iter()
+                .flat_map(|client| samples.division.messages.iter().map(move |one| (client, one)))
             {
                 if outcome.is_partial() || total.is_partial() || self.is_at_limit() {
                     return Outcome { some_pass: true, some_fail: true };
@@ -185,21 +144,12 @@ impl<'a> Probe<'a> {
         destination: IpAddr,
     ) -> Vec<Packet> {
         let network = &self.inventory.network;
-        // The description lacks link-local addresses.
-        if is_link_local(destination) {
-            let path = Path::In { from: interface.to_owned() };
-            return vec![message.first_packet(path, client, (destination, message.port).into())];
-        }
-        let received = network.receive_with(&samples.nat, interface, message, client, destination);
-        let mut packets = received.packets;
-        if received.nat.doubt.is_some() {
-            let translated =
-                network.receive_with(&samples.all_translated, interface, message, client, destination);
-            packets.extend(translated.packets);
-        }
+        let mut packets = self.state.receive(&samples.nat, interface, message, client, destination);
         packets.retain(|packet| {
-            matches!(packet.path, Path::In { .. })
-                || (network.forwards_packet(packet) && !is_link_local(client))
+            let Path::Through { to, .. } = &packet.path else { return true };
+            let has_route =
+                to != UNPOLICED || network.interface_to(packet.final_destination().ip()).is_some();
+            has_route && network.forwards_packet(packet) && !is_link_local(client)
         });
         packets
     }
@@ -208,18 +158,10 @@ impl<'a> Probe<'a> {
 impl Samples {
     /// The same for clients that all use one port.
     pub(super) fn with_source_port(&self, source_port: u16) -> Samples {
-        let message = self.messages.first().map(|message| Message { source_port, ..*message });
-        Samples { messages: Vec::from_iter(message), ..self.clone() }
-    }
-
-    /// One address of each class in these ranges.
-    pub(super) fn addresses(&self, ranges: &[Range], family: Family) -> Vec<IpAddr> {
-        let classes = self.classes.get(family);
-        let mut by_class = BTreeMap::new();
-        for number in ranges.iter().flat_map(|(first, last)| classes.one_of_each(*first, *last)) {
-            by_class.entry(classes.class_of(number)).or_insert(family.address(number));
-        }
-        by_class.into_values().collect()
+        let mut samples = self.clone();
+        let message = samples.division.messages.first().map(|message| Message { source_port, ..*message });
+        samples.division.messages = Vec::from_iter(message);
+        samples
     }
 }
 

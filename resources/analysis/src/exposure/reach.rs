@@ -13,16 +13,12 @@ use ipnet::IpNet;
 
 use super::probe::{Outcome, Probe, Samples};
 use super::service::{Audience, Opening, Service};
-use super::sides::{LINK_LOCAL, Side};
+use crate::access::{LINK_LOCAL, Side, stranger};
 
 /// The multicast group of all DHCPv6 servers and relays on a link.
 const DHCP_SERVERS_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2));
 
 const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
-
-/// An ordinary address in the internet for each IP version. A reserved one would not do, because lists of bogons deny those.
-const STRANGER_V4: u128 = Ipv4Addr::new(44, 131, 77, 9).to_bits() as u128;
-const STRANGER_V6: u128 = Ipv6Addr::new(0x2c0f, 0xe7a1, 0, 0, 0, 0, 0, 9).to_bits();
 
 /// One service under examination.
 struct Reach<'a> {
@@ -42,7 +38,7 @@ pub(super) fn examine(probe: &Probe<'_>, service: Service) -> Service {
         probe,
         service: &service,
         listeners: probe.inventory.listeners.iter().filter(is_own).collect(),
-        samples: probe.samples(service.protocol, service.port, &service.addresses),
+        samples: probe.samples(service.protocol, service.port),
     };
 
     let open_on: Vec<Opening> = probe.sides.iter().filter_map(|side| reach.opening_at(side)).collect();
@@ -111,7 +107,7 @@ impl Reach<'_> {
     }
 
     fn admits_stranger_at(&self, side: &Side<'_>) -> bool {
-        let stranger = side.family.select(STRANGER_V4, STRANGER_V6);
+        let stranger = stranger(side.family);
         if self.service.port == 0
             || !side.routed.iter().any(|(first, last)| (*first..=*last).contains(&stranger))
         {
@@ -212,7 +208,7 @@ impl Reach<'_> {
 
     /// The peers of a tunnel over UDP are assumed to have the same port.
     fn send(&self, listener: &Listener, side: &Side<'_>) -> Outcome {
-        let mut destinations = self.samples.addresses(&self.peers(listener, side), side.family);
+        let mut destinations = self.probe.addresses(&self.samples, &self.peers(listener, side), side.family);
         let groups = self.groups(side);
         if !destinations.is_empty() && !groups.is_empty() {
             destinations = groups;
@@ -260,8 +256,17 @@ impl Reach<'_> {
             }
         }
         nets.retain(|net| Family::of(net) == side.family && !net.addr().is_loopback());
-        let ranges: Vec<Range> = nets.iter().map(range_of).collect();
-        self.samples.addresses(&ranges, side.family)
+
+        // An address with a socket cannot stand for one without.
+        let all = Ranges::new(nets.iter().map(range_of));
+        let bound =
+            all.and(&Ranges::of(self.service.addresses.iter().filter_map(|one| side.family.number(*one))));
+        let others = all.without(&bound);
+        let others = Vec::from_iter(nets.iter().flat_map(|net| others.within(range_of(net))));
+
+        let mut destinations = self.probe.addresses(&self.samples, &others, side.family);
+        destinations.extend(bound.values().map(|number| side.family.address(number)));
+        destinations
     }
 
     /// The groups of a protocol without ports that the host has joined on this side.

@@ -215,7 +215,8 @@ impl<'a> Listing<'a> {
                 commands.entry(policy).or_insert_with(|| match self.tracer.objects().get(policy) {
                     Some(object) if bytes <= COMMANDS_BYTES_MAX => {
                         let has_comment = object.meta().annotations.contains_key(COMMENT);
-                        (as_command::of_policy(object), if has_comment { words::title(object) } else { None })
+                        let title = self.tracer.objects().title(policy).map(str::to_owned);
+                        if has_comment { (as_command::of_policy(object), title) } else { (title, None) }
                     }
                     _ => (None, None),
                 });

@@ -95,6 +95,11 @@ pub struct Opening {
 }
 
 impl Service {
+    /// Whether the program is a VPN server. An established tunnel outlasts a trial, so its closed port would be noticed too late.
+    pub fn is_vpn_server(&self) -> bool {
+        ["wireguard", "wireguard-go", "openvpn"].contains(&self.process.as_str())
+    }
+
     /// The port of the clients, if this is the port of a DHCP or DHCPv6 server.
     pub fn dhcp_client_port(&self) -> Option<u16> {
         let request = DHCP.into_iter().find(|dhcp| !dhcp.is_ingress && dhcp.destination == self.port)?;

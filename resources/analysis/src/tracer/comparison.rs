@@ -1,14 +1,17 @@
-//! Compares the hosts of a cluster before and after a change of policy.
+//! Compares the hosts of a cluster before and after a change of policy, and with each other.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use appliance_resources::host::nat::NatRule;
+use appliance_resources::network::OWN_NAT_TABLE;
 use appliance_resources::packet::Packet;
+use appliance_resources::packet::always_open::AlwaysOpen;
 
 use super::Tracer;
-use crate::evaluator::{self, Budget, ChangedVerdict, Difference};
+use crate::evaluator::{self, Budget, ChangedVerdict, Difference, PolicyOutline};
 
 /// Two states of a cluster.
 pub(crate) struct Comparison<'t> {
@@ -27,6 +30,42 @@ pub(crate) enum AtAddress<'t> {
     Moved,
     /// The differences at the hosts that have the address.
     Hosts(Rc<[Rc<Difference<'t>>]>),
+}
+
+/// What the cluster knows about a host, apart from its name, its addresses and the description of its network.
+#[derive(PartialEq)]
+pub(crate) struct HostOutline<'t> {
+    policy: PolicyOutline<'t>,
+    always_open: AlwaysOpen,
+    /// The name of each interface, the number of its addresses, and the interfaces that it stands for.
+    interfaces: Vec<(String, usize, Option<&'t [String]>)>,
+    nat: &'t [NatRule],
+}
+
+impl Tracer {
+    /// The outline and the addresses of each of these hosts.
+    pub(crate) fn outlines(&self, hosts: &[&str]) -> Vec<(HostOutline<'_>, Vec<IpAddr>)> {
+        let mut outlines = Vec::new();
+        for (node, policy) in hosts.iter().zip(self.policy.outlines(hosts)) {
+            let host = self.topology.host(node);
+            let addresses = host.interfaces.values().flatten().copied().collect();
+            let interfaces = host.interfaces.into_iter().map(|(name, addresses)| {
+                let real = self.topology.real_interfaces(node, &name);
+                (name, addresses.len(), real)
+            });
+
+            let nat = self.topology.nat(node);
+            let outline =
+                HostOutline { policy, always_open: host.always_open, interfaces: interfaces.collect(), nat };
+            outlines.push((outline, addresses));
+        }
+        outlines
+    }
+
+    /// The DNAT rules of other programs, which a host reports even if it does not describe its network.
+    pub(crate) fn foreign_nat(&self, node: &str) -> impl Iterator<Item = &NatRule> {
+        self.topology.nat(node).iter().filter(|rule| rule.table != OWN_NAT_TABLE)
+    }
 }
 
 impl<'t> Comparison<'t> {

@@ -1,6 +1,6 @@
 //! The clients behind each interface of a host, by its routes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::address::{Family, Range, partition};
 use appliance_resources::network::HostNetwork;
@@ -15,25 +15,29 @@ use crate::evaluator::Evaluator;
 const NO_CLIENTS: [&str; 6] = ["0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/16", "fe80::/10", "ff00::/8"];
 
 /// The neighbours in fe80::/64.
-pub(super) const LINK_LOCAL: Range = ((0xfe80 << 112) + 1, (0xfe80 << 112) + u64::MAX as u128);
+pub(crate) const LINK_LOCAL: Range = ((0xfe80 << 112) + 1, (0xfe80 << 112) + u64::MAX as u128);
+
+/// An ordinary address in the internet for each IP version. A reserved one would not do, because lists of bogons deny those.
+const STRANGER_V4: u128 = Ipv4Addr::new(44, 131, 77, 9).to_bits() as u128;
+const STRANGER_V6: u128 = Ipv6Addr::new(0x2c0f, 0xe7a1, 0, 0, 0, 0, 0, 9).to_bits();
 
 /// One interface with one IP version.
-pub(super) struct Side<'a> {
-    pub(super) interface: &'a str,
-    pub(super) family: Family,
-    pub(super) has_guests: bool,
+pub(crate) struct Side<'a> {
+    pub(crate) interface: &'a str,
+    pub(crate) family: Family,
+    pub(crate) has_guests: bool,
     /// The primary address of the host here, or the unspecified one.
-    pub(super) own: IpAddr,
+    pub(crate) own: IpAddr,
     /// The addresses to which a route leads through the interface. Each range has the same routes for all of its addresses,
     /// so ranges that touch must stay apart.
-    pub(super) routed: Vec<Range>,
+    pub(crate) routed: Vec<Range>,
     /// The other clients whose packets can arrive here: link-local ones, and those to which the host has no route.
-    pub(super) unrouted: Vec<Range>,
+    pub(crate) unrouted: Vec<Range>,
 }
 
 impl<'a> Side<'a> {
     /// All sides that have clients.
-    pub(super) fn all(inventory: &'a Inventory, evaluator: &Evaluator) -> Vec<Side<'a>> {
+    pub(crate) fn all(inventory: &'a Inventory, evaluator: &Evaluator) -> Vec<Side<'a>> {
         let network = &inventory.network;
         let mut sides = Vec::new();
         for family in Family::ALL {
@@ -69,6 +73,12 @@ impl<'a> Side<'a> {
         sides
     }
 
+    /// Whether machines in the internet can be among the clients.
+    pub(super) fn has_strangers(&self) -> bool {
+        let stranger = stranger(self.family);
+        self.routed.iter().chain(&self.unrouted).any(|(first, last)| (*first..=*last).contains(&stranger))
+    }
+
     fn add_clients(&mut self, network: &HostNetwork, ranges: &[Range]) {
         let routes = network.routing.routes.iter();
         let routes: Vec<_> =
@@ -91,8 +101,13 @@ impl<'a> Side<'a> {
     }
 }
 
+/// The number of an address in the internet that hardly any rule names.
+pub(crate) fn stranger(family: Family) -> u128 {
+    family.select(STRANGER_V4, STRANGER_V6)
+}
+
 /// The addresses of all possible clients, divided so that each range has the same routes.
-fn client_ranges(network: &HostNetwork, family: Family) -> Vec<Range> {
+pub(super) fn client_ranges(network: &HostNetwork, family: Family) -> Vec<Range> {
     let excluded: Vec<IpNet> = NO_CLIENTS.into_iter().filter_map(parse_net).collect();
     let mut nets = excluded.clone();
     nets.extend(network.routing.routes.iter().map(|route| route.to));

@@ -1,0 +1,135 @@
+//! The result of a search: sets of first packets that a judge has given the same result.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::address::Ranges;
+
+use super::row::Way;
+
+/// A place is compared with this many groups of places. More groups stay apart, which only makes more rows.
+const COMPARED_GROUPS_MAX: usize = 32;
+
+/// The connections of one way to some ports that no condition tells apart.
+pub(super) struct PortCells<T> {
+    pub(super) way: Way,
+    /// The port numbers.
+    pub(super) ports: Ranges,
+    /// The positions of the address sets that the conditions for these ports name.
+    pub(super) sets: BTreeSet<usize>,
+    pub(super) places: Vec<Place<T>>,
+}
+
+/// Those of the connections that have some addresses of the host, or that are forwarded to some servers at one link.
+pub(super) struct Place<T> {
+    /// The classes of these addresses, which have one IP version.
+    pub(super) at: Ranges,
+    pub(super) out_on: Option<usize>,
+    pub(super) cells: Vec<Cell<T>>,
+}
+
+/// Those of the connections that have some peers at one link.
+pub(super) struct Cell<T> {
+    /// The classes of the peers. Only some of them may occur at the link.
+    pub(super) peers: Ranges,
+    pub(super) link: usize,
+    pub(super) source_ports: Ranges,
+    pub(super) result: T,
+}
+
+impl<T: Ord> PortCells<T> {
+    /// The same cells with other results.
+    pub(super) fn map<U: Ord>(&self, change: impl Fn(&T) -> U) -> PortCells<U> {
+        let cell = |cell: &Cell<T>| Cell {
+            peers: cell.peers.clone(),
+            link: cell.link,
+            source_ports: cell.source_ports.clone(),
+            result: change(&cell.result),
+        };
+        let places = self.places.iter().map(|place| Place {
+            at: place.at.clone(),
+            out_on: place.out_on,
+            cells: Cell::joined(place.cells.iter().map(cell).collect()),
+        });
+
+        PortCells {
+            way: self.way,
+            ports: self.ports.clone(),
+            sets: self.sets.clone(),
+            places: places.collect(),
+        }
+    }
+
+    /// Whether the rows of other ports are true for these too.
+    pub(super) fn is_described_by(&self, other: &PortCells<T>) -> bool {
+        let agrees = |place: &Place<T>| {
+            let is_same = |one: &&Place<T>| one.out_on == place.out_on && one.at.overlaps(&place.at);
+            other.places.iter().filter(is_same).all(|one| one.agrees_with(place))
+        };
+
+        results(&self.places).is_subset(&results(&other.places)) && self.places.iter().all(agrees)
+    }
+
+    /// Joins the places that can share a row.
+    pub(super) fn groups(&self) -> Vec<Vec<&Place<T>>> {
+        let mut by_results: BTreeMap<BTreeSet<&T>, Vec<Vec<&Place<T>>>> = BTreeMap::new();
+        for place in &self.places {
+            let groups = by_results.entry(results([place])).or_default();
+            let mut compared = groups.iter_mut().take(COMPARED_GROUPS_MAX);
+            match compared.find(|group| group.iter().all(|other| other.agrees_with(place))) {
+                Some(group) => group.push(place),
+                None => groups.push(vec![place]),
+            }
+        }
+
+        // If only the IP versions differ, the peers say so.
+        let groups = Vec::from_iter(by_results.into_values().flatten());
+        match &groups[..] {
+            [one, other] if one.iter().all(|one| other.iter().all(|other| one.agrees_with(other))) => {
+                vec![groups.concat()]
+            }
+            _ => groups,
+        }
+    }
+}
+
+impl<T: Ord> Place<T> {
+    /// Whether each peer that both places have gets the same result.
+    fn agrees_with(&self, other: &Place<T>) -> bool {
+        self.cells.iter().all(|cell| {
+            other.at_link(cell.link).all(|one| {
+                !one.peers.overlaps(&cell.peers)
+                    || !one.source_ports.overlaps(&cell.source_ports)
+                    || one.result == cell.result
+            })
+        })
+    }
+
+    /// The cells are sorted by their link.
+    fn at_link(&self, link: usize) -> impl Iterator<Item = &Cell<T>> {
+        let first = self.cells.partition_point(|cell| cell.link < link);
+        self.cells[first..].iter().take_while(move |cell| cell.link == link)
+    }
+}
+
+impl<T: Ord> Cell<T> {
+    /// Joins the cells that differ only in their peers, and sorts them by their link.
+    pub(super) fn joined(cells: Vec<Cell<T>>) -> Vec<Cell<T>> {
+        let mut peers: BTreeMap<_, Vec<Ranges>> = BTreeMap::new();
+        for cell in cells {
+            peers.entry((cell.link, cell.source_ports, cell.result)).or_default().push(cell.peers);
+        }
+
+        let cells = peers.into_iter().map(|((link, source_ports, result), peers)| Cell {
+            peers: Ranges::union(&peers),
+            link,
+            source_ports,
+            result,
+        });
+        cells.collect()
+    }
+}
+
+/// The different results at some places.
+pub(super) fn results<'a, T: Ord>(places: impl IntoIterator<Item = &'a Place<T>>) -> BTreeSet<&'a T> {
+    places.into_iter().flat_map(|place| &place.cells).map(|cell| &cell.result).collect()
+}

@@ -1,0 +1,234 @@
+//! What a change of policy does: the rows that differ between the tables before and after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::address::Ranges;
+use appliance_resources::packet::Packet;
+use appliance_resources::rule::verdict::Verdict;
+use serde::{Deserialize, Serialize};
+
+use super::cells::{Place, PortCells, results};
+use super::decision::Decision;
+use super::focus::Focus;
+use super::hosts::ClusterSearch;
+use super::inventory::Inventory;
+use super::naming::Namer;
+use super::peers::Peers;
+use super::ports::{PING, port_number, split};
+use super::row::{Access, AccessRow, ChangedRow, Unknown, Way};
+use super::search::HostSearch;
+use super::state::State;
+use crate::evaluator::Changes;
+use crate::tracer::{Comparison, Tracer};
+
+/// The effect of a change on new connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AccessChange {
+    /// The hosts at which a row differs or may differ.
+    pub groups: Vec<HostGroup>,
+}
+
+/// Hosts with equal rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostGroup {
+    /// Their names, sorted.
+    pub hosts: Vec<String>,
+    /// The rows that differ, sorted by way and port.
+    pub rows: Vec<ChangedRow>,
+    /// The open incoming rows that stay as they are: those of programs, of ping, of the failsafe ports, and of the ports whose rules differ.
+    pub unchanged: Vec<AccessRow>,
+    /// Why rows can be missing or wrong.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unknown: BTreeSet<Unknown>,
+}
+
+/// What to compare, and what the hosts have told. The default is everything, with the stored descriptions of the hosts.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeScope {
+    /// Only these hosts.
+    pub hosts: Option<BTreeSet<String>>,
+    /// Only the incoming connections with these protocols and ports, before NAT.
+    pub ports: Option<BTreeSet<(u8, u16)>>,
+    /// The inventories of the hosts that have answered.
+    pub inventories: BTreeMap<String, Inventory>,
+    /// The objects that single hosts enforce in addition, before and after the change.
+    pub local_rules: BTreeMap<String, Changes>,
+}
+
+/// A row without its target.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Content {
+    Changed { before: Access, after: Access, lost: Peers, gained: Peers },
+    Unchanged(Access),
+}
+
+impl AccessChange {
+    /// Compares two states of a cluster. Once `may_continue` returns false, the remaining hosts get [`Unknown::LimitReached`].
+    pub fn new(
+        before: &Tracer,
+        after: &Tracer,
+        scope: &ChangeScope,
+        may_continue: &dyn Fn() -> bool,
+    ) -> AccessChange {
+        let mut hosts = Vec::from_iter(Comparison::new(before, after).hosts());
+        hosts.retain(|host| scope.hosts.as_ref().is_none_or(|only| only.contains(*host)));
+
+        let mut found = Vec::new();
+        for host in
+            hosts.extract_if(.., |host| scope.local_rules.get(*host).is_some_and(|local| !local.is_empty()))
+        {
+            let states = [before, after].map(|state| state.with_changes(scope.local_rules[host].clone()));
+            found.extend(scope.compare(states.each_ref(), &[host], may_continue));
+        }
+        found.extend(scope.compare([before, after], &hosts, may_continue));
+
+        AccessChange { groups: joined(found) }
+    }
+
+    /// The hosts at which a row can differ.
+    pub fn concerned_hosts(before: &Tracer, after: &Tracer) -> BTreeSet<String> {
+        let search = ClusterSearch {
+            states: &[before, after],
+            inventories: &BTreeMap::new(),
+            compares_blocks: true,
+            focus: &|states, _| Focus::on_change(states, &|_| false).map(|_| Focus::default()),
+            may_continue: &|| true,
+        };
+
+        let hosts = Vec::from_iter(Comparison::new(before, after).hosts());
+        search.run(&hosts, |_| ()).into_iter().flat_map(|(hosts, _)| hosts).collect()
+    }
+}
+
+impl ChangeScope {
+    fn compare(
+        &self,
+        states: [&Tracer; 2],
+        hosts: &[&str],
+        may_continue: &dyn Fn() -> bool,
+    ) -> Vec<HostGroup> {
+        let ways: &[Way] = if self.ports.is_some() { &[Way::Incoming] } else { &Way::ALL };
+        let search = ClusterSearch {
+            states: &states,
+            inventories: &self.inventories,
+            compares_blocks: true,
+            focus: &|states, inventory| self.focus(states, inventory),
+            may_continue,
+        };
+
+        let unfinished = || HostGroup { unknown: [Unknown::LimitReached].into(), ..HostGroup::default() };
+        let groups = search.run(hosts, |host| HostGroup::of(host, ways));
+        groups
+            .into_iter()
+            .map(|(hosts, group)| HostGroup { hosts, ..group.unwrap_or_else(unfinished) })
+            .collect()
+    }
+
+    fn focus(&self, states: &[State<'_>], inventory: &Inventory) -> Option<Focus> {
+        let mut focus = Focus::on_change(states, &|_| false)?;
+        if let Some(ports) = &self.ports {
+            return Some(Focus::on_ports(ports.iter().copied()));
+        }
+
+        let failsafes =
+            states[1].evaluator.failsafe_ports().map(|(protocol, port, ..)| port_number(protocol, port));
+        focus.ports = Ranges::of(inventory.programs().into_keys().chain(failsafes).chain([PING]));
+        Some(focus)
+    }
+}
+
+impl HostGroup {
+    /// The rows of one host, without its name.
+    fn of(search: &HostSearch<'_>, ways: &[Way]) -> HostGroup {
+        let mut group = HostGroup::default();
+        for way in ways {
+            let cells =
+                search.cells(*way, &|packets, _| [0, 1].map(|state| search.decision(state, &packets[state])));
+            for (target, content) in search.rows(&cells, |cells, places| Content::of(search, cells, places)) {
+                match content {
+                    Content::Changed { before, after, lost, gained } => {
+                        group.rows.push(ChangedRow {
+                            target,
+                            before,
+                            after,
+                            lost,
+                            gained,
+                            is_named: true,
+                            losers: Vec::new(),
+                        });
+                    }
+                    Content::Unchanged(access) => group.unchanged.push(AccessRow { target, access }),
+                }
+            }
+        }
+
+        group.unknown = search.unknown();
+        group
+    }
+}
+
+impl Content {
+    fn of(
+        search: &HostSearch<'_>,
+        cells: &PortCells<[Decision; 2]>,
+        places: &[&Place<[Decision; 2]>],
+    ) -> Option<Content> {
+        let results = results(places.iter().copied());
+        if results.iter().all(|[before, after]| before.has_effect_of(after)) {
+            let is_open = cells.way == Way::Incoming && results.iter().any(|[_, after]| after.passes());
+            return is_open.then(|| Content::Unchanged(search.access(cells, places, 1)));
+        }
+
+        let namer = Namer::new(search, cells, None);
+        Some(Content::Changed {
+            before: search.access(cells, places, 0),
+            after: search.access(cells, places, 1),
+            lost: namer.peers(places, |[before, after]| before.is_lost_by(after)),
+            gained: namer.peers(places, |[before, after]| !before.passes() && after.passes()),
+        })
+    }
+}
+
+/// For each of these ports: the interfaces at which some client passes before a change, and is denied after it.
+pub(crate) fn narrowed_interfaces(
+    states: [&Tracer; 2],
+    host: &str,
+    inventory: &Inventory,
+    ports: &[(u8, u16)],
+) -> BTreeMap<(u8, u16), BTreeSet<String>> {
+    let states = states.map(|tracer| State::new(tracer, host, &inventory.network).without_blocks());
+    let search = HostSearch::new(host, inventory, &states, &Focus::on_ports(ports.iter().copied()), &|| true);
+    let passes =
+        |state: usize, packets: &[Packet]| search.evaluator(state).verdict(&packets[state]) == Verdict::Allow;
+
+    let mut narrowed = BTreeMap::new();
+    for cells in search.cells(Way::Incoming, &|packets, _| passes(0, packets) && !passes(1, packets)) {
+        let lost = cells.places.iter().flat_map(|place| &place.cells).filter(|cell| cell.result);
+        let interfaces = BTreeSet::from_iter(lost.map(|cell| search.links.all[cell.link].name.clone()));
+        narrowed.extend(cells.ports.values().map(|number| (split(number), interfaces.clone())));
+    }
+    narrowed
+}
+
+/// Joins the groups with equal rows, and omits those at which certainly nothing changes.
+fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
+    let mut by_rows: BTreeMap<_, (Vec<String>, Vec<AccessRow>)> = BTreeMap::new();
+    for HostGroup { hosts, rows, unchanged, unknown } in found {
+        if rows.is_empty() && !unknown.contains(&Unknown::LimitReached) {
+            continue;
+        }
+        let (all, common) = by_rows.entry((rows, unknown)).or_insert_with(|| (Vec::new(), unchanged.clone()));
+        all.extend(hosts);
+        common.retain(|row| unchanged.binary_search(row).is_ok());
+    }
+
+    let mut groups = Vec::new();
+    for ((rows, unknown), (mut hosts, unchanged)) in by_rows {
+        hosts.sort();
+        groups.push(HostGroup { hosts, rows, unchanged, unknown });
+    }
+    groups.sort();
+    groups
+}

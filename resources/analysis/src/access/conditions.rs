@@ -1,0 +1,261 @@
+//! Collects the conditions that can decide about the first packets of a host: those of its rules, its built-in checks and its NAT.
+//!
+//! Two packets on one path get the same decision if the same conditions are true for them. A needless condition only costs time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use appliance_resources::ResourceKey;
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::blocks::LIST;
+use appliance_resources::name_list::NAMED_MAX;
+use appliance_resources::packet::stage::Stage;
+
+use super::dns_names::DnsNames;
+use super::focus::Focus;
+use super::peers::Group;
+use super::ports::port_numbers;
+use super::row::Way;
+use super::sets::SetList;
+use super::state::State;
+use crate::evaluator::{AddressSet, Addresses, Dimension, PlacedRule, Region};
+
+/// If more rules of a series differ only in their addresses, they count as one. A thousand denied clients then need one packet.
+const SIMILAR_RULES_MAX: usize = 64;
+
+/// A rule for all ports divides the row of each other rule. So the limit for such rules is lower if they would have more shares than this.
+const SHARES_MAX: usize = 4_096;
+
+/// The positions in [`Condition::ends`].
+pub(super) const SOURCE: usize = 0;
+pub(super) const DESTINATION: usize = 1;
+
+/// The packets for which a condition is true.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Condition {
+    /// The port numbers before NAT.
+    pub(super) ports: Ranges,
+    /// `None` for all.
+    pub(super) source_ports: Option<Ranges>,
+    /// The positions of the sets for the source and the destination. `None` for all addresses.
+    pub(super) ends: [Option<usize>; 2],
+    /// Whether a user has written it.
+    pub(super) is_of_rule: bool,
+    /// Whether the search must judge these packets.
+    pub(super) is_in_focus: bool,
+}
+
+/// The positions of the rules that count as one with others, by their policy.
+pub(super) type SimilarRules = BTreeMap<ResourceKey, BTreeSet<usize>>;
+
+/// The conditions of one host while they are collected. `nat_conditions` and `selector_names` have further methods.
+pub(super) struct Collector<'a> {
+    pub(super) states: &'a [State<'a>],
+    pub(super) focus: &'a Focus,
+    pub(super) names: &'a DnsNames,
+    pub(super) sets: SetList,
+    pub(super) similar: SimilarRules,
+}
+
+impl Condition {
+    pub(super) fn of_ports(ports: Ranges) -> Condition {
+        Condition { ports, source_ports: None, ends: [None; 2], is_of_rule: false, is_in_focus: false }
+    }
+}
+
+impl Collector<'_> {
+    /// The conditions of all states for the connections of one way.
+    pub(super) fn collect(&mut self, way: Way) -> Vec<Condition> {
+        let ports = self.focus.rule_ports(way, self.states);
+        let wanted = if self.focus.has_all(way) { Ranges::all() } else { self.focus.ports.clone() };
+
+        let mut conditions = vec![Condition { is_in_focus: true, ..Condition::of_ports(wanted) }];
+        conditions.extend(self.of_filters(way, &ports));
+        if way != Way::Outgoing {
+            conditions.extend(self.of_nat(way, &ports));
+            conditions.extend(self.of_changed_blocks());
+        }
+
+        conditions.sort_unstable();
+        conditions.dedup();
+        conditions
+    }
+
+    /// The conditions for a packet that is not translated.
+    pub(super) fn of_filters(&mut self, way: Way, ports: &Ranges) -> Vec<Condition> {
+        let filters_replies = self.states.iter().any(|state| state.evaluator.filters_replies());
+        let stages = if filters_replies { &Stage::ALL } else { stages(way) };
+
+        let mut conditions = Vec::new();
+        for (position, state) in self.states.iter().enumerate() {
+            let mut regions = Vec::new();
+            let lists =
+                Vec::from_iter(stages.iter().flat_map(|stage| state.evaluator.rule_lists(*stage, ports)));
+            let rule_count = lists.iter().map(Vec::len).sum();
+            for list in lists {
+                list.iter().for_each(|placed| self.name_selectors(position, placed));
+                for series in list.chunk_by(|one, next| one.rule.has_effect_of(next.rule)) {
+                    regions.extend(self.rule_regions(series, rule_count));
+                }
+            }
+            let of_rules = regions.len();
+            regions.extend(self.built_in_regions(position, way).into_iter().map(|region| (region, false)));
+
+            for (index, (region, is_in_focus)) in regions.into_iter().enumerate() {
+                conditions.push(Condition {
+                    is_of_rule: index < of_rules,
+                    is_in_focus,
+                    ..self.condition(&region)
+                });
+                if filters_replies {
+                    conditions.extend(
+                        region.requests().map(|region| Condition { is_in_focus, ..self.condition(&region) }),
+                    );
+                }
+            }
+            if way == Way::Forwarded {
+                conditions.extend(self.of_forwarding(state));
+            }
+        }
+        conditions
+    }
+
+    /// The regions of neighbouring rules with the same effect, and whether each is in the focus.
+    fn rule_regions(&mut self, series: &[PlacedRule<'_>], rule_count: usize) -> Vec<(Region, bool)> {
+        let mut regions = Vec::new();
+        let mut similar: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (placed, family) in series.iter().flat_map(|placed| Family::ALL.map(|family| (placed, family))) {
+            let mut own = placed.rule.regions(family);
+            let Some(outer) = own.pop() else { continue };
+            if self.focus.has_rule(placed.rule) {
+                regions.push((outer.clone(), true));
+            }
+
+            let patterns = [placed.rule.client_names(), placed.rule.server_names()];
+            for (end, patterns) in Dimension::ADDRESSES.into_iter().zip(patterns) {
+                let named = patterns.iter().flat_map(|pattern| self.names.matching(pattern));
+                own.extend(named.map(|addresses| outer.clone().with_addresses(end, Some(addresses))));
+            }
+
+            match (&outer.ends, own.is_empty() && !self.focus.has_rule(placed.rule)) {
+                ([Some(_), None] | [None, Some(_)], true) => {
+                    let end = if outer.ends[SOURCE].is_some() { SOURCE } else { DESTINATION };
+                    similar
+                        .entry((outer.area.clone(), end, placed.rule.interfaces()))
+                        .or_default()
+                        .push((placed, outer));
+                }
+                _ => regions.extend(own.into_iter().chain([outer]).map(|region| (region, false))),
+            }
+        }
+
+        for ((area, end, _), rules) in similar {
+            let has_many_shares =
+                area.ranges(Dimension::Port).is_none() && (rules.len() - 1) * rule_count > SHARES_MAX;
+            if rules.len() > SIMILAR_RULES_MAX || has_many_shares {
+                let all = self.join(&rules, end);
+                regions
+                    .push((Region::from(area).with_addresses(Dimension::ADDRESSES[end], Some(&all)), false));
+            } else {
+                regions.extend(rules.into_iter().map(|(_, region)| (region, false)));
+            }
+        }
+        regions
+    }
+
+    /// Lets similar rules count as one, and returns the addresses of all of them.
+    fn join(&mut self, rules: &[(&PlacedRule<'_>, Region)], end: usize) -> Addresses {
+        for (placed, _) in rules {
+            self.similar.entry(placed.policy.clone()).or_default().insert(placed.index);
+        }
+
+        let sets =
+            rules.iter().flat_map(|(_, region)| &region.ends[end]).flat_map(|addresses| addresses.0.iter());
+        let distinct = BTreeMap::from_iter(sets.map(|set| (Arc::as_ptr(set), &**set)));
+        let all = AddressSet::union(distinct.values().copied()).into();
+        if rules.len() > SIMILAR_RULES_MAX {
+            self.sets.name(&all, None, || Group::named(&format!("the addresses of {} rules", rules.len())));
+        }
+        all
+    }
+
+    fn built_in_regions(&mut self, state: usize, way: Way) -> Vec<Region> {
+        let evaluator = &self.states[state].evaluator;
+        if way == Way::Forwarded && !evaluator.checks_forwarded_packets() {
+            return Vec::new();
+        }
+
+        let mut regions = evaluator.member_regions();
+        for members in regions.iter().flat_map(|region| region.ends.iter().flatten()) {
+            self.sets.name(members, None, || Group::named("the members"));
+        }
+        for family in Family::ALL {
+            regions.extend(evaluator.built_in_regions(family));
+            regions.extend(evaluator.workload_regions(family));
+        }
+        regions
+    }
+
+    /// The blocks that only one state has get sets of their own, so that a row can name them.
+    fn of_changed_blocks(&mut self) -> Vec<Condition> {
+        let mut conditions = Vec::new();
+        let [before, after, ..] = self.states else { return conditions };
+
+        for (position, (state, other)) in [(before, after), (after, before)].into_iter().enumerate() {
+            let (blocks, all) = state.evaluator.block_sets();
+            let others =
+                BTreeMap::from_iter(other.evaluator.block_sets().0.iter().map(|(key, set)| (key, set)));
+            let (common, own): (Vec<_>, Vec<_>) =
+                blocks.iter().partition(|(key, set)| others.get(key) == Some(&set));
+            if own.len() > SIMILAR_RULES_MAX {
+                continue;
+            }
+            if own.is_empty() && common.len() > NAMED_MAX {
+                self.sets.name(all, None, || Group::named("blocked addresses"));
+            }
+
+            for (key, set) in own {
+                let addresses = Addresses(Arc::new([Arc::clone(set)]));
+                if let Some(list) = state.tracer.object(key).and_then(|block| block.meta().labels.get(LIST)) {
+                    self.sets.name(&addresses, Some(position), || Group::named(&format!("list {list}")));
+                }
+                conditions.push(self.with_end(Ranges::all(), SOURCE, &addresses));
+            }
+        }
+        conditions
+    }
+
+    pub(super) fn with_end(&mut self, ports: Ranges, end: usize, addresses: &Addresses) -> Condition {
+        let mut condition = Condition::of_ports(ports);
+        condition.ends[end] = Some(self.sets.add(addresses));
+        condition
+    }
+
+    fn condition(&mut self, Region { area, ends }: &Region) -> Condition {
+        let ports = port_numbers(area.family, area.ranges(Dimension::Protocol), area.ranges(Dimension::Port));
+
+        Condition {
+            source_ports: area
+                .ranges(Dimension::SourcePort)
+                .map(|ranges| Ranges::new(ranges.iter().copied())),
+            ends: ends.each_ref().map(|end| Some(self.sets.add(end.as_ref()?))),
+            ..Condition::of_ports(ports)
+        }
+    }
+}
+
+/// The stages `published` and `output-translated` repeat the policies of others.
+fn stages(way: Way) -> &'static [Stage] {
+    match way {
+        Way::Incoming => &[Stage::UntrackedIngress, Stage::PreDnat, Stage::Input, Stage::WorkloadToHost],
+        Way::Outgoing => &[Stage::UntrackedEgress, Stage::Output],
+        Way::Forwarded => &[
+            Stage::UntrackedIngress,
+            Stage::PreDnat,
+            Stage::ForwardIngress,
+            Stage::WorkloadEgress,
+            Stage::WorkloadIngress,
+            Stage::ForwardEgress,
+        ],
+    }
+}

@@ -1,0 +1,112 @@
+//! The part of a host's packets that a search must judge. Most changes concern few ports, and the rules for all others are skipped.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::ResourceKey;
+use appliance_resources::address::{Range, Ranges};
+use appliance_resources::host::nat::{NatCondition, NatRule};
+use appliance_resources::nat::Nat;
+use appliance_resources::network::OWN_NAT_TABLE;
+
+use super::ports::{port_number, split};
+use super::row::Way;
+use super::state::State;
+use crate::evaluator::{Difference, Rule, without_same_ends};
+
+/// The packets to judge.
+#[derive(Default)]
+pub(crate) struct Focus {
+    /// Whether each packet is meant.
+    is_everything: bool,
+    /// The rules whose packets are meant.
+    rules: BTreeSet<*const Rule>,
+    /// The ports of those rules, whatever their protocol.
+    spans: Vec<Range>,
+    /// Our NAT that only one of the states has.
+    nat: Vec<Nat>,
+    /// Further port numbers that are meant.
+    pub(super) ports: Ranges,
+}
+
+impl Focus {
+    pub(super) fn everything() -> Focus {
+        Focus { is_everything: true, ..Focus::default() }
+    }
+
+    /// The packets with these protocols and ports.
+    pub(crate) fn on_ports(ports: impl Iterator<Item = (u8, u16)>) -> Focus {
+        let ports = Ranges::of(ports.map(|(protocol, port)| port_number(protocol, port)));
+        Focus { ports, ..Focus::default() }
+    }
+
+    /// What differs between the first two states, and the rules of the stated policies in the last one. `None` if that is nothing.
+    pub(super) fn on_change(states: &[State<'_>], is_stated: &dyn Fn(&ResourceKey) -> bool) -> Option<Focus> {
+        let [before, after, ..] = states else { return Some(Focus::everything()) };
+        let Some(changed) = Difference::of_host(&before.evaluator, &after.evaluator).rules else {
+            return Some(Focus::everything());
+        };
+
+        let stated = states.last()?.evaluator.all_rules().filter(|placed| is_stated(placed.policy));
+        let rules =
+            Vec::from_iter(changed.into_iter().flatten().flatten().chain(stated.map(|placed| placed.rule)));
+        let nat = without_same_ends(&before.network.own_nat, &after.network.own_nat, Nat::eq).concat();
+
+        (!rules.is_empty() || !nat.is_empty()).then(|| Focus {
+            spans: rules.iter().map(|rule| rule.port_span()).collect(),
+            rules: rules.into_iter().map(std::ptr::from_ref).collect(),
+            nat,
+            ..Focus::default()
+        })
+    }
+
+    /// Any change of our NAT can change what the host forwards.
+    pub(super) fn has_all(&self, way: Way) -> bool {
+        self.is_everything || (way == Way::Forwarded && !self.nat.is_empty())
+    }
+
+    pub(super) fn has_rule(&self, rule: &Rule) -> bool {
+        self.rules.contains(&std::ptr::from_ref(rule))
+    }
+
+    pub(super) fn has_nat_rule(&self, rule: &NatRule) -> bool {
+        if rule.table != OWN_NAT_TABLE {
+            return !self.nat.is_empty();
+        }
+
+        let mut forwards = self.nat.iter().filter_map(Nat::forward);
+        forwards.any(|forward| nat_ports(rule).has(*forward.ports.start()))
+    }
+
+    /// The ports, whatever their protocol, whose rules can decide about the packets.
+    pub(super) fn rule_ports(&self, way: Way, states: &[State<'_>]) -> Ranges {
+        if self.has_all(way) || states.iter().any(|state| state.evaluator.filters_replies()) {
+            return Ranges::all();
+        }
+
+        // A rule for a protocol without ports has the span of all ports.
+        let further = self.ports.iter().map(|(first, last)| (split(first).1.into(), split(last).1.into()));
+        let named = Ranges::new(self.spans.iter().copied().chain(further));
+
+        // Some rules see the port before NAT, and others that after it.
+        let nat = || states.iter().flat_map(|state| &state.network.nat);
+        let new_port = |rule: &NatRule| rule.target.as_ref()?.port;
+        let leading_there = nat()
+            .filter(|rule| self.has_nat_rule(rule) || new_port(rule).is_some_and(|port| named.has(port)));
+        let dialled = Ranges::union(Vec::from_iter(leading_there.map(nat_ports)).iter().chain([&named]));
+        let translated = nat().filter(|rule| nat_ports(rule).overlaps(&dialled)).filter_map(new_port);
+
+        Ranges::union([&dialled, &Ranges::of(translated)])
+    }
+}
+
+/// The ports that a rule can translate.
+pub(super) fn nat_ports(rule: &NatRule) -> Ranges {
+    let all = Ranges::new([(0, u16::MAX.into())]);
+
+    rule.conditions.iter().fold(all, |ports, condition| match condition {
+        NatCondition::Ports(ranges) => {
+            ports.and(&Ranges::new(ranges.iter().map(|(first, last)| ((*first).into(), (*last).into()))))
+        }
+        _ => ports,
+    })
+}

@@ -1,0 +1,141 @@
+//! Arranges cells as the rows that a person wants to read.
+//!
+//! The ports that are treated like those without any rule share one row, unless a program listens there. Neighbouring ports with equal
+//! rows become a range.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::packet::CLIENT_PORT;
+
+use super::cells::{Place, PortCells, results};
+use super::decision::Decision;
+use super::naming::Namer;
+use super::ports::{PING, Ports, has_most_protocols};
+use super::row::{Access, Share, Target, Unknown, Way};
+use super::search::HostSearch;
+use super::sides::stranger;
+
+/// Upper limit for the rows of one host and way.
+const ROWS_MAX: usize = 10_000;
+
+impl HostSearch<'_> {
+    /// The sorted rows for the cells of one way. `content` describes some places, or returns `None` if they need no row.
+    pub(super) fn rows<T: Ord, C: Clone + Ord>(
+        &self,
+        all: &[PortCells<T>],
+        content: impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
+    ) -> Vec<(Target, C)> {
+        let is_incoming = all.iter().all(|cells| cells.way == Way::Incoming);
+        let programs = if is_incoming { self.inventory.programs() } else { BTreeMap::new() };
+        let listed =
+            if is_incoming { Ranges::of(programs.keys().copied().chain([PING])) } else { Ranges::default() };
+        let usual = all.iter().find(|cells| has_most_protocols(&cells.ports));
+
+        let mut others = Vec::new();
+        let mut ports_of: BTreeMap<(Target, C), Vec<Ranges>> = BTreeMap::new();
+        for cells in all {
+            let mut ports = cells.ports.clone();
+            if usual.is_some_and(|usual| cells.is_described_by(usual)) {
+                others.push(ports.without(&listed));
+                ports = ports.and(&listed);
+            }
+            if ports.is_empty() || !(self.space.may_continue)() {
+                continue;
+            }
+
+            for (target, content) in self.rows_without_ports(cells, &content) {
+                for number in ports.and(&listed).values() {
+                    let program = programs.get(&number).map(|name| (*name).to_owned());
+                    let row = (Target { program, ..target.clone() }, content.clone());
+                    ports_of.entry(row).or_default().push(Ranges::of([number]));
+                }
+                ports_of.entry((target, content)).or_default().push(ports.without(&listed));
+            }
+        }
+
+        let with_ports =
+            |(target, content): &(Target, C), ports| (Target { ports, ..target.clone() }, content.clone());
+        let of_usual = usual.into_iter().flat_map(|usual| self.rows_without_ports(usual, &content));
+        let mut rows =
+            Vec::from_iter(of_usual.map(|row| with_ports(&row, Ports::all_others(&Ranges::union(&others)))));
+        for (row, ports) in ports_of {
+            let room = ROWS_MAX.saturating_sub(rows.len());
+            rows.extend(
+                Ports::list(&Ranges::union(&ports))
+                    .into_iter()
+                    .take(room)
+                    .map(|ports| with_ports(&row, ports)),
+            );
+        }
+        if rows.len() >= ROWS_MAX || !(self.space.may_continue)() {
+            self.space.spend(usize::MAX);
+        }
+        rows.sort();
+        rows
+    }
+
+    fn rows_without_ports<T: Ord, C: Clone>(
+        &self,
+        cells: &PortCells<T>,
+        content: &impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
+    ) -> Vec<(Target, C)> {
+        let namer = Namer::new(self, cells, None);
+
+        let mut rows = Vec::new();
+        for places in cells.groups() {
+            let Some(content) = content(cells, &places) else { continue };
+            for (at, out_on) in namer.places(&places, &cells.places) {
+                let only_link = self.links.all.iter().find(|link| out_on == [link.name.as_str()]);
+                let program = only_link.and_then(|link| link.workload.clone());
+                rows.push((
+                    Target { way: cells.way, ports: Ports::Other, at, out_on, program },
+                    content.clone(),
+                ));
+            }
+        }
+        rows
+    }
+
+    /// Who reaches some places in one state. Each result has a decision for each state.
+    pub(super) fn access<const N: usize>(
+        &self,
+        cells: &PortCells<[Decision; N]>,
+        places: &[&Place<[Decision; N]>],
+        state: usize,
+    ) -> Access {
+        let namer = Namer::new(self, cells, Some(state));
+        let decisions =
+            BTreeSet::from_iter(results(places.iter().copied()).into_iter().map(|result| &result[state]));
+        let share = |decision: &Decision| Share {
+            decision: decision.clone(),
+            peers: namer.peers(places, |result| result[state] == *decision),
+        };
+
+        let strangers = Family::ALL.map(|family| self.space.sets.class_of(family.address(stranger(family))));
+        let admits_strangers = places.iter().flat_map(|place| &place.cells).any(|cell| {
+            cell.result[state].passes()
+                && self.links.all[cell.link].has_strangers
+                && cell.source_ports.has(CLIENT_PORT)
+                && strangers.iter().any(|class| cell.peers.has(*class))
+        });
+
+        Access {
+            admitted: namer.peers(places, |result| result[state].passes()),
+            admits_strangers,
+            shares: decisions.into_iter().map(share).collect(),
+        }
+    }
+
+    /// Why the rows so far can be missing or wrong.
+    pub(super) fn unknown(&self) -> BTreeSet<Unknown> {
+        let mut unknown = self.inventory.unknown.clone();
+        if !self.inventory.network.nat.iter().all(|rule| rule.is_known()) {
+            unknown.insert(Unknown::Nat);
+        }
+        if !self.space.is_complete() {
+            unknown.insert(Unknown::LimitReached);
+        }
+        unknown
+    }
+}

@@ -1,0 +1,121 @@
+//! The addresses that can occur in the packets of a host: its own, and those of the peers behind each interface.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::address::{ByFamily, Family, Range, Ranges, range_of};
+use appliance_resources::network::RouteKind;
+use appliance_resources::packet::LOOPBACK;
+use appliance_resources::rule::interface;
+use ipnet::IpNet;
+
+use super::inventory::Inventory;
+use super::sets::{Samples, Sets};
+use super::sides::{LINK_LOCAL, Side, client_ranges};
+use super::state::State;
+
+/// The addresses of one host, and its interfaces.
+pub(super) struct Links {
+    pub(super) own: ByFamily<Samples>,
+    pub(super) all: Vec<Link>,
+}
+
+/// An interface, or a pattern that stands for interfaces.
+pub(super) struct Link {
+    pub(super) name: String,
+    /// The peers whose packets can arrive here.
+    pub(super) peers: ByFamily<Samples>,
+    /// The peers to which a route leads.
+    pub(super) routed: ByFamily<Samples>,
+    /// Whether the policy names the interface, but no route uses it at present, as for a VPN that is down.
+    pub(super) is_expected: bool,
+    /// Whether machines in the internet can be among the peers.
+    pub(super) has_strangers: bool,
+    pub(super) workload: Option<String>,
+}
+
+impl Links {
+    pub(super) fn new(inventory: &Inventory, states: &[State<'_>], sets: &Sets) -> Links {
+        let network = &inventory.network;
+        let local = network.routing.routes.iter().filter(|route| route.kind == RouteKind::Local);
+        let mut own = Vec::from_iter(network.links().map(|(_, net)| IpNet::from(net.addr())));
+        own.extend(local.map(|route| route.to));
+        own.retain(|net| !net.addr().is_loopback());
+        let own = ByFamily::from_fn(|family| Vec::from_iter(own.iter().filter_map(|net| family.range(net))));
+
+        // Every interface has link-local neighbours, but they are no reason to name an IP version.
+        let mut sides = Side::all(inventory, &states[states.len() - 1].evaluator);
+        for side in &mut sides {
+            side.unrouted.retain(|range| *range != LINK_LOCAL && !own.get(side.family).is_empty());
+        }
+        sides.retain(|side| !side.routed.is_empty() || !side.unrouted.is_empty());
+
+        let by_interface = sides.chunk_by(|one, next| one.interface == next.interface);
+        let mut all = Vec::from_iter(by_interface.map(|sides| Link::routed(sides, states, sets)));
+        for name in BTreeSet::from_iter(states.iter().flat_map(|state| state.evaluator.named_interfaces())) {
+            let is_port = network.interfaces.get(name).is_some_and(|found| found.port_of.is_some());
+            if name != LOOPBACK
+                && !is_port
+                && !sides.iter().any(|side| interface::matches(name, side.interface))
+            {
+                all.push(Link::expected(name, &sides, states, sets));
+            }
+        }
+
+        let own = ByFamily::from_fn(|family| match (family, own.get(family).is_empty()) {
+            (Family::V6, true) => sets.samples(&[range_of(&family.address(LINK_LOCAL.0).into())], family),
+            _ => sets.samples(own.get(family), family),
+        });
+        Links { own, all }
+    }
+}
+
+impl Link {
+    /// The link for the sides of one interface.
+    fn routed(sides: &[Side<'_>], states: &[State<'_>], sets: &Sets) -> Link {
+        let name = sides[0].interface;
+        let samples = |ranges_of: fn(&Side<'_>) -> Vec<Range>| {
+            ByFamily::from_fn(|family| {
+                let side = sides.iter().find(|side| side.family == family);
+                sets.samples(&side.map(ranges_of).unwrap_or_default(), family)
+            })
+        };
+
+        Link {
+            name: name.to_owned(),
+            peers: samples(|side| [&side.routed[..], &side.unrouted].concat()),
+            routed: samples(|side| side.routed.clone()),
+            is_expected: false,
+            has_strangers: sides.iter().any(Side::has_strangers),
+            workload: workload_name(name, states),
+        }
+    }
+
+    /// Any peer may be behind such an interface, unless it is that of a workload.
+    fn expected(name: &str, sides: &[Side<'_>], states: &[State<'_>], sets: &Sets) -> Link {
+        let workload = workload_name(name, states);
+        let samples = |family| {
+            if workload.is_some() {
+                let workloads = states.iter().filter_map(|state| state.evaluator.workload_at(name));
+                let addresses = Ranges::new(workloads.flat_map(|(_, addresses)| addresses.ranges(family)));
+                sets.samples(addresses.as_slice(), family)
+            } else if sides.iter().any(|side| side.family == family) {
+                sets.samples(&client_ranges(&states[0].network, family), family)
+            } else {
+                Samples::default()
+            }
+        };
+
+        Link {
+            name: name.to_owned(),
+            peers: ByFamily::from_fn(samples),
+            routed: ByFamily::from_fn(samples),
+            is_expected: true,
+            has_strangers: false,
+            workload,
+        }
+    }
+}
+
+fn workload_name(interface: &str, states: &[State<'_>]) -> Option<String> {
+    states.iter().rev().find_map(|state| Some(state.evaluator.workload_at(interface)?.0.full_name()))
+}

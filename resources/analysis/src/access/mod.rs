@@ -1,0 +1,58 @@
+//! Who can reach what on a host, and what a change of policy does to that.
+//!
+//! ```text
+//!   policy ────► state ─► conditions, sets ─► space ─┐                              ┌─► table: one state
+//!                                                    ├─► search ─► cells ─► naming ─┼─► change: two states
+//!   inventory ─► sides ─► links ─────────────────────┘                              └─► findings: a judge's results
+//! ```
+//!
+//! The search divides the first packets of a host into *cells*, within which no condition differs, and evaluates one packet of each. So
+//! the peers of a row come from verdicts, and labels and lists only name them. `focus` limits the search to the ports that a change
+//! concerns, `hosts` runs it once for all hosts that are alike, and `layout` arranges the rows. `sampler` gives the same division
+//! to `exposure`, which asks about single sockets.
+//!
+//! `row`, `ports`, `peers` and `decision` have the types of the API, each with its words for people.
+
+mod cells;
+mod change;
+mod conditions;
+mod decision;
+mod dns_names;
+mod findings;
+mod focus;
+mod hosts;
+mod inventory;
+mod layout;
+mod links;
+mod naming;
+mod nat_conditions;
+mod peers;
+mod ports;
+mod row;
+mod sampler;
+mod search;
+mod selector_names;
+mod sets;
+mod sides;
+mod space;
+mod state;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use self::change::{AccessChange, ChangeScope, HostGroup};
+pub use self::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
+pub use self::inventory::Inventory;
+pub use self::peers::{Addresses, Group, Peers, PeersPart};
+pub use self::ports::Ports;
+pub use self::row::{Access, AccessRow, ChangedRow, Connection, LostClient, Share, Target, Unknown, Way};
+pub use self::table::AccessTable;
+pub(crate) use self::{
+    change::narrowed_interfaces,
+    findings::{Found, search_hosts},
+    inventory::{SERVICES_MAX, assumed_network, is_link_local},
+    sampler::{PortDivision, Sampler},
+    search::HostSearch,
+    sides::{LINK_LOCAL, Side, stranger},
+    state::{PortNat, State},
+};

@@ -1,0 +1,128 @@
+//! The conditions that NAT and routing add. Rows have the ports that clients connect to, but most rules see the ports after NAT.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::host::nat::{NatCondition, NatRule};
+use appliance_resources::packet::WITH_PORTS;
+use ipnet::IpNet;
+
+use super::conditions::{Collector, Condition, DESTINATION, SOURCE};
+use super::focus::nat_ports;
+use super::ports::{port_number, port_numbers};
+use super::row::Way;
+use super::state::State;
+use crate::evaluator::Addresses;
+
+impl Collector<'_> {
+    /// Masquerading depends on the client, and so can the route.
+    pub(super) fn of_forwarding(&mut self, state: &State<'_>) -> Vec<Condition> {
+        let mut sets: BTreeSet<(usize, Vec<IpNet>)> = BTreeSet::new();
+        for nat in state.network.own_nat.iter().filter(|nat| nat.forward().is_none()) {
+            sets.extend(Family::ALL.map(|family| (SOURCE, nat.clients(family))));
+        }
+
+        let routing = &state.network.routing;
+        if !routing.rules.is_empty() {
+            sets.extend(
+                routing
+                    .rules
+                    .iter()
+                    .flat_map(|rule| [(SOURCE, vec![rule.from]), (DESTINATION, vec![rule.to])]),
+            );
+            sets.extend(routing.routes.iter().map(|route| (DESTINATION, vec![route.to])));
+        }
+        sets.into_iter()
+            .map(|(end, nets)| self.with_end(Ranges::all(), end, &Addresses::from_iter(nets)))
+            .collect()
+    }
+
+    /// The conditions of the DNAT rules, and those that a packet meets after each rule.
+    pub(super) fn of_nat(&mut self, way: Way, ports: &Ranges) -> Vec<Condition> {
+        let mut rules = Vec::from_iter(self.states.iter().flat_map(|state| &state.network.nat));
+        rules.retain(|rule| way == Way::Incoming || !rule.conditions.contains(&NatCondition::Local));
+        rules.retain(|rule| nat_ports(rule).overlaps(ports));
+        if rules.is_empty() {
+            return Vec::new();
+        }
+
+        let mut later = [Way::Incoming, Way::Forwarded].map(|way| self.of_filters(way, ports));
+        for conditions in &mut later {
+            // Each rule has one target. A rule for that target gives no reason to show clients that cannot reach the host.
+            for condition in &mut *conditions {
+                condition.ends[DESTINATION] = None;
+                condition.is_of_rule = false;
+            }
+            conditions.sort_unstable();
+            conditions.dedup();
+        }
+
+        let mut conditions = Vec::new();
+        for rule in rules {
+            let dialled =
+                rule.conditions.iter().filter_map(nat_numbers).fold(Ranges::all(), |all, own| all.and(&own));
+            let is_in_focus = self.focus.has_nat_rule(rule);
+            conditions.push(Condition { is_in_focus, ..Condition::of_ports(dialled.clone()) });
+
+            for condition in rule.conditions.iter().chain(rule.unless.iter().flatten()) {
+                conditions.extend(self.of_nat_condition(condition, &dialled));
+            }
+
+            // A connection to a foreign address can meet the rules of the host too, and one to the host those for forwarding.
+            let address = rule.target.as_ref().and_then(|target| target.address);
+            let stays = address.is_none_or(|address| self.states[0].network.is_own(address));
+            conditions.extend(before_nat(&later[usize::from(!stays)], rule, &dialled));
+
+            // A host that has the target's address is not like the others.
+            self.sets.add(&address.into_iter().map(IpNet::from).collect());
+        }
+        conditions
+    }
+
+    fn of_nat_condition(&mut self, condition: &NatCondition, dialled: &Ranges) -> Option<Condition> {
+        let (end, nets) = match condition {
+            NatCondition::Not(other) => return self.of_nat_condition(other, dialled),
+            NatCondition::Source(nets) => (SOURCE, nets),
+            NatCondition::Destination(nets) => (DESTINATION, nets),
+            _ => return Some(Condition::of_ports(nat_numbers(condition)?.and(dialled))),
+        };
+        Some(self.with_end(dialled.clone(), end, &nets.iter().copied().collect()))
+    }
+}
+
+/// The conditions for translated packets as conditions for the packets that the clients send.
+fn before_nat(later: &[Condition], rule: &NatRule, dialled: &Ranges) -> Vec<Condition> {
+    let with_ports = |condition: &Condition, ports| Condition { ports, ..condition.clone() };
+    let Some(new_port) = rule.target.as_ref().and_then(|target| target.port) else {
+        let met = later.iter().filter(|condition| condition.ports.overlaps(dialled));
+        return met.map(|condition| with_ports(condition, condition.ports.and(dialled))).collect();
+    };
+
+    let mut conditions = Vec::new();
+    for protocol in WITH_PORTS {
+        let ports = Ranges::new(dialled.within((port_number(protocol, 1), port_number(protocol, u16::MAX))));
+        if ports.is_empty() {
+            continue;
+        }
+        let number = port_number(protocol, new_port);
+        let met = later.iter().filter(|condition| condition.ports.has(number));
+        conditions.extend(met.map(|condition| with_ports(condition, ports.clone())));
+
+        // This port alone keeps its number.
+        conditions.push(Condition::of_ports(Ranges::of([number]).and(&ports)));
+    }
+    conditions
+}
+
+/// The port numbers that meet a condition. `None` if it is about neither the protocol nor the port.
+fn nat_numbers(condition: &NatCondition) -> Option<Ranges> {
+    match condition {
+        NatCondition::Protocols(numbers) => {
+            Some(port_numbers(Family::V4, Some(Ranges::of(numbers.iter().copied()).as_slice()), None))
+        }
+        NatCondition::Ports(ranges) => Some(Ranges::new(ranges.iter().flat_map(|(first, last)| {
+            WITH_PORTS.map(|protocol| (port_number(protocol, *first), port_number(protocol, *last)))
+        }))),
+        _ => None,
+    }
+}

@@ -1,0 +1,244 @@
+//! Sends one packet of each cell through a host, in each state of the policy.
+//!
+//! A cell is visited only if it can occur: at an address of the host, from a peer behind the interface. The exceptions are peers and
+//! multicast groups that a rule names, such as an IPv6 network on a host without IPv6. Their author expects a row for them.
+
+use std::net::IpAddr;
+
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::rule::verdict::Verdict;
+
+use super::cells::{Cell, Place, PortCells};
+use super::conditions::{Condition, DESTINATION, SOURCE};
+use super::decision::Decision;
+use super::focus::Focus;
+use super::inventory::Inventory;
+use super::links::Links;
+use super::ports::message;
+use super::row::Way;
+use super::space::{PACKET_WORK, Part, Space};
+use super::state::{PortNat, State};
+use crate::evaluator::Evaluator;
+
+/// The search for one host.
+pub(crate) struct HostSearch<'a> {
+    host: &'a str,
+    pub(super) inventory: &'a Inventory,
+    pub(super) states: &'a [State<'a>],
+    pub(super) space: Space<'a>,
+    pub(super) links: Links,
+}
+
+/// Gets the first packet of a cell as each state translates and routes it, and whether the cell is in the focus.
+pub(super) type Judge<'j, T> = &'j dyn Fn(&[Packet], bool) -> T;
+
+/// The search for one way, one port number and one IP version.
+struct PortSearch<'a, T> {
+    host: &'a HostSearch<'a>,
+    way: Way,
+    number: u128,
+    family: Family,
+    /// The DNAT rules of each state.
+    nat: Vec<PortNat>,
+    judge: Judge<'a, T>,
+}
+
+/// An address, and the position of the link that leads to it. An address of the host has none.
+type End = (IpAddr, Option<usize>);
+
+impl<'a> HostSearch<'a> {
+    pub(crate) fn new(
+        host: &'a str,
+        inventory: &'a Inventory,
+        states: &'a [State<'a>],
+        focus: &Focus,
+        may_continue: &'a dyn Fn() -> bool,
+    ) -> HostSearch<'a> {
+        let space = Space::new(states, &inventory.followed, focus, may_continue);
+        let links = Links::new(inventory, states, &space.sets);
+
+        HostSearch { host, inventory, states, space, links }
+    }
+
+    pub(crate) fn host(&self) -> &'a str {
+        self.host
+    }
+
+    pub(crate) fn evaluator(&self, state: usize) -> &'a Evaluator {
+        &self.states[state].evaluator
+    }
+
+    /// The network with the NAT of a state.
+    pub(crate) fn network(&self, state: usize) -> &'a HostNetwork {
+        &self.states[state].network
+    }
+
+    /// What a state does with the connection that begins with this packet.
+    pub(crate) fn decision(&self, state: usize, packet: &Packet) -> Decision {
+        let similar = &self.space.similar;
+        self.states[state]
+            .decision(packet, |policy, index| similar.get(policy).is_some_and(|rules| rules.contains(&index)))
+    }
+
+    /// The cells of all ports in the focus. If the search reaches a limit, some ports are missing.
+    pub(super) fn cells<T: Ord>(&self, way: Way, judge: Judge<'_, T>) -> Vec<PortCells<T>> {
+        let mut found = Vec::new();
+        for (ports, conditions) in self.space.by_port(way) {
+            let mut places = Vec::new();
+            for family in
+                Family::ALL.into_iter().filter(|family| way != Way::Forwarded || self.forwards(*family))
+            {
+                let first = ports.iter().find_map(|(number, _)| Some((number, message(number, 0, family)?)));
+                let Some((number, message)) = first else { continue };
+
+                let nat =
+                    self.states.iter().map(|state| state.nat_for(message.protocol, message.port)).collect();
+                places.extend(PortSearch { host: self, way, number, family, nat, judge }.places(&conditions));
+            }
+            if !self.space.is_complete() {
+                break;
+            }
+
+            let sets = conditions.iter().flat_map(|condition| condition.ends).flatten().collect();
+            found.push(PortCells { way, ports, sets, places });
+        }
+        found
+    }
+
+    fn forwards(&self, family: Family) -> bool {
+        self.states.iter().any(|state| {
+            let has_nat = state.network.own_nat.iter().any(|nat| nat.needs_forwarding(family));
+            state.network.forwards(family.unspecified()) || (family == Family::V4 && has_nat)
+        })
+    }
+}
+
+impl<T: Ord> PortSearch<'_, T> {
+    fn places(&self, conditions: &[&Condition]) -> Vec<Place<T>> {
+        let end = if self.way == Way::Outgoing { SOURCE } else { DESTINATION };
+
+        let mut places = Vec::new();
+        for part in self.host.space.by_address(end, self.family, conditions) {
+            for place in self.addresses_of_place(&part) {
+                let cells = self.cells(place, &part.1);
+                if !cells.is_empty() {
+                    places.push(Place { at: part.0.clone(), out_on: place.1, cells });
+                }
+            }
+        }
+        places
+    }
+
+    fn addresses_of_place(&self, part: &Part<'_>) -> Vec<End> {
+        let links = &self.host.links;
+        let own = links.own.get(self.family).among(&part.0);
+        let is_group = |address: &IpAddr| self.host.network(0).is_group(*address);
+
+        let address = match self.way {
+            Way::Incoming => own.or_else(|| self.named_by_rule(part, DESTINATION).filter(is_group)),
+            Way::Outgoing => own,
+            Way::Forwarded => {
+                let servers = links.all.iter().map(|link| link.routed.get(self.family).among(&part.0));
+                return servers.zip(0..).filter_map(|(server, link)| Some((server?, Some(link)))).collect();
+            }
+        };
+        Vec::from_iter(address.map(|address| (address, None)))
+    }
+
+    fn cells(&self, place: End, conditions: &[&Condition]) -> Vec<Cell<T>> {
+        let space = &self.host.space;
+        let end = if self.way == Way::Outgoing { DESTINATION } else { SOURCE };
+
+        let mut cells = Vec::new();
+        for (message, (source_ports, conditions)) in
+            space.by_source_port(self.number, self.family, conditions)
+        {
+            for part in space.by_address(end, self.family, &conditions) {
+                let is_in_focus = part.1.iter().any(|condition| condition.is_in_focus);
+                for (peer, link) in self.peers(&part, end) {
+                    if !space.spend(PACKET_WORK) {
+                        return Vec::new();
+                    }
+                    let packets =
+                        (0..self.nat.len()).map(|state| self.packet(state, message, peer, link, place));
+                    let Some(packets) = packets.collect::<Option<Vec<Packet>>>() else { continue };
+
+                    let result = (self.judge)(&packets, is_in_focus);
+                    cells.push(Cell {
+                        peers: part.0.clone(),
+                        link,
+                        source_ports: source_ports.clone(),
+                        result,
+                    });
+                }
+            }
+        }
+        Cell::joined(cells)
+    }
+
+    /// One peer for each link that has some in this part.
+    fn peers(&self, part: &Part<'_>, end: usize) -> Vec<(IpAddr, usize)> {
+        let links = || self.host.links.all.iter().zip(0..);
+        let possible = links()
+            .filter_map(|(link, position)| Some((link.peers.get(self.family).among(&part.0)?, position)));
+        let possible = Vec::from_iter(possible);
+        if !possible.is_empty() || self.way == Way::Forwarded {
+            return possible;
+        }
+
+        let named = self.named_by_rule(part, end).filter(|peer| !self.host.network(0).is_own(*peer));
+        links()
+            .filter(|(link, _)| link.workload.is_none())
+            .filter_map(|(_, position)| Some((named?, position)))
+            .collect()
+    }
+
+    fn named_by_rule(&self, (classes, conditions): &(Ranges, Vec<&Condition>), end: usize) -> Option<IpAddr> {
+        let is_named =
+            conditions.iter().any(|condition| condition.is_of_rule && condition.ends[end].is_some());
+
+        if is_named { self.host.space.sets.first_address(classes, self.family) } else { None }
+    }
+
+    /// `None` if the routes lead the packet to another link than that of the place.
+    fn packet(
+        &self,
+        state: usize,
+        message: Message,
+        peer: IpAddr,
+        link: usize,
+        (at, out_on): End,
+    ) -> Option<Packet> {
+        let links = &self.host.links.all;
+        let interface = links[link].name.as_str();
+        let with_names = |packet: Packet| Packet {
+            names: self.host.space.names.of(packet.source.ip(), packet.final_destination().ip()),
+            ..packet
+        };
+        if self.way == Way::Outgoing {
+            let path = Path::between(None, Some(interface));
+            return Some(with_names(message.first_packet(path, at, (peer, message.port).into())));
+        }
+
+        let mut ways = self.host.states[state].receive(&self.nat[state], interface, message, peer, at);
+        if let Some(leaving) = out_on.map(|position| &links[position]) {
+            ways.retain(|packet| {
+                packet.translated_to.is_some()
+                    || packet.path.interface(InterfaceSide::Leaving) == Some(&leaving.name)
+            });
+            if ways.is_empty() && leaving.is_expected {
+                let path = Path::between(Some(interface), Some(&leaving.name));
+                ways.push(message.first_packet(path, peer, (at, message.port).into()));
+            }
+        }
+
+        // If the way is not certain, one on which the packet passes counts.
+        let has_choice = ways.len() > 1;
+        let passes =
+            |packet: &Packet| has_choice && self.host.evaluator(state).verdict(packet) == Verdict::Allow;
+        ways.into_iter().map(with_names).max_by_key(passes)
+    }
+}

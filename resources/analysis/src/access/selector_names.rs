@@ -1,0 +1,61 @@
+//! Gives the members of each selector the name that a command has for them: a label, a host, a list or a site.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::rule_text::{peers_text, selector_text};
+use appliance_resources::{AnyResource, EntityRule, Kind};
+
+use super::conditions::Collector;
+use super::peers::Group;
+use crate::evaluator::{Addresses, PlacedRule};
+use crate::tracer::Tracer;
+
+impl Collector<'_> {
+    pub(super) fn name_selectors(&mut self, state: usize, placed: &PlacedRule<'_>) {
+        let tracer = self.states[state].tracer;
+        for (end, [selected, excluded]) in placed.rule.selected_sets().into_iter().enumerate() {
+            let stored = || {
+                let rule = tracer.object(placed.policy)?.rules_for(placed.direction).get(placed.index)?;
+                Some([&rule.source, &rule.destination][end])
+            };
+
+            if let Some(addresses) = selected {
+                let name = || stored().map(|entity| selection_text(entity, excluded.is_none()));
+                self.sets.name(addresses, Some(state), || selector_label(tracer, name(), addresses));
+            }
+            if let Some(addresses) = excluded {
+                let name = || stored().map(|entity| selector_text(&entity.not_selector));
+                self.sets.name(addresses, Some(state), || selector_label(tracer, name(), addresses));
+            }
+        }
+    }
+}
+
+/// The selectors of one end of a rule, as a command has them.
+fn selection_text(entity: &EntityRule, has_exception: bool) -> String {
+    let selectors = EntityRule {
+        selector: entity.selector.clone(),
+        not_selector: if has_exception { entity.not_selector.clone() } else { String::new() },
+        namespace_selector: entity.namespace_selector.clone(),
+        service_accounts: entity.service_accounts.clone(),
+        ..EntityRule::default()
+    };
+    peers_text(&selectors, "its namespace")
+}
+
+/// Only a label gets the number of its hosts. The name of a host, a list or a site has no equals sign.
+fn selector_label(tracer: &Tracer, name: Option<String>, addresses: &Addresses) -> Group {
+    let mut hosts = BTreeSet::new();
+    if name.as_ref().is_some_and(|name| name.contains('=')) {
+        for (key, object) in tracer.objects().of_kind(Kind::HostEndpoint) {
+            if let AnyResource::HostEndpoint(endpoint) = object
+                && let Some(own) = tracer.objects().addresses(key)
+                && !endpoint.spec.expected_ips.is_empty()
+                && addresses.has_set(own)
+            {
+                hosts.insert(&endpoint.spec.node);
+            }
+        }
+    }
+    Group { name, hosts: (!hosts.is_empty()).then_some(hosts.len()), ..Group::default() }
+}

@@ -1,0 +1,137 @@
+//! All conditions of a host, and the division of its first packets by them.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use appliance_resources::address::{Family, Range, Ranges};
+use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, Message, WITH_PORTS};
+
+use super::conditions::{Collector, Condition, SimilarRules};
+use super::dns_names::DnsNames;
+use super::focus::Focus;
+use super::peers::Group;
+use super::ports::{all_port_numbers, message, split};
+use super::row::Way;
+use super::sets::{SetList, Sets};
+use super::state::State;
+use crate::evaluator::divide;
+
+/// Upper limit for the work on one host, in comparisons with a condition. It is reached after some seconds.
+const WORK_MAX: usize = 100_000_000;
+
+/// The work for one packet. With [`WORK_MAX`], this also limits the memory for the cells.
+pub(super) const PACKET_WORK: usize = 200;
+
+/// Some values of one field, and the conditions that can be true for them.
+pub(super) type Part<'c> = (Ranges, Vec<&'c Condition>);
+
+/// The first packets of one host.
+pub(super) struct Space<'a> {
+    pub(super) sets: Sets,
+    pub(super) names: DnsNames,
+    pub(super) similar: SimilarRules,
+    conditions: BTreeMap<Way, Vec<Condition>>,
+    work: Cell<usize>,
+    pub(super) may_continue: &'a dyn Fn() -> bool,
+}
+
+impl<'a> Space<'a> {
+    pub(super) fn new(
+        states: &[State<'_>],
+        followed: &BTreeMap<String, BTreeSet<IpAddr>>,
+        focus: &Focus,
+        may_continue: &'a dyn Fn() -> bool,
+    ) -> Space<'a> {
+        let rules = states.iter().flat_map(|state| state.evaluator.all_rules());
+        let patterns =
+            rules.flat_map(|placed| placed.rule.client_names().iter().chain(placed.rule.server_names()));
+        let names = DnsNames::new(patterns.collect(), followed);
+
+        let mut sets = SetList::default();
+        for (name, (addresses, are_real)) in &names.addresses {
+            sets.name(addresses, None, || Group { has_more: !are_real, ..Group::named(name) });
+        }
+
+        let mut collector = Collector { states, focus, names: &names, sets, similar: SimilarRules::new() };
+        let conditions = Way::ALL.map(|way| (way, collector.collect(way))).into();
+        let Collector { sets, similar, .. } = collector;
+
+        Space { sets: sets.with_classes(), names, similar, conditions, work: Cell::new(0), may_continue }
+    }
+
+    /// Divides the port numbers in the focus.
+    pub(super) fn by_port(&self, way: Way) -> Vec<Part<'_>> {
+        let conditions = Vec::from_iter(&self.conditions[&way]);
+        let in_focus = conditions.iter().filter(|condition| condition.is_in_focus);
+        let ports = Ranges::union(in_focus.map(|condition| &condition.ports)).and(&all_port_numbers());
+
+        self.divide(&ports, &conditions, |condition| Some(condition.ports.as_slice()))
+    }
+
+    /// The conditions of all ways for one port number.
+    pub(super) fn conditions_for(&self, number: u128) -> Vec<&Condition> {
+        self.conditions.values().flatten().filter(|condition| condition.ports.has(number)).collect()
+    }
+
+    /// Divides the classes of the source or of the destination.
+    pub(super) fn by_address<'c>(
+        &'c self,
+        end: usize,
+        family: Family,
+        conditions: &[&'c Condition],
+    ) -> Vec<Part<'c>> {
+        let classes_of = |condition: &Condition| Some(self.sets.get(condition.ends[end]?).classes.as_slice());
+
+        self.divide(self.sets.of_family(family), conditions, classes_of)
+    }
+
+    /// Divides the source ports or the ICMP codes, and adds a message with this port number to each part.
+    pub(super) fn by_source_port<'c>(
+        &self,
+        number: u128,
+        family: Family,
+        conditions: &[&'c Condition],
+    ) -> Vec<(Message, Part<'c>)> {
+        let possible: &[Range] = match split(number).0 {
+            ICMP | ICMP_V6 => &[(0, u8::MAX as u128)],
+            protocol if WITH_PORTS.contains(&protocol) => &[(CLIENT_PORT as u128, u128::MAX), (1, u128::MAX)],
+            _ => &[(0, 0)],
+        };
+        let with_message = |part: Part<'c>| {
+            let (source_port, _) = possible.iter().find_map(|range| part.0.within(*range).next())?;
+            Some((message(number, source_port as u16, family)?, part))
+        };
+
+        let all = Ranges::new([(0, u16::MAX.into())]);
+        let parts =
+            self.divide(&all, conditions, |condition| condition.source_ports.as_ref().map(Ranges::as_slice));
+        parts.into_iter().filter_map(with_message).collect()
+    }
+
+    /// Counts work, and returns whether the search may continue.
+    pub(super) fn spend(&self, work: usize) -> bool {
+        let total = if (self.may_continue)() { self.work.get().saturating_add(work) } else { usize::MAX };
+        self.work.set(total);
+        self.is_complete()
+    }
+
+    /// Whether no limit has been reached.
+    pub(super) fn is_complete(&self) -> bool {
+        self.work.get() <= WORK_MAX
+    }
+
+    fn divide<'c>(
+        &self,
+        values: &Ranges,
+        conditions: &[&'c Condition],
+        ranges_of: impl Fn(&'c Condition) -> Option<&'c [Range]>,
+    ) -> Vec<Part<'c>> {
+        if !self.spend(conditions.len()) {
+            return Vec::new();
+        }
+
+        // Each condition of a part also takes memory, so it counts several times.
+        divide(values, conditions, ranges_of, |work| self.spend(4 * work))
+    }
+}

@@ -1,0 +1,219 @@
+//! One host in one state of the policy: where it sends a packet, and what it decides.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use appliance_resources::host::nat::{NatCondition, NatRule};
+use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::{Message, Packet, Path, TCP, UNPOLICED};
+use appliance_resources::protection::{COMMENT, SSH_PORT};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, Kind, ResourceKey, nat};
+
+use super::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
+use super::inventory::is_link_local;
+use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResult};
+use crate::tracer::Tracer;
+use crate::words::Author;
+
+/// One host in one state of the policy.
+pub(crate) struct State<'a> {
+    pub(crate) tracer: &'a Tracer,
+    pub(crate) evaluator: Evaluator,
+    /// The network with the NAT that the policy gives to the host.
+    pub(crate) network: Cow<'a, HostNetwork>,
+    is_enforced: bool,
+}
+
+/// The DNAT rules for one port. The host can have thousands of others.
+#[derive(Clone)]
+pub(crate) struct PortNat {
+    rules: Vec<NatRule>,
+    /// The same if all conditions that the host cannot read are true.
+    widened: Vec<NatRule>,
+}
+
+impl<'a> State<'a> {
+    pub(crate) fn new(tracer: &'a Tracer, host: &str, network: &'a HostNetwork) -> State<'a> {
+        State {
+            tracer,
+            evaluator: tracer.evaluator_in(host, network).with_kernel_forwarding(),
+            network: tracer.with_own_nat(host, network),
+            is_enforced: true,
+        }
+    }
+
+    /// The same for clients that are not blocked.
+    pub(crate) fn without_blocks(self) -> State<'a> {
+        State { evaluator: self.evaluator.without_blocks(), ..self }
+    }
+
+    /// The same while the kernel filters nothing.
+    pub(crate) fn without_enforcement(self) -> State<'a> {
+        State { evaluator: self.evaluator.without_enforcement(), is_enforced: false, ..self }
+    }
+
+    /// The same while the kernel does not have our NAT.
+    pub(crate) fn without_own_nat(self) -> State<'a> {
+        let network = Cow::Owned(self.network.with_own_nat(Vec::new(), &[]));
+        State { evaluator: self.evaluator.without_nat(), network, ..self }
+    }
+
+    pub(crate) fn nat_for(&self, protocol: u8, port: u16) -> PortNat {
+        let excludes_port = |condition: &NatCondition| match condition {
+            NatCondition::Protocols(numbers) => !numbers.contains(&protocol),
+            NatCondition::Ports(ranges) => {
+                !ranges.iter().any(|(first, last)| (*first..=*last).contains(&port))
+            }
+            _ => false,
+        };
+        let has_port = |rule: &&NatRule| !rule.conditions.iter().any(excludes_port);
+        let rules = Vec::from_iter(self.network.nat.iter().filter(has_port).cloned());
+
+        let mut widened = rules.clone();
+        for rule in &mut widened {
+            rule.conditions.retain(|condition| *condition != NatCondition::Unknown);
+            rule.unless.retain(|conditions| !conditions.contains(&NatCondition::Unknown));
+        }
+        PortNat { rules, widened }
+    }
+
+    /// Each way that an arriving packet can take through the host. If NAT sends it to an address without a route, it leaves at
+    /// [`UNPOLICED`].
+    pub(crate) fn receive(
+        &self,
+        nat: &PortNat,
+        interface: &str,
+        message: Message,
+        client: IpAddr,
+        server: IpAddr,
+    ) -> Vec<Packet> {
+        let destination = (server, message.port).into();
+        let leaving_at =
+            |leaving| message.first_packet(Path::between(Some(interface), leaving), client, destination);
+        // The description lacks link-local addresses.
+        if is_link_local(server) {
+            return vec![leaving_at(None)];
+        }
+
+        let received = self.network.receive_with(&nat.rules, interface, message, client, server);
+        let mut packets = received.packets;
+        if let ([], Some((_, target))) = (&packets[..], received.nat.found) {
+            packets.push(Packet {
+                translated_to: Some(target.apply(destination)),
+                ..leaving_at(Some(UNPOLICED))
+            });
+        }
+        if received.nat.doubt.is_some() {
+            packets
+                .extend(self.network.receive_with(&nat.widened, interface, message, client, server).packets);
+        }
+        packets
+    }
+
+    /// What happens to the connection that begins with this packet. `is_one_of_many` gets the rule that decides.
+    pub(super) fn decision(
+        &self,
+        packet: &Packet,
+        is_one_of_many: impl Fn(&ResourceKey, usize) -> bool,
+    ) -> Decision {
+        let explanation = self.evaluator.explain(packet);
+        let translation = if explanation.is_tracked { self.translation(packet) } else { None };
+        let rule = explanation.last_match.map(|(_, rule)| rule);
+        let has_route = packet.path.interface(InterfaceSide::Leaving) != Some(UNPOLICED);
+
+        let outcome = match explanation.verdict {
+            Verdict::Allow if has_route => Outcome::Allowed,
+            _ if rule.is_some_and(|rule| rule.action == Action::Deny && rule.options.rejects) => {
+                Outcome::Rejected
+            }
+            _ => Outcome::Denied,
+        };
+        let cause = match (explanation.reason, explanation.last_match) {
+            _ if explanation.verdict == Verdict::Allow && !has_route => Cause::NoRoute,
+            (Reason::Rule, Some((policy, rule))) if is_one_of_many(policy, rule.index) => Cause::ManyRules,
+            (Reason::Rule, Some((policy, rule))) => Cause::Rule(self.deciding_rule(policy, rule)),
+            _ => self.cause_without_rule(&explanation, packet),
+        };
+        let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
+
+        Decision { outcome, limit: limit.map(|limit| limit.to_string()), translation, cause }
+    }
+
+    fn translation(&self, packet: &Packet) -> Option<Translation> {
+        let own = self.evaluator.own_translation(packet);
+        let Some(to) = packet.translated_to else {
+            return own.map(|_| Translation { masquerades: true, ..Translation::default() });
+        };
+
+        let port = packet.destination.port();
+        let arriving = packet.path.interface(InterfaceSide::Arriving);
+        let forward =
+            nat::forward_for(&self.network.own_nat, arriving, packet.source.ip(), packet.protocol, port);
+        let translation = Translation {
+            address: (!self.network.is_own(to.ip())).then_some(to.ip()),
+            port: (to.port() != port).then_some(to.port()),
+            masquerades: matches!(own, Some(OwnTranslation::Forward { .. }))
+                && forward.is_some_and(|forward| forward.masquerades),
+        };
+        (translation != Translation::default()).then_some(translation)
+    }
+
+    fn deciding_rule(&self, key: &ResourceKey, rule: RuleResult) -> DecidingRule {
+        let object = self.tracer.object(key);
+        let policy = key.into();
+        let title = self.tracer.objects().title(key).map(str::to_owned);
+        let has_number = title.is_none() && Author::of(&policy) != Author::Protect;
+
+        DecidingRule {
+            policy,
+            number: has_number.then_some(rule.index + 1),
+            title,
+            comment: object.and_then(|object| object.meta().annotations.get(COMMENT)).cloned(),
+            expires: rule.options.expires.map(|end| end.to_string()),
+        }
+    }
+
+    fn cause_without_rule(&self, explanation: &Explanation<'_>, packet: &Packet) -> Cause {
+        // `protect` keeps no other incoming TCP port open than those of SSH.
+        let is_ssh = packet.protocol == TCP
+            && !packet.path.begins_here()
+            && (self.evaluator.scope().is_some() || packet.destination.port() == SSH_PORT);
+
+        match explanation.reason {
+            _ if !self.is_enforced && explanation.verdict == Verdict::Allow => Cause::NotEnforced,
+            Reason::Undecided if matches!(packet.path, Path::Through { .. }) => Cause::OpenForwarding,
+            Reason::NoEndpoint | Reason::Undecided => Cause::Unprotected,
+            Reason::Observed => Cause::Observed,
+            Reason::Failsafe if explanation.is_dhcp => Cause::Network,
+            Reason::Failsafe if is_ssh => Cause::Ssh,
+            Reason::Failsafe => Cause::Failsafe,
+            Reason::NeighbourDiscovery | Reason::MulticastMembership => Cause::Network,
+            Reason::ClusterConnection => Cause::Cluster,
+            Reason::ClusterAccess => Cause::ClusterAccess,
+            Reason::Blocked(_) => Cause::Blocked,
+            Reason::BridgeService => Cause::GuestService,
+            Reason::ContainerAddress => Cause::ContainerAddress,
+            Reason::OwnContainer => Cause::OwnContainer,
+            Reason::Resolver => Cause::Resolver,
+            Reason::ForwardingClosed => Cause::ClosedForwarding,
+            Reason::OnlyForNat => Cause::OnlyForNat,
+            Reason::NotForwarded => Cause::NotForwarded,
+            Reason::UnknownWorkload | Reason::WrongSource | Reason::Tunnel | Reason::EndpointToHostAction => {
+                Cause::Workload
+            }
+            Reason::Unusable(key) => Cause::Unusable { object: key.into() },
+            Reason::MissingProfile(name) => {
+                Cause::Unusable { object: (&ResourceKey::global(Kind::Profile, name)).into() }
+            }
+            Reason::TierDefault { tier, .. } if tier != DEFAULT_TIER => {
+                Cause::EndOfTier { tier: tier.to_owned() }
+            }
+            // The reply to an untracked packet is invalid unless a rule allows it.
+            Reason::TierDefault { .. } | Reason::NothingAllows | Reason::Invalid => Cause::NoRule,
+            Reason::Rule | Reason::Established | Reason::OverLimit => Cause::Other,
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The rows that a change changes.
+
+use super::*;
+
+const MASQUERADE: &str = "NatPolicy | name: out | selector: all(), 'on': [lan0], masquerade: {outOn: [eth0]}";
+
+fn forward(port: u16, to: &str) -> String {
+    format!(
+        "NatPolicy | name: in | selector: all(), portForward: {{protocol: TCP, port: {port}, toAddress: {to}}}"
+    )
+}
+
+#[track_caller]
+fn check(before: &Tracer, after: &Tracer, expected: &str) {
+    let scope = ChangeScope {
+        hosts: Some(["h1".to_owned()].into()),
+        inventories: [(
+            "h1".to_owned(),
+            inventory(before.network("h1").unwrap().with_own_nat(Vec::new(), &[])),
+        )]
+        .into(),
+        ..ChangeScope::default()
+    };
+    let line = |row: ChangedRow| {
+        format!("{}: {} -> {} | lost: {}", target_text(&row.target), row.before, row.after, row.lost)
+    };
+
+    let rows =
+        AccessChange::new(before, after, &scope, &|| true).groups.into_iter().flat_map(|group| group.rows);
+    check_lines(rows.filter(|row| !row.is_housekeeping()).map(line), expected);
+}
+
+#[test]
+fn first_protection_narrows_and_closes_ports() {
+    let open = cluster(&rule("db", "Allow", 5432, "nets: [10.1.0.7/32]"), [docker_network()]);
+
+    check(
+        &open,
+        &with(&open, &protected(1, "")),
+        "Incoming 5432/tcp (postgres): anyone -> 10.1.0.7 | lost: anyone except 10.1.0.7
+         Incoming 6000-6001/tcp (X): anyone -> nobody | lost: anyone
+         Incoming 8080/tcp: any IPv6 address; any IPv4 address (to 172.17.0.2:80) -> nobody | lost: anyone
+         Incoming all other ports: anyone -> nobody | lost: anyone
+         Forwarded all ports out on docker0: anyone -> anyone on docker0 | lost: anyone on eth0, lan0",
+    );
+}
+
+#[test]
+fn label_of_a_client_changes_the_row_of_its_server() {
+    let hosts = protected(1, "") + &protected(2, "role: web") + &protected(3, "role: web");
+    let before = cluster(&(hosts + &rule("db", "Allow", 5432, "selector: role == 'web'")), [network(1)]);
+
+    check(
+        &before,
+        &with(&before, &protected(3, "")),
+        "Incoming 5432/tcp (postgres): role=web (2 hosts) -> role=web (1 host) | lost: 203.0.113.3",
+    );
+}
+
+#[test]
+fn port_that_loses_one_of_its_clients_closes_on_the_interface_of_that_client() {
+    let clients = |nets: &str| rule("db", "Allow", 5432, &format!("nets: [{nets}]"));
+    let before =
+        cluster(&(protected(1, "") + &clients("10.1.0.7/32, 10.1.0.9/32, 192.0.2.9/32")), [network(1)]);
+    let after = with(&before, &clients("10.1.0.7/32, 192.0.2.9/32"));
+
+    let narrowed = narrowed_interfaces([&before, &after], "h1", &inventory(network(1)), &[(TCP, 5432)]);
+    assert_eq!(Vec::from_iter(&narrowed[&(TCP, 5432)]), ["lan0"]);
+}
+
+#[test]
+fn narrower_rule_changes_nothing_but_a_limit_does() {
+    let before = cluster(&(protected(1, "") + &rule("wide", "Allow", 80, "")), [network(1)]);
+    let limited = "Allow, metadata: {annotations: {appliance/limit: 6/30s}}";
+
+    check(&before, &with(&before, &rule("narrow", "Allow", 80, "nets: [10.0.0.0/8]")), "");
+    check(
+        &before,
+        &with(&before, &rule("ssh", limited, 22, "")),
+        "Incoming 22/tcp (sshd): anyone -> anyone (limit 6/30s) | lost: nobody",
+    );
+}
+
+#[test]
+fn removed_masquerade_is_a_loss_with_and_without_an_endpoint() {
+    for policy in [String::new(), protected(1, "")] {
+        let without = cluster(&policy, [network(1)]);
+        check(
+            &with(&without, MASQUERADE),
+            &without,
+            "Forwarded all ports out on eth0: anyone on lan0 (masqueraded) -> nobody | lost: anyone on lan0",
+        );
+    }
+}
+
+#[test]
+fn removed_masquerade_is_a_loss_while_forwarding_stays_on() {
+    let without = cluster("", [HostNetwork { forwards_ipv4: true, ..network(1) }]);
+
+    check(
+        &with(&without, MASQUERADE),
+        &without,
+        "Forwarded all ports out on eth0: anyone on eth0; anyone on lan0 (masqueraded) -> anyone | lost: anyone on lan0",
+    );
+}
+
+#[test]
+fn forward_takes_its_port_from_the_program_and_from_an_earlier_target() {
+    let local = cluster("", [network(1)]);
+    let forwarded = with(&local, &forward(5432, "10.1.0.5"));
+
+    check(
+        &local,
+        &forwarded,
+        "Incoming 5432/tcp (postgres): anyone -> any IPv6 address; any IPv4 address (to 10.1.0.5) | lost: any IPv4 address",
+    );
+    check(
+        &forwarded,
+        &with(&local, &forward(5432, "10.1.0.6")),
+        "Incoming 5432/tcp (postgres): any IPv6 address; any IPv4 address (to 10.1.0.5) \
+         -> any IPv6 address; any IPv4 address (to 10.1.0.6) | lost: any IPv4 address",
+    );
+}
+
+#[test]
+fn blocks_appear_only_in_their_own_change() {
+    let block = |last: u8| {
+        format!(
+            "GlobalNetworkSet | name: b{last}, labels: {{appliance/block: 'true'}} | nets: [192.0.2.{last}/32]\n"
+        )
+    };
+    let before = cluster(&(protected(1, "") + &block(1)), [network(1)]);
+
+    check(
+        &before,
+        &with(&before, &rule("web", "Allow", 80, "")),
+        "Incoming 80/tcp: nobody -> anyone | lost: nobody",
+    );
+    check(&before, &with(&before, &block(9)), "Incoming 22/tcp (sshd): anyone except 192.0.2.1 -> anyone except 192.0.2.1, 192.0.2.9 | lost: 192.0.2.9
+         Incoming ping: anyone except 192.0.2.1 -> anyone except 192.0.2.1, 192.0.2.9 | lost: 192.0.2.9");
+}
+
+#[test]
+fn hosts_without_a_result_are_unknown() {
+    let before = cluster("", [network(1)]);
+    let change =
+        AccessChange::new(&before, &with(&before, &protected(1, "")), &ChangeScope::default(), &|| false);
+
+    assert_eq!(change.groups[0].unknown, [Unknown::LimitReached].into());
+}

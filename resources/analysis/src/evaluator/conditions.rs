@@ -1,0 +1,220 @@
+//! Lists the conditions that can decide about a packet, each as the region in which it is true.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::packet::always_open::DHCP;
+use appliance_resources::packet::stage::{HookPoint, Stage};
+use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, TCP, UDP, WITH_PORTS};
+use appliance_resources::protection::{BRIDGE_SERVICES, DHCP_SERVER_PORTS, DNS_PORT};
+use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
+use ipnet::IpNet;
+
+use super::Evaluator;
+use super::address_set::{AddressSet, Addresses};
+use super::area::{Area, Dimension};
+use super::endpoint::Endpoint;
+use super::region::Region;
+use super::rule::Rule;
+
+/// The ICMP types that connection tracking or neighbour discovery treats in a special way.
+const SPECIAL_TYPES: [(u8, &[u8]); 2] =
+    [(ICMP, &[8, 13, 15, 17]), (ICMP_V6, &[128, 130, 131, 132, 133, 134, 135, 136, 139, 143])];
+
+/// The source addresses that each workload may use.
+const UNASSIGNED: [&str; 3] = ["0.0.0.0/32", "::/128", "fe80::/10"];
+
+/// A rule with its place.
+#[derive(Clone, Copy)]
+pub(crate) struct PlacedRule<'a> {
+    pub(crate) policy: &'a ResourceKey,
+    pub(crate) direction: PolicyType,
+    pub(crate) index: usize,
+    pub(crate) rule: &'a Rule,
+}
+
+impl Evaluator {
+    /// The rules of a stage that can match one of these ports: a list for each tier and each profile, in the order of evaluation.
+    pub(crate) fn rule_lists(&self, stage: Stage, ports: &Ranges) -> Vec<Vec<PlacedRule<'_>>> {
+        let info = stage.info();
+        let direction = info.direction();
+        let can_match = |placed: &PlacedRule<'_>| {
+            let [arriving, leaving] = placed.rule.interfaces();
+            let has_interfaces = match info.hook {
+                HookPoint::Prerouting | HookPoint::Input => leaving.is_empty(),
+                HookPoint::Output | HookPoint::Postrouting => arriving.is_empty(),
+                HookPoint::Forward => true,
+            };
+            has_interfaces
+                && !placed.rule.is_expired()
+                && ports.within(placed.rule.port_span()).next().is_some()
+        };
+
+        let mut lists = Vec::new();
+        let mut known = BTreeSet::new();
+        for policies in self.endpoints.values().flat_map(|endpoint| endpoint.policy_lists(stage)) {
+            // Many workloads have the same policies.
+            if !known.insert(Vec::from_iter(policies.iter().copied().map(std::ptr::from_ref))) {
+                continue;
+            }
+            let rules = policies.into_iter().flat_map(|rules| {
+                let numbered = rules.of(direction).iter().enumerate();
+                numbered.map(|(index, rule)| PlacedRule { policy: &rules.key, direction, index, rule })
+            });
+            lists.push(rules.filter(can_match).collect());
+        }
+        lists
+    }
+
+    /// The interfaces and patterns that endpoints, rules and failsafe ports name.
+    pub(crate) fn named_interfaces(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::from_iter(self.interfaces.own.keys());
+        for rule in self.all_rules() {
+            names.extend(rule.rule.interfaces().into_iter().flatten());
+        }
+
+        let failsafes = self.settings.inbound_groups.iter().chain(&self.settings.outbound_groups);
+        names.extend(failsafes.flat_map(|open| &open.interface));
+        names.into_iter().map(String::as_str).collect()
+    }
+
+    /// The rules of all stages. A rule can occur several times.
+    pub(crate) fn all_rules(&self) -> impl Iterator<Item = PlacedRule<'_>> {
+        // These stages repeat the policies of others.
+        let stages = Stage::ALL
+            .into_iter()
+            .filter(|stage| !matches!(stage, Stage::Published | Stage::OutputTranslated));
+
+        stages.flat_map(|stage| self.rule_lists(stage, &Ranges::all())).flatten()
+    }
+
+    /// The workload behind an interface, and its addresses.
+    pub(crate) fn workload_at(&self, interface: &str) -> Option<(&ResourceKey, &Addresses)> {
+        let endpoint = self.endpoints.get(self.interfaces.own.get(interface)?)?;
+        (endpoint.key.kind == Kind::WorkloadEndpoint).then_some((&endpoint.key, &endpoint.sources))
+    }
+
+    /// Whether rules also decide about the reply to a first packet.
+    pub(crate) fn filters_replies(&self) -> bool {
+        self.has_untracked_policy
+    }
+
+    /// Whether one of the [`Evaluator::built_in_regions`] can decide about a forwarded packet.
+    pub(crate) fn checks_forwarded_packets(&self) -> bool {
+        let has_checks = |endpoint: &Endpoint| {
+            endpoint.key.kind == Kind::WorkloadEndpoint || endpoint.has_policy(Stage::PreDnat)
+        };
+        self.has_untracked_policy || !self.blocks.is_empty() || self.endpoints.values().any(has_checks)
+    }
+
+    /// Each block with its addresses, and all blocked addresses.
+    pub(crate) fn block_sets(&self) -> (&[(ResourceKey, Arc<AddressSet>)], &Addresses) {
+        (&self.blocks.each, &self.blocks.all)
+    }
+
+    /// The conditions for the source addresses of all workloads.
+    pub(crate) fn workload_regions(&self, family: Family) -> impl Iterator<Item = Region> {
+        self.endpoints.values().flat_map(move |endpoint| endpoint.source_regions(family))
+    }
+
+    /// The conditions that the stages check before the rules, apart from the [`Evaluator::member_regions`].
+    pub(crate) fn built_in_regions(&self, family: Family) -> Vec<Region> {
+        let protocol = |number| protocol_region(family, number);
+        let port = |number, port| port_region(family, number, port);
+        let from_port =
+            |region: Region, port| region.map(|area| area.with_value(Dimension::SourcePort, port));
+        let settings = &self.settings;
+        let open = &self.host.always_open;
+
+        let mut regions =
+            Vec::from_iter(WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IGMP, IP_IN_IP]).map(protocol));
+        for (number, types) in SPECIAL_TYPES {
+            regions.extend(types.iter().map(|message| port(number, (*message).into())));
+        }
+        regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
+
+        let failsafes = [&settings.inbound_groups, &settings.outbound_groups];
+        for (groups, remote) in failsafes.into_iter().zip(Dimension::ADDRESSES) {
+            for group in groups {
+                regions.push(port(group.protocol, group.port).with_addresses(remote, group.remote.as_ref()));
+            }
+        }
+        for dhcp in DHCP.iter().filter(|dhcp| open.neighbour_discovery && dhcp.family == family) {
+            regions.push(from_port(port(UDP, dhcp.destination), dhcp.source));
+        }
+
+        let admitted: Option<Addresses> =
+            self.cluster_access.as_ref().map(|nets| nets.iter().copied().collect());
+        for number in &open.inbound {
+            regions.push(port(TCP, *number));
+            regions.push(port(TCP, *number).with_addresses(Dimension::Source, admitted.as_ref()));
+        }
+
+        if self.scope().is_some() {
+            let resolvers = open.resolvers.iter().copied().map(IpNet::from).collect();
+            regions.push(port(TCP, DNS_PORT).with_addresses(Dimension::Destination, Some(&resolvers)));
+            for group in settings.outbound_groups.iter().filter(|group| group.port == DNS_PORT) {
+                regions
+                    .push(port(TCP, DNS_PORT).with_addresses(Dimension::Destination, group.remote.as_ref()));
+            }
+            regions.extend(BRIDGE_SERVICES.map(|(protocol, number)| port(protocol, number)));
+            regions.extend(DHCP_SERVER_PORTS.map(|number| from_port(protocol(UDP), Some(number))));
+        }
+        if !self.blocks.is_empty() {
+            regions.push(
+                Region::from(Area::all(family)).with_addresses(Dimension::Source, Some(&self.blocks.all)),
+            );
+        }
+        regions
+    }
+
+    /// The conditions for the addresses of the members, in both IP versions.
+    pub(crate) fn member_regions(&self) -> Vec<Region> {
+        let open = &self.host.always_open;
+        let mut sets: Vec<(u16, Dimension, Addresses)> = Vec::new();
+        if self.cluster_access.is_some() {
+            let clients: Addresses = open.sources.iter().copied().map(IpNet::from).collect();
+            sets.extend(open.inbound.iter().map(|port| (*port, Dimension::Source, clients.clone())));
+        }
+
+        let mut servers: BTreeMap<u16, Vec<IpNet>> = BTreeMap::new();
+        for member in open.outbound.iter() {
+            servers.entry(member.port()).or_default().push(member.ip().into());
+        }
+        sets.extend(
+            servers
+                .into_iter()
+                .map(|(port, nets)| (port, Dimension::Destination, Addresses::from_iter(nets))),
+        );
+
+        let regions = sets.iter().flat_map(|(port, end, addresses)| {
+            Family::ALL.map(|family| port_region(family, TCP, *port).with_addresses(*end, Some(addresses)))
+        });
+        regions.collect()
+    }
+}
+
+impl Endpoint {
+    /// The source of a workload is checked in its replies too, so there are regions for both ends.
+    pub(super) fn source_regions(&self, family: Family) -> Vec<Region> {
+        if self.key.kind != Kind::WorkloadEndpoint {
+            return Vec::new();
+        }
+
+        let unassigned = UNASSIGNED.into_iter().filter_map(parse_net).collect();
+        let at_both_ends = |addresses| {
+            Dimension::ADDRESSES
+                .map(|end| Region::from(Area::all(family)).with_addresses(end, Some(addresses)))
+        };
+        [&self.sources, &unassigned].into_iter().flat_map(at_both_ends).collect()
+    }
+}
+
+fn protocol_region(family: Family, protocol: u8) -> Region {
+    Area::all(family).with_value(Dimension::Protocol, Some(protocol)).into()
+}
+
+fn port_region(family: Family, protocol: u8, port: u16) -> Region {
+    protocol_region(family, protocol).map(|area| area.with_value(Dimension::Port, Some(port)))
+}
