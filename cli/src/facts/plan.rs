@@ -87,7 +87,10 @@ impl Wording {
     fn rows(self, all: &[ChangedRow]) -> Vec<PlanRow> {
         // DHCP and IGMP have rows only because they stay open for some packets while all other ports open or close.
         let is_implied = |row: &ChangedRow| {
-            row.is_housekeeping()
+            let mut shares = row.before.passing().chain(row.after.passing());
+            let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);
+
+            (row.is_housekeeping() || (is_for_network && row.target.program.is_none()))
                 && row.losers.is_empty()
                 && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
         };
@@ -164,20 +167,22 @@ impl Wording {
         }
     }
 
-    /// The line says what "all other ports" does not include, so a table without that row needs none.
+    /// The line says what stays open while "all other ports" close, so no other table needs it.
     fn unchanged(self, group: &HostGroup) -> String {
-        if !self.is_wide && !group.rows.iter().any(|row| row.target.way == Way::Incoming && is_rest(row)) {
+        let closes_rest =
+            |row: &ChangedRow| row.target.way == Way::Incoming && is_rest(row) && !row.lost.is_nobody();
+        if !self.is_wide && !group.rows.iter().any(closes_rest) {
             return String::new();
         }
 
         let has_cause =
             |row: &AccessRow, cause| row.access.passing().any(|share| share.decision.cause == cause);
         let mut services = Vec::new();
-        let mut of_cluster = Vec::new();
+        let mut has_cluster = false;
         for row in group.unchanged.iter().filter(|row| self.is_wide || !row.is_housekeeping()) {
             let port = self.port(&row.target);
             match row.target.program.as_deref() {
-                _ if has_cause(row, Cause::Cluster) => of_cluster.push(port),
+                _ if has_cause(row, Cause::Cluster) && !self.is_wide => has_cluster = true,
                 _ if has_cause(row, Cause::Ssh) => services.push(format!("{port} (SSH)")),
                 None | Some("") => services.push(port),
                 Some(program) => services.push(format!("{port} ({program})")),
@@ -185,8 +190,8 @@ impl Wording {
         }
 
         let mut parts = vec![first_names(services, self.limit(UNCHANGED_MAX))];
-        if !of_cluster.is_empty() {
-            parts.push(format!("the cluster's {}", of_cluster.join(" and ")));
+        if has_cluster {
+            parts.push("the cluster's ports".to_owned());
         }
         parts.retain(|part| !part.is_empty());
         parts.join(", ")

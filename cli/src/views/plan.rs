@@ -233,7 +233,10 @@ mod tests {
         let group = json!({"hosts": ["db1", "db2"], "unknown": ["limitReached"]});
         let text = shown(json!({"change": {"groups": [group]}, "unknown": {"silentHost": ["db2"]}}), 200);
 
-        assert!(text.contains("are not known (db2)") && text.contains("rows are missing (db1, db2)"), "{text}");
+        assert!(
+            text.contains("are not known (db2)") && text.contains("rows are missing (db1, db2)"),
+            "{text}"
+        );
         assert!(!text.contains("nothing"), "{text}");
     }
 }

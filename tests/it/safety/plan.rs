@@ -1,6 +1,6 @@
 //! The plan of a change, with real clients.
 
-use std::net::{IpAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
@@ -65,7 +65,11 @@ fn label_and_its_undoing_show_the_plan_in_place_of_warnings() {
 
     // Without a listener, only the client tells that the port is in use.
     let _connection = connect(x, h1.ipv6, &listen(h1));
+    let scanner = x.namespace.inside(|| UdpSocket::bind((x.ipv4, 0))).expect("bind");
+    scanner.send_to(b"?", (h1.ipv4, PORT)).expect("send");
+
     let shown = node.view(&format!("{PROTECT} --yes")).success();
+    assert!(!shown.contains("7001/udp"), "a stray datagram is no client: {shown}");
     assert_line(&shown, "- 7001/tcp", "anyone nobody fd17::9 (connected)");
 
     piped(node, "allow 7001/tcp --to role=db --wait");
@@ -92,7 +96,7 @@ fn clients_lose_access_if_only_their_translation_changes() {
     let _outward = connect(p1, p0.ipv4, &listen(p0));
     assert_loses(&format!("{masquerade} --remove"), p1);
 
-    let forward = format!("forward 7001/tcp --on eth0 --to {}", p1.ipv4);
+    let forward = format!("port-forward 7001/tcp --on eth0 --to {}", p1.ipv4);
     let _local = connect(p0, r1.ipv4, &listen(r1));
     assert_loses(&forward, p0);
 }

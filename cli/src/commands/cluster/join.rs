@@ -28,6 +28,7 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::closed_ports;
 use crate::response::decode;
+use crate::services::nfs;
 use crate::views::plan::PlanView;
 use crate::views::words::many;
 
@@ -197,6 +198,8 @@ async fn report_effect(env: &mut Environment, client: &Client, host: &str, befor
 
     if !shows_own_ports {
         warn_of_closed_ports(env, client, before).await;
+    } else if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
+        env.console.warn(warning);
     }
     login_check::warn_of_join(env, client, host).await;
 }

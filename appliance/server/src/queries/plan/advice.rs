@@ -16,8 +16,7 @@ use appliance_registry::expanded_change::States;
 use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
-use appliance_resources::packet::{ECHO_REQUEST, ICMP, UDP};
-use appliance_resources::rule::interface;
+use appliance_resources::packet::{ECHO_REQUEST, ICMP, LOOPBACK, UDP};
 
 /// Upper limit for the commands that are tested for one plan.
 const TESTS_MAX: usize = 5;
@@ -40,11 +39,12 @@ pub(super) fn add(
     plan: &mut AccessPlan,
     states: &States,
     mut scope: ChangeScope,
+    is_join: bool,
     may_continue: &dyn Fn() -> bool,
 ) {
     let mut all = Vec::new();
     for group in &plan.change.groups {
-        all.extend(needs(group, &scope).into_iter().map(|need| (&group.hosts, need)));
+        all.extend(needs(group, &scope, is_join).into_iter().map(|need| (&group.hosts, need)));
     }
 
     let adviser = Adviser::new(&states.after, may_continue);
@@ -64,7 +64,7 @@ pub(super) fn add(
 }
 
 /// The needs of a group, first those whose loss nobody notices at once.
-fn needs(group: &HostGroup, scope: &ChangeScope) -> Vec<Need> {
+fn needs(group: &HostGroup, scope: &ChangeScope, is_join: bool) -> Vec<Need> {
     let losing = || group.rows.iter().filter(|row| !row.lost.is_nobody());
     let targets =
         group.rows.iter().map(|row| &row.target).chain(group.unchanged.iter().map(|row| &row.target));
@@ -73,7 +73,11 @@ fn needs(group: &HostGroup, scope: &ChangeScope) -> Vec<Need> {
     needs.extend(targets.filter_map(Need::of_sender).filter(|need| !need.is_met_in(group)));
     for row in losing().filter(|row| Need::of_tunnel(row).is_none()) {
         let of_interfaces = Need::of_interfaces(row, &inner_interfaces(group, scope));
-        needs.extend(of_interfaces.or_else(|| Need::of_losers(row)));
+        match of_interfaces.or_else(|| Need::of_losers(row)) {
+            Some(need) => needs.push(need),
+            None if is_join => needs.extend(Need::of_program(row)),
+            None => {}
+        }
     }
     needs
 }
@@ -81,10 +85,10 @@ fn needs(group: &HostGroup, scope: &ChangeScope) -> Vec<Need> {
 /// The interfaces without a default route. A command that is copied without thought must not open anything to the internet.
 fn inner_interfaces<'a>(group: &HostGroup, scope: &'a ChangeScope) -> BTreeSet<&'a str> {
     let mut inner = BTreeSet::new();
-    let mut uplinks = BTreeSet::from([interface::ANY]);
+    let mut uplinks = BTreeSet::new();
     for host in &group.hosts {
         let Some(inventory) = scope.inventories.get(host) else { return BTreeSet::new() };
-        inner.extend(inventory.network.interfaces.keys().map(String::as_str));
+        inner.extend(inventory.network.links().map(|(name, _)| name).filter(|name| *name != LOOPBACK));
         uplinks.extend(Family::ALL.into_iter().flat_map(|family| inventory.network.routing.uplinks(family)));
     }
     &inner - &uplinks
@@ -122,15 +126,15 @@ impl Need {
     /// A forwarded path from inner interfaces, or a service that closes only at such interfaces, as for guests.
     fn of_interfaces(row: &ChangedRow, inner: &BTreeSet<&str>) -> Option<Need> {
         let Target { way, ports, out_on, .. } = &row.target;
-        let is_inner = |name: &String| inner.contains(name.as_str());
+        let parts = &row.lost.0;
 
-        let mut on = BTreeSet::from_iter(row.lost.0.iter().flat_map(|part| part.on.iter().cloned()));
-        let is_only_inner = on.iter().all(is_inner) && row.lost.0.iter().all(|part| !part.on.is_empty());
-        on.retain(is_inner);
-        let on = Vec::from_iter(on);
+        let mut on = Vec::from_iter(inner.iter().map(ToString::to_string));
+        on.retain(|name| parts.iter().any(|part| part.on.is_empty() || part.on.contains(name)));
+        let is_only_inner =
+            parts.iter().all(|part| !part.on.is_empty() && part.on.iter().all(|name| on.contains(name)));
 
         let what = match (way, ports) {
-            _ if on.is_empty() => return None,
+            _ if on.is_empty() || returns(&on, out_on) => return None,
             (Way::Forwarded, Ports::AllOthers { .. }) => format!("forwarding from {}", on.join(", ")),
             _ if is_only_inner && service(&row.target).is_some() => format!("{ports} on {}", on.join(", ")),
             _ => return None,
@@ -147,6 +151,13 @@ impl Need {
             return None;
         }
         Some(Need { peers, ..Need::new(*way, ports, "that access".to_owned()) })
+    }
+
+    /// A listening port that closes completely. A join has asked no question, so its user may not have meant that.
+    fn of_program(row: &ChangedRow) -> Option<Need> {
+        let ports = &row.target.ports;
+        let is_closed = service(&row.target).is_some() && row.after.admitted.is_nobody();
+        is_closed.then(|| Need::new(Way::Incoming, ports, format!("{ports} for everybody")))
     }
 
     fn rule(&self, hosts: &[String]) -> RuleSpec {
@@ -184,6 +195,7 @@ impl Need {
         *way == self.way
             && shares_ports
             && overlap(out_on, &self.out_on)
+            && !returns(&self.on, out_on)
             && row.lost.0.iter().any(|part| overlap(&part.on, &self.on) && has_peer(part))
     }
 }
@@ -203,6 +215,11 @@ fn first_port(ports: &Ports) -> Option<(u8, u16)> {
         Ports::Ping => Some((ICMP, ECHO_REQUEST.into())),
         Ports::Icmp { .. } | Ports::AllOthers { .. } | Ports::Other => None,
     }
+}
+
+/// Whether packets would leave where they have arrived. A row does not exclude such peers, because they do not use the host.
+fn returns(on: &[String], out_on: &[String]) -> bool {
+    on.len() == 1 && on == out_on
 }
 
 /// Whether two lists of interfaces have one in common. An empty list stands for all.

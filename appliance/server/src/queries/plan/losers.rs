@@ -6,7 +6,7 @@ use appliance_agent::connections::messages::OPEN_FLOWS_MAX;
 use appliance_analysis::access::{ChangedRow, Connection, LostClient, Ports, Way};
 use appliance_analysis::traffic::{Direction, Key, Names};
 use appliance_protocol::queries::plan::AccessPlan;
-use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, WITH_PORTS};
+use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, UDP, WITH_PORTS};
 
 use super::answers::Answers;
 
@@ -17,6 +17,8 @@ struct Stopped<'a> {
     key: Key,
     /// Whether its host has found that it is allowed before the change. After a join, only the rows know that.
     was_allowed: bool,
+    /// Whether it may be a stray datagram, such as a broadcast or a scan. Conntrack lists those like connections.
+    may_be_stray: bool,
     is_connected: bool,
     is_yours: bool,
 }
@@ -29,6 +31,7 @@ pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>) {
             direction: flow.direction,
             key: flow.key,
             was_allowed: flow.was_allowed,
+            may_be_stray: flow.key.protocol == UDP,
             is_connected: true,
             is_yours: flow.is_yours,
         }));
@@ -38,6 +41,7 @@ pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>) {
         direction: flow.direction,
         key: flow.key,
         was_allowed: true,
+        may_be_stray: flow.key.protocol == UDP && flow.answered == 0,
         is_connected: false,
         is_yours: false,
     }));
@@ -82,7 +86,7 @@ impl Stopped<'_> {
 
         match group.and_then(|group| self.row_in(&mut group.rows)) {
             Some(row) => Some(&mut row.losers),
-            None if self.was_allowed => {
+            None if self.was_allowed && !self.may_be_stray => {
                 let service = format!("{} at {}", self.key.service(), self.host);
                 Some(plan.other_losers.entry(service).or_default())
             }
@@ -94,6 +98,11 @@ impl Stopped<'_> {
     fn row_in<'r>(&self, rows: &'r mut Vec<ChangedRow>) -> Option<&'r mut ChangedRow> {
         let connection = self.connection();
         let index = rows.iter().position(|row| row.may_lose(&connection))?;
+
+        let has_server = rows[index].target.program.is_some() || !rows[index].before.nat_targets().is_empty();
+        if self.may_be_stray && connection.way == Way::Incoming && !has_server {
+            return None;
+        }
 
         if connection.way != Way::Forwarded
             && let Some(ports) = self.ports()

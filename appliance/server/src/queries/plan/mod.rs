@@ -37,6 +37,7 @@ pub(super) async fn make(
 ) -> Result<AccessPlan, ApiError> {
     let shows_addresses = traffic::authorise(api, call).is_ok();
     let wants_advice = takes_advice(call.query);
+    let is_join = !change.undone.is_empty();
 
     let calculation = queries::calculate(move |is_wanted| {
         let deadline = Instant::now() + TIME_LIMIT;
@@ -51,9 +52,9 @@ pub(super) async fn make(
         if !shows_addresses {
             losers::hide_addresses(&mut plan);
         }
-        add_unknown(&mut plan, &answers);
+        add_unknown(&mut plan, &answers, is_join);
         if wants_advice {
-            advice::add(&mut plan, &states, scope, &may_continue);
+            advice::add(&mut plan, &states, scope, is_join, &may_continue);
         }
         plan
     });
@@ -74,7 +75,8 @@ fn take_scope(answers: &mut Answers) -> ChangeScope {
     scope
 }
 
-fn add_unknown(plan: &mut AccessPlan, answers: &Answers) {
+/// The plan of a join never has all clients, because the hosts enforce it already. So it needs no remark about that.
+fn add_unknown(plan: &mut AccessPlan, answers: &Answers, is_join: bool) {
     for group in &plan.change.groups {
         let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());
 
@@ -84,7 +86,7 @@ fn add_unknown(plan: &mut AccessPlan, answers: &Answers) {
                 Some(reply) if reply.state.as_ref().is_some_and(HostState::may_ignore_policy) => {
                     Unknown::OtherRules
                 }
-                Some(_) if takes_access && answers.lack_traffic_of(host) => Unknown::Traffic,
+                Some(_) if takes_access && !is_join && answers.lack_traffic_of(host) => Unknown::Traffic,
                 Some(_) => continue,
             };
             plan.unknown.entry(reason).or_default().insert(host.clone());
