@@ -37,8 +37,9 @@ fn halves_of(
     let same = |one: &StageTrace<'_>, next: &StageTrace<'_>| {
         one.endpoint == next.endpoint && side(one) == side(next)
     };
-    let is_forwarded_freely =
-        matches!(path, Path::Through { .. }) && tracer.evaluator(hop.node).has_open_forwarding();
+    let is_forwarded_freely = matches!(path, Path::Through { .. })
+        && evaluation.verdict == Verdict::Allow
+        && tracer.evaluator(hop.node).has_open_forwarding();
 
     let mut halves = Vec::new();
     for stages in evaluation.stages.chunk_by(same) {

@@ -15,12 +15,13 @@ use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 
 use appliance_resources::command::CommandSpec;
-use appliance_resources::packet::Packet;
 use appliance_resources::packet::check::Check;
 use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Kind, ResourceKey};
 
 use self::denial::Denial;
 use super::flow::{Flow, Outcome};
+use super::names::Names;
 use crate::evaluator::Changes;
 use crate::remedy::Remedy;
 use crate::tracer::{Answer, PacketAt, Question, Tracer};
@@ -84,12 +85,8 @@ impl<'a> Adviser<'a> {
 
     /// The commands that admit a flow at the host that has recorded it, and at the hosts behind that one.
     pub fn for_flow(&self, flow: &Flow) -> Option<Remedy> {
-        // A new connection would not meet the cause of an invalid packet, or of one over a limit.
-        let is_by_policy = matches!(
-            flow.decision.check,
-            None | Some(Check::Blocked | Check::ProtectedHost | Check::End | Check::EndOfTier)
-        );
-        if !is_by_policy || flow.allowed_now || !self.may_test() || !self.state.has_host(&flow.host) {
+        if flow.allowed_now || !self.may_test() || !self.state.has_host(&flow.host) || !self.knows_cause(flow)
+        {
             return None;
         }
 
@@ -101,20 +98,24 @@ impl<'a> Adviser<'a> {
         self.for_packets(state, &flow_ways::denied_way(state, flow)?)
     }
 
-    /// The commands that admit a packet at one host.
-    pub fn for_packet(&self, host: &str, packet: &Packet) -> Option<Remedy> {
-        if !self.state.has_host(host) {
-            return None;
-        }
-        self.for_packets(self.state, &[PacketAt { host: host.to_owned(), packet: packet.clone() }])
-    }
-
     /// The policy after a wider `allow` that the caller has chosen, so that the caller can test it.
     pub fn state_after(&self, allow: &Remedy) -> Option<Tracer> {
         self.plan(
             self.state,
             &CommandSpec { allow: allow.rule.as_deref().cloned(), ..CommandSpec::default() },
         )
+    }
+
+    /// Whether a test would meet what has denied the flow. The state can lack a local rule or the rule of a trial, and a new connection
+    /// is neither invalid nor over a limit.
+    fn knows_cause(&self, flow: &Flow) -> bool {
+        match (&flow.decision.check, &flow.decision.policy) {
+            (Some(Check::ProtectedHost | Check::End | Check::EndOfTier), _) => true,
+            (Some(Check::Blocked), _) => Names::new(self.state).is_blocked(flow.key.source),
+            (None, Some(policy)) => Kind::from_name(&policy.kind)
+                .is_some_and(|kind| self.state.object(&ResourceKey::global(kind, &policy.name)).is_some()),
+            _ => false,
+        }
     }
 
     fn for_packets(&self, state: &Tracer, packets: &[PacketAt]) -> Option<Remedy> {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::evaluator::tests::objects;
 use crate::tracer::network_tests::host;
-use crate::traffic::{Decision, Direction, Key, Names};
+use crate::traffic::{Decision, Direction, Key};
 
 /// Both hosts are protected, and their outgoing connections are closed.
 const HOSTS: &str = "
@@ -104,6 +104,20 @@ fn obstacle_that_no_command_removes_leaves_no_advice() {
     let local = objects(from_yaml).into_iter().map(|object| (object.key(), Some(object))).collect();
     let adviser = Adviser::new(&state, &|| true).with_local_rules([("a".to_owned(), local)].into());
     assert_eq!(trace(&adviser, "10.0.0.9", "a:80").halves[0].advice, None);
+}
+
+#[test]
+fn flow_that_a_local_rule_or_a_limit_has_denied_gets_no_allow() {
+    let state = cluster("", json!([]));
+    let local = json!({"kind": "GlobalNetworkPolicy", "name": "only-at-the-host"});
+
+    for mut decision in [json!({"policy": local}), json!({"check": "blocked"}), json!({"check": "limit"})] {
+        decision["verdict"] = "Deny".into();
+        let mut flow = denied_flow(Direction::Incoming, "10.0.0.9", "10.0.0.1", 80);
+        flow.decision = serde_json::from_value(decision).unwrap();
+
+        assert_eq!(Adviser::new(&state, &|| true).for_flow(&flow), None);
+    }
 }
 
 #[test]
