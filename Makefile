@@ -115,6 +115,7 @@ demo-picture: build
 	python3 tests/demo/picture.py target/demo.txt docs/images/demo.svg
 
 bench: setup-bench
+	$(if $(filter access,$(or $(ONLY),access)),@tests/setup baseline 1cf198f1)
 	$(BUILD_BENCH)
 	$(ROOT) target/release/bench $(ONLY)
 ifndef ONLY

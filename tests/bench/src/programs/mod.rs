@@ -1,5 +1,6 @@
 //! One file for each benchmark. `docs/performance.md` and `tests/bench/README.md` have their results.
 
+mod access;
 mod api;
 mod bans;
 mod blocks;
@@ -38,6 +39,7 @@ pub(crate) const USUAL: &[Program] = &[
     ("policy-tests", policy_tests::run),
     ("large-sets", large_sets::run),
     ("commands", commands::run),
+    ("access", access::run),
     ("bans", bans::run),
     ("blocks", blocks::run),
     ("names", names::run),
