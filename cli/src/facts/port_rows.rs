@@ -60,6 +60,7 @@ struct Reader<'a> {
     rules: BTreeMap<&'a Reference, Vec<&'a RuleExposure>>,
     /// The causes in the row of all other ports. They recur in most rows.
     general: BTreeSet<&'a Cause>,
+    has_open_rest: bool,
 }
 
 /// A wide row shortens no list.
@@ -142,11 +143,14 @@ impl<'a> Reader<'a> {
             rules.entry(&listed.policy).or_default().push(listed);
         }
 
-        let general = incoming(table).filter(|row| is_for_all_others(row)).flat_map(causes).collect();
-        Reader { host, table, is_wide, is_unprotected: host.state().is_unprotected(), rules, general }
+        let rest = || incoming(table).filter(|row| is_for_all_others(row));
+        let general = rest().flat_map(causes).collect();
+        let has_open_rest = rest().any(|row| !row.access.admitted.is_nobody());
+        let is_unprotected = host.state().is_unprotected();
+        Reader { host, table, is_wide, is_unprotected, rules, general, has_open_rest }
     }
 
-    /// `None` for closed ports that neither a program nor a rule uses.
+    /// `None` for closed ports that neither a program nor a rule uses, unless they would look like a part of an open row.
     fn row(&self, row: &'a AccessRow) -> Option<PortRow<'a>> {
         let AccessRow { target, access } = row;
         let has_own_rule = causes(row).any(|cause| is_rule_of_user(cause) && self.is_own(row, cause));
@@ -155,7 +159,7 @@ impl<'a> Reader<'a> {
             PortState::Unfiltered
         } else if !access.admitted.is_nobody() {
             PortState::Open
-        } else if has_own_rule || has_server(row) {
+        } else if has_own_rule || has_server(row) || self.has_open_rest {
             PortState::Closed
         } else {
             return None;

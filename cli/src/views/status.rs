@@ -381,6 +381,19 @@ mod tests {
     }
 
     #[test]
+    fn closed_port_has_a_row_if_all_other_ports_are_open() {
+        let smtp = json!({"type": "range", "protocol": 6, "first": 25, "last": 25});
+        let closed = json!({"target": {"way": "incoming", "ports": smtp}, "access": {}});
+        let rest = json!({"way": "incoming", "ports": {"type": "allOthers", "except": [smtp]}});
+
+        for (admitted, has_row) in [(json!([{}]), true), (json!([]), false)] {
+            let rows = json!([closed, {"target": rest, "access": {"admitted": admitted}}]);
+            let text = view(&json!({"endpoints": [{"interface": "*"}], "access": {"rows": rows}}));
+            assert_eq!(text.contains("25/tcp"), has_row, "{text}");
+        }
+    }
+
+    #[test]
     fn problem_appears_once_and_only_its_parts_change_its_words() {
         let gap = Gap::new(GapKind::Guests, "", Message::from("run: ").ctl("protect"));
         let alarm = Message::from("see ").mention("recover");

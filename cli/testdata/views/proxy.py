@@ -39,6 +39,7 @@ DURATIONS = {
     "answeredSecondsAgo": 130,
     "lastSecondsAgo": 12,
     "secondsLeft": 295,
+    "silentSeconds": 45,
     "lastContactMs": 40_000,
     "reportedMs": 50_000,
 }

@@ -24,6 +24,8 @@ flows
 history
 history bans
 report
+drops --json
+trace 10.0.0.9 web1:22 --json
 END
 
 # Three hosts with everyday rules. web2 is not protected yet.
@@ -94,6 +96,16 @@ status db1
 suggest --to role=db
 END
 
+# The plans of some changes, with the clients of that traffic.
+record plans <<'END'
+protect web2 --ssh-port 22 --ssh-from 10.0.0.0/24 --label role=db --dry-run
+protect web2 --ssh-port 22 --ssh-from 10.0.0.0/24 --label role=db --dry-run -o wide
+label db1 role=app --impact
+deny https --from 10.0.0.0/28 --impact
+allow https --from 10.0.0.9 --impact
+unprotect db1 --impact
+END
+
 # Changes that are taken back, and a denied connection that a later rule allows.
 change allow 6379/tcp --from 10.0.0.9
 change allow 7001/tcp,7002/tcp,7003/tcp,7004/tcp,7005/tcp,7006/tcp --reason 'load test'
@@ -137,6 +149,8 @@ trace 10.0.1.2 10.0.0.9:443 --via web1
 trace 10.0.0.9 10.0.1.2:443 --via web1
 flows --address 10.0.0.9
 history --limit 3
+masquerade --on eth1 --out-on eth0 --remove --impact
+deny http --forward --impact
 END
 
 # An open trial denies connections that have worked.
@@ -210,6 +224,17 @@ drops --port 9102
 history --limit 1
 END
 
+# A rule for forwarding stops a port forward, two rules are for all ports, one only limits, and one matches no host.
+change deny http --forward
+change allow any --from 10.0.1.2
+change deny any --from 192.0.2.0/25
+change allow ssh --limit 6/30s
+change allow 7100/tcp --from role=mail
+record overlaps <<'END'
+status
+status --all
+END
+
 # The node of db1 is down, and misses a change.
 kill -KILL "$(<"$DEMO/db1.node")"
 on web1 appliance deny postgresql --to db1 >>"$DEMO/changes.log" 2>&1
@@ -221,4 +246,5 @@ trace 10.0.0.1 db1:5432
 drops db1
 flows --port 5432
 report db1
+allow 6432/tcp --to db1 --impact
 END

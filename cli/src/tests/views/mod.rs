@@ -70,6 +70,11 @@ fn traffic() {
 }
 
 #[test]
+fn plans() {
+    check("plans");
+}
+
+#[test]
 fn history() {
     check("history");
 }
@@ -97,6 +102,11 @@ fn observed() {
 #[test]
 fn yaml() {
     check("yaml");
+}
+
+#[test]
+fn overlaps() {
+    check("overlaps");
 }
 
 #[test]
