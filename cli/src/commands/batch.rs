@@ -74,7 +74,7 @@ pub(crate) async fn run(
         }
     }
 
-    match batch.guard(env, &client, &planned, known, skip_exists).await? {
+    match Box::pin(batch.guard(env, &client, &planned, known, skip_exists)).await? {
         Some(exit) => Ok(exit),
         None => write_each(batch, env, &client, &manifests, skip_exists).await,
     }

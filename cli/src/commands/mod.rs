@@ -105,41 +105,49 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Unused(args) => firewall::unused::run(&args, env).await,
         Command::Dashboard(args) => dashboard::run(&args, env).await,
         Command::Create(args) => {
-            batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env).await
+            Box::pin(batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env))
+                .await
         }
         Command::Apply(args) => match prune::labels(&args.prune)? {
-            Some(labels) => prune::apply(&args, &labels, env).await,
+            Some(labels) => Box::pin(prune::apply(&args, &labels, env)).await,
             None => {
-                batch::run(
+                Box::pin(batch::run(
                     Verb::Apply,
                     &args.common.input,
                     &args.common.write,
                     &args.common.trial,
                     false,
                     env,
-                )
+                ))
                 .await
             }
         },
         Command::Replace(args) => {
-            batch::run(Verb::Replace, &args.input, &args.write, &args.trial, false, env).await
+            Box::pin(batch::run(Verb::Replace, &args.input, &args.write, &args.trial, false, env)).await
         }
         Command::Validate(input) => {
-            batch::run(Verb::Validate, &input, &WriteFlags::default(), &TrialFlags::default(), false, env)
-                .await
+            Box::pin(batch::run(
+                Verb::Validate,
+                &input,
+                &WriteFlags::default(),
+                &TrialFlags::default(),
+                false,
+                env,
+            ))
+            .await
         }
         Command::Convert(args) => convert::run(&args, env),
-        Command::Delete(args) => delete::run(&args, env).await,
+        Command::Delete(args) => Box::pin(delete::run(&args, env)).await,
         Command::Get(args) => get::run(&args, env).await,
-        Command::Patch(args) => patch::run(&args, env).await,
+        Command::Patch(args) => Box::pin(patch::run(&args, env)).await,
         Command::Label(args) => Box::pin(label::run(&args, env)).await,
-        Command::Edit(args) => edit::run(&args, env).await,
+        Command::Edit(args) => Box::pin(edit::run(&args, env)).await,
         Command::Diff(args) => diff::run(&args, env).await,
         Command::History(args) => history::run(&args, env).await,
         Command::Blame(args) => blame::run(&args, env).await,
         Command::Rollback(args) => Box::pin(rollback::run(&args, env)).await,
         Command::Undo(args) => Box::pin(rollback::undo(&args, env)).await,
-        Command::Trial(verb) => trial::run(verb, env).await,
+        Command::Trial(verb) => Box::pin(trial::run(verb, env)).await,
         Command::Describe(args) => describe::run(&args, env).await,
         Command::Trace(args) => trace::run(&args, env).await,
         Command::Test(args) => test::run(&args, env).await,

@@ -41,5 +41,5 @@ pub(crate) async fn run(
 ) -> Result<ExitStatus, CommandError> {
     let flags = announce(env, risk, false);
     let client = start::checked_client(env, &flags)?;
-    start::run_with(env, client, &flags, DURATION, risk, changes).await
+    Box::pin(start::run_with(env, client, &flags, DURATION, risk, changes)).await
 }

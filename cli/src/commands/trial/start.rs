@@ -84,7 +84,7 @@ pub(crate) async fn run_with(
         return Ok(ExitStatus::Success);
     }
     match create(&client, duration, &changes).await {
-        Ok(started) => follow(env, &client, flags, &started, risk, |_| ()).await,
+        Ok(started) => Box::pin(follow(env, &client, flags, &started, risk, |_| ())).await,
         Err(error) => {
             client.outcome().forget_change();
             failed(env, error)

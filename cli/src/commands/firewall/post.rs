@@ -1,0 +1,75 @@
+//! The request with a Command, for a node of any version.
+
+use appliance_resources::command::{CommandSpec, CommandStatus, PATH, RuleSpec};
+use serde_json::json;
+
+use super::older_node;
+use crate::client::Client;
+use crate::client::api_path::with_query;
+use crate::error::{ClientError, plain_refusal};
+use crate::response::decode;
+
+/// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
+const SHORT_LIST_MAX: usize = 10_000;
+
+pub(super) async fn post(
+    client: &Client,
+    spec: &CommandSpec,
+    is_dry_run: bool,
+) -> Result<CommandStatus, ClientError> {
+    let _activity = client.progress().begin(activity(spec, is_dry_run));
+    let refusal = if spec.block.is_some() { "Cannot block" } else { "Cannot make this change" };
+
+    Box::pin(post_to_any_version(client, spec, is_dry_run))
+        .await
+        .map_err(|error| plain_refusal::of_command(refusal, error))
+}
+
+/// What the node does while the command waits for it.
+fn activity(spec: &CommandSpec, is_dry_run: bool) -> String {
+    let rule = spec.allow.as_ref().or(spec.deny.as_ref());
+    let downloads = spec.refresh.is_some()
+        || rule.is_some_and(|rule| rule.download.is_some())
+        || spec.block.as_ref().is_some_and(|block| block.download.is_some());
+    let verb = if is_dry_run { "checking" } else { "storing" };
+
+    match &spec.sync {
+        _ if downloads => "the cluster downloads the list".to_owned(),
+        Some(file) => format!("{verb} the {} lines of the file", file.lines.len()),
+        None if is_import(spec) => format!("{verb} the imported rules"),
+        None => format!("{verb} the change"),
+    }
+}
+
+async fn post_to_any_version(
+    client: &Client,
+    spec: &CommandSpec,
+    is_dry_run: bool,
+) -> Result<CommandStatus, ClientError> {
+    let is_long = [&spec.allow, &spec.deny].into_iter().flatten().any(has_long_list)
+        || spec.block.as_ref().is_some_and(|block| block.addresses.len() > SHORT_LIST_MAX);
+    if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
+        return older_node::run(client, spec, is_dry_run).await;
+    }
+    let path = with_query(PATH, &[("dryRun", is_dry_run.then_some("All"))]);
+    let mut response = client.create(&path, &json!({"spec": spec})).await;
+    if response.as_ref().is_err_and(older_node::refuses_profiles) {
+        response = client.create(&path, &json!({"spec": older_node::without_profiles(spec)})).await;
+    }
+
+    match response {
+        // A cluster with older members cannot store a very long list in one revision.
+        Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
+            older_node::run(client, spec, is_dry_run).await
+        }
+        response => decode(&response?["status"]),
+    }
+}
+
+pub(super) fn is_import(spec: &CommandSpec) -> bool {
+    spec.protect.as_ref().is_some_and(|protect| protect.with.is_some())
+}
+
+pub(super) fn has_long_list(rule: &RuleSpec) -> bool {
+    rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
+}
