@@ -77,7 +77,9 @@ fn interrupted_batch_says_how_much_was_done() {
     node.api.state().quorum_lost_after = Some(4);
     let refused = GNP1.replace("mypolicy1", "BAD_Name");
     let failed = node.ctl("apply -f -", &documents(&[HEP1, &refused, HEP3]));
-    let expected = format!("{NO_QUORUM}\napplied 1 of 3 resources before this error\nhit error: [");
+    let written = "Warning: a part of the change was written: created HostEndpoint(endpoint1)";
+    let expected =
+        format!("{written}\n{NO_QUORUM}\napplied 1 of 3 resources before this error\nhit error: [");
     assert!(failed.status == 1 && failed.err.starts_with(&expected), "{failed:?}");
     assert!(failed.err.contains("Metadata.Name = 'BAD_Name'"), "{failed:?}");
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 
-const DRY_RUN: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict&dryRun=All";
+pub(super) const DRY_RUN: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict&dryRun=All";
 const WHO_AM_I: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
 const STARTED: &str = "Trial t-1: 1 object, in force on 1 of 1 nodes. All return in 60s.\n";
 const QUESTION: &str = "Keep this change? [y/N] ";
@@ -13,14 +13,17 @@ const HINT: &str = "To keep the change, run `appliance ctl trial confirm t-1` af
 const WAITING: &str = "Waiting for the confirmation. Press Enter to end the trial. ";
 
 /// The response to a dry run with these effects.
-fn transaction(effects: &[&str]) -> serde_json::Value {
+pub(super) fn transaction(effects: &[&str]) -> serde_json::Value {
     let results = effects.iter().map(|effect| json!({"kind": "HostEndpoint", "name": "e", "result": effect}));
     json!({"kind": "Transaction", "apiVersion": "appliance/v1", "metadata": {}, "results": Vec::from_iter(results)})
 }
 
 /// A node that enforces the next trial, and a manifest.
-fn node() -> (TestNode, String) {
-    let node = TestNode::new();
+pub(super) fn node() -> (TestNode, String) {
+    ready_for_trial(TestNode::new())
+}
+
+pub(super) fn ready_for_trial(node: TestNode) -> (TestNode, String) {
     node.answers(DRY_RUN, 200, transaction(&["created"]));
     node.answers("GET /cluster/status", 200, json!({"node": "1", "members": [{"id": "1", "name": "n1"}]}));
     node.answers(WHO_AM_I, 201, json!({"status": {"userInfo": {"username": "root"}}}));
@@ -32,7 +35,7 @@ fn node() -> (TestNode, String) {
 }
 
 /// Runs a command in an SSH session, with these answers.
-fn in_session(node: &TestNode, words: &str, typed: &str) -> CommandResult {
+pub(super) fn in_session(node: &TestNode, words: &str, typed: &str) -> CommandResult {
     node.ctl_in(words, typed, |env| {
         env.interactive = true;
         env.ssh_connection = || Some("192.0.2.1 5 192.0.2.2 22".to_string());
@@ -70,7 +73,7 @@ fn node_with_findings() -> (TestNode, String) {
 }
 
 /// Runs a command in an SSH session whose output is a terminal too.
-fn at_terminal(node: &TestNode, words: &str, typed: &str) -> CommandResult {
+pub(super) fn at_terminal(node: &TestNode, words: &str, typed: &str) -> CommandResult {
     node.ctl_in(words, typed, |env| {
         env.interactive = true;
         env.console.terminal = true;

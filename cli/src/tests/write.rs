@@ -30,7 +30,11 @@ fn create_counts_kinds_and_partial_success() {
     let node = TestNode::with(&[HEP1]);
     let partial = "Partial success: created 2 out of 3 'HostEndpoint' resources:\n";
     let three = documents(&[HEP1, HEP2, HEP3]);
-    assert_eq!(node.ctl("create -f -", &three), result(1, partial, &format!("hit error: {EXISTS}")));
+    let written = "Warning: a part of the change was written: created HostEndpoint(endpoint2), created HostEndpoint(endpoint3)";
+    assert_eq!(
+        node.ctl("create -f -", &three),
+        result(1, partial, &format!("{written}\nhit error: {EXISTS}"))
+    );
     assert_eq!(node.names("hep"), ["endpoint1", "endpoint2", "endpoint3"]);
 }
 

@@ -1,4 +1,5 @@
-//! The guards against a lock-out for a `ctl` that cannot name its SSH connection, for SSH at one interface, and in a tunnel.
+//! The guards against a lock-out for a `ctl` that cannot name its SSH connection, for SSH at one interface, behind NAT, in a tunnel, and
+//! for a file with a refused object.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -6,7 +7,7 @@ use std::process::Stdio;
 
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::netns::{Host, Lan};
-use appliance_tests::testbed::Testbed;
+use appliance_tests::testbed::{Testbed, object};
 use appliance_tests::{packets, prerequisites};
 
 use super::{assert_has, change, protected};
@@ -101,6 +102,32 @@ fn login_counts_at_the_interface_at_which_it_arrives() {
 }
 
 #[test]
+fn check_covers_the_redirect_of_the_session_and_only_the_accepted_objects() {
+    let testbed = protected();
+    change(&testbed.node, "port-forward 2200/tcp --to :443");
+    let session = packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), 2200).expect("a connection");
+    let client = session.local_addr().expect("an address");
+    let warnings = |line: &str, input: &str| {
+        let mut command = testbed.h1.namespace.command(&prerequisites::appliance().display().to_string());
+        command.env("SSH_CONNECTION", format!("{} {} 172.17.0.2 443", client.ip(), client.port()));
+        run(command.arg("ctl").arg("--socket").arg(testbed.node.socket()).args(line.split(' ')), input).err
+    };
+
+    change(&testbed.node, "allow 443/tcp");
+    let closed = "closes SSH at 172.17.0.2:2200";
+    assert_has(&warnings("port-forward 2200/tcp --to :443 --remove --dry-run", ""), &[closed]);
+    assert!(!warnings("allow 443/tcp --remove", "").contains("lock you out"));
+
+    let policy = |name: &str, spec: &str| {
+        object("GlobalNetworkPolicy", &format!("name: {name}"), &format!("selector: all(), {spec}"))
+    };
+    let closing = policy("close", "order: 2, ingress: [{action: Deny}]");
+    let without_protocol =
+        policy("keep", "order: 1, ingress: [{action: Allow, destination: {ports: [443]}}]");
+    assert_has(&warnings("apply -f -", &(closing + &without_protocol)), &[closed, "was written: created"]);
+}
+
+#[test]
 fn tunnel_of_a_program_is_guarded_by_its_port_and_its_outer_address() {
     let testbed = protected();
     let mut python = testbed.h1.namespace.command("python3");
@@ -118,6 +145,7 @@ fn tunnel_of_a_program_is_guarded_by_its_port_and_its_outer_address() {
     };
     assert_has(&ctl("block 172.17.0.9 --by hand").failure(), &["a peer of the tunnel tun0"]);
     let _ = ctl("block 172.17.0.3").success();
+    assert_has(&ctl("port-forward 1000-2000/udp --to 172.17.0.3 --dry-run").err, &["closes the tunnel tun0"]);
     assert!(!ctl("deny 1195/udp").err.contains("lock you out"));
     assert_has(
         &ctl("deny 1194/udp --json").success(),
