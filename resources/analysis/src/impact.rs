@@ -1,16 +1,21 @@
 //! The verdicts that a change of policy changes, in the form that the API and the command line show.
 //!
 //! The evaluator finds them for each endpoint and IP version. This file writes them as networks and ports, and joins equal ones.
+//! What a host forwards only for its NAT depends on its network, so those changes come from the cells of [`crate::access`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::packet::{ECHO_REQUEST, ICMP, Packet};
+use appliance_resources::protection::endpoint_key;
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, PolicyType, ProtocolName, ResourceKey};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::evaluator::{Area, Budget, ChangedVerdict, Dimension};
+use crate::access::{Addresses, Found, Group, HostSearch, Ports, Way, search_hosts};
+use crate::evaluator::{Area, Budget, ChangedVerdict, Dimension, Reason};
 use crate::stand_ins::StandIns;
 use crate::tracer::{Comparison, Tracer};
 
@@ -114,9 +119,39 @@ impl RuleImpact {
                 impact.verdicts.push(VerdictChange { endpoints, ip_version, ..change.clone() });
             }
         }
+        impact.add_forwarding_for_nat(before, after, may_continue);
         impact.verdicts.sort_by_key(|change| change.verdict == Verdict::Allow);
         impact.incomplete.extend(budget.incomplete.iter().map(ResourceKey::full_name));
         may_continue().then_some(impact)
+    }
+
+    /// Adds the connections that the policy allows in both states, and that a host forwards in only one.
+    fn add_forwarding_for_nat(&mut self, before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) {
+        let has_other_nat = |host: &&str| before.own_nat_of(host) != after.own_nat_of(host);
+        let hosts = Vec::from_iter(Comparison::new(before, after).hosts().filter(has_other_nat));
+        let results = search_hosts(&[before, after], &hosts, &|_| false, may_continue, |search| {
+            search.find(&|way, packets| Vec::from_iter(verdict_by_forwarding(search, way, packets)))
+        });
+
+        for (hosts, rows) in results {
+            // A host without protection has no endpoint.
+            let name =
+                |host: String| after.object(&endpoint_key(&host)).map_or(host, |own| own.meta().name.clone());
+            let names = Vec::from_iter(hosts.into_iter().map(name));
+            let Some(rows) = rows else {
+                self.incomplete.extend(names);
+                continue;
+            };
+
+            for change in rows.iter().flat_map(|row| VerdictChange::of_forwarded(row, &names)) {
+                self.endpoints.extend(change.endpoints.iter().cloned());
+                if self.verdicts.len() < CHANGES_MAX {
+                    self.verdicts.push(change);
+                } else {
+                    self.incomplete.extend(change.endpoints);
+                }
+            }
+        }
     }
 }
 
@@ -143,7 +178,36 @@ impl VerdictChange {
         }
     }
 
-    /// The same with the DNS names of the other end. `None` if the change does not depend on them.
+    /// The changes for forwarded connections at the endpoints with these names. NAT switches on only the forwarding of IPv4.
+    fn of_forwarded(row: &Found<Verdict>, names: &[String]) -> Vec<VerdictChange> {
+        let interfaces = |names: &[String]| if names.is_empty() { "*".to_owned() } else { names.join(",") };
+
+        let mut changes = Vec::new();
+        for clients in &row.peers.0 {
+            let path = format!("from {} to {}", interfaces(&clients.on), interfaces(&row.out_on));
+            changes.extend(row.ports.iter().flat_map(port_fields).map(|(protocols, ports)| {
+                VerdictChange {
+                    verdict: row.result,
+                    endpoints: names.iter().map(|name| format!("{name} ({path})")).collect(),
+                    direction: PolicyType::Ingress,
+                    traffic: Traffic::Forwarded,
+                    ip_version: Some(4),
+                    protocols,
+                    ports,
+                    source_ports: clients
+                        .source_ports
+                        .iter()
+                        .map(|(first, last)| numbers((*first).into(), (*last).into()))
+                        .collect(),
+                    from: address_field(&clients.addresses),
+                    to: address_field(&row.at),
+                }
+            }));
+        }
+        changes
+    }
+
+    /// The same as [`VerdictChange::new`] with the DNS names of the other end. `None` if the change does not depend on them.
     fn by_name(changed: &ChangedVerdict, area: &Area, stand_ins: &StandIns) -> Option<VerdictChange> {
         let is_incoming = changed.direction == PolicyType::Ingress;
         let mut names =
@@ -162,6 +226,64 @@ impl VerdictChange {
             VerdictChange { to: names, ..change }
         })
     }
+}
+
+/// The new verdict of a cell, if it changes only because the host begins or ceases to forward it.
+fn verdict_by_forwarding(search: &HostSearch<'_>, way: Way, packets: &[Packet]) -> Option<Verdict> {
+    let [before, after] = [0, 1].map(|state| search.evaluator(state).explain(&packets[state]));
+    let is_lost = [before.reason, after.reason]
+        .iter()
+        .any(|reason| matches!(reason, Reason::OnlyForNat | Reason::NotForwarded));
+
+    (way == Way::Forwarded && is_lost && before.verdict != after.verdict).then_some(after.verdict)
+}
+
+/// The protocols and the ports of each change that is needed for these ports of a row.
+fn port_fields(ports: &Ports) -> Vec<(Vec<String>, Vec<String>)> {
+    let Ports::AllOthers { except } = ports else {
+        return Vec::from_iter(
+            protocol_and_ports(ports).map(|(protocol, range)| (vec![protocol], Vec::from_iter(range))),
+        );
+    };
+
+    let mut excluded: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (protocol, range) in except.iter().filter_map(protocol_and_ports) {
+        excluded.entry(protocol).or_default().extend(range.map(|range| format!("!{range}")));
+    }
+
+    let mut fields = vec![(excluded.keys().map(|protocol| format!("!{protocol}")).collect(), Vec::new())];
+    excluded.retain(|_, ranges| !ranges.is_empty());
+    fields.extend(excluded.into_iter().map(|(protocol, ranges)| (vec![protocol], ranges)));
+    fields
+}
+
+/// `None` unless the ports belong to one protocol of IPv4.
+fn protocol_and_ports(ports: &Ports) -> Option<(String, Option<String>)> {
+    let name = |protocol: u8| protocols(protocol.into(), protocol.into());
+
+    match *ports {
+        Ports::Range { protocol, first, last } => {
+            Some((name(protocol), Some(numbers(first.into(), last.into()))))
+        }
+        Ports::Ping => Some((name(ICMP), Some(ECHO_REQUEST.to_string()))),
+        Ports::Icmp { protocol: ICMP, message } => Some((name(ICMP), Some(message.to_string()))),
+        Ports::Protocol { protocol } => Some((name(protocol), None)),
+        Ports::Icmp { .. } | Ports::AllOthers { .. } | Ports::Other => None,
+    }
+}
+
+fn address_field(addresses: &Addresses) -> Vec<String> {
+    let items = |group: &Group| {
+        let nets = group.nets.iter().filter(|net| net.addr().is_ipv4() && net.prefix_len() > 0);
+        let mut items = Vec::from_iter(nets.map(net_text));
+        if group.has_more {
+            items.push("more".to_owned());
+        }
+        items
+    };
+
+    let exceptions = addresses.except.iter().flat_map(items).map(|item| format!("!{item}"));
+    addresses.only.iter().flat_map(items).chain(exceptions).collect()
 }
 
 /// The ranges of one field. If the other values are fewer ranges, the list has those, each with `!` before it.
@@ -194,5 +316,41 @@ pub(crate) fn networks(first: IpAddr, last: IpAddr, distance: u128) -> String {
         _ if first == last => first.to_string(),
         Ok(net) if (net.network(), net.broadcast()) == (first, last) => net.to_string(),
         _ => format!("{first}-{last}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::ReportedAddresses;
+    use serde_json::json;
+
+    use super::*;
+    use crate::evaluator::tests::objects;
+    use crate::tracer::Member;
+
+    #[test]
+    fn masquerading_changes_what_a_host_without_forwarding_lets_through() {
+        let route = |to, interface| json!({"table": 254, "to": to, "interfaces": [interface]});
+        let network = json!({
+            "interfaces": {"eth0": {"addresses": ["203.0.113.1/24"]}, "lan0": {"addresses": ["10.1.0.1/24"]}},
+            "routing": {"routes": [route("10.1.0.0/24", "lan0"), route("0.0.0.0/0", "eth0")]},
+        });
+        let member = Member {
+            name: "h1".to_owned(),
+            network: serde_json::from_value(network).unwrap(),
+            ..Member::default()
+        };
+        let without = Tracer::new(objects("Node | name: h1 | "), &ReportedAddresses::default(), vec![member]);
+
+        let nat =
+            objects("NatPolicy | name: out | selector: all(), 'on': [lan0], masquerade: {outOn: [eth0]}");
+        let with = without.with_changes(nat.into_iter().map(|object| (object.key(), Some(object))).collect());
+
+        for (before, after, verdict) in [(&with, &without, Verdict::Deny), (&without, &with, Verdict::Allow)]
+        {
+            let impact = RuleImpact::new(before, after, &|| true).unwrap();
+            assert_eq!(Vec::from_iter(impact.endpoints), ["h1 (from lan0 to eth0)"]);
+            assert_eq!(Vec::from_iter(impact.verdicts.iter().map(|change| change.verdict)), [verdict]);
+        }
     }
 }

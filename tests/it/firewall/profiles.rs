@@ -124,7 +124,7 @@ fn shared_port_stays_open_until_its_last_profile_is_removed() {
         "appliance allow 8055/tcp --comment 'Shop Plain' && appliance allow 8056/tcp --comment 'Shop Full'",
     ] {
         let _ = shop.run(setup).success();
-        assert_has(&shop.run("appliance delete allow 'Shop Plain' --wait").success(), &[stays]);
+        assert_has(&shop.run("appliance allow 'Shop Plain' --remove --wait").success(), &[stays]);
         assert!(shop.bed.reaches(8055), "{setup}");
 
         let _ = shop.run("appliance allow shop-full --remove").success();

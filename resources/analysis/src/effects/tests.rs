@@ -81,7 +81,7 @@ fn ports_with_different_clients_are_not_all_open_to_anywhere() {
     assert_eq!(
         warnings_for(stored, "", &["closed"]),
         [
-            "this also opens 80/tcp, 5432/tcp from some addresses, depending on the port, to h1: the tier default no longer denies them at its end"
+            "this also opens 80/tcp from anywhere to h1, and 5432/tcp from 192.0.2.7 to h1: the tier default no longer denies them at its end"
         ]
     );
 }
@@ -107,7 +107,7 @@ fn unchanged_policy_in_the_same_write_does_not_hide_the_effect_of_a_label() {
         warnings,
         [
             format!("this also opens 2222/tcp from 192.0.2.0/24 to h1: {cause}"),
-            format!("this also closes most ports from most addresses to h1: {cause}"),
+            format!("this also closes most ports from anyone except 192.0.2.0/24 to h1: {cause}"),
         ]
     );
 }
