@@ -1,6 +1,6 @@
 //! One real member with a socket for each user, and hosts that only join and report.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use appliance_agent::trials::in_force::TrialInForce;
+use appliance_analysis::access::AccessTable;
 use appliance_cli::testing::{self, Output};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::{
@@ -15,6 +16,7 @@ use appliance_cluster::records::{
 };
 use appliance_registry::write::{expiry, site_sets, trial_expiry};
 use appliance_registry::{open_trial, stored};
+use appliance_resources::expiry::Time;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_server::harness::Harness;
@@ -26,14 +28,25 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use ipnet::IpNet;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
 
-use crate::names::{AT_HOST, DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
+use crate::names::{
+    AT_HOST, DATABASE, HOSTS, Machine, OPERATOR, PRIVATE, PUBLIC, SERVERS, STRANGER, USERS, VPN, address,
+    ipv6_address,
+};
 
 const HOUR: Duration = Duration::from_secs(3_600);
+
+const IMPACTS: &str = "/apis/appliance/v1/impacts";
+
+thread_local! {
+    /// The last question of `ctl` about the impact of a change. Each sequence has its own thread.
+    static LAST_IMPACT: Cell<Option<Bytes>> = Cell::default();
+}
 
 pub(crate) type Objects = BTreeMap<ResourceKey, AnyResource>;
 
@@ -81,7 +94,14 @@ impl Cluster {
     }
 
     pub(crate) async fn ctl(&self, user: &str, line: &str, input: &str) -> Output {
+        LAST_IMPACT.set(None);
         Box::pin(testing::run(&self.socket(user), line, input, self.now)).await
+    }
+
+    /// The plan that the last command would have received on a terminal. `None` if the command has asked about no change.
+    pub(crate) async fn last_plan(&self) -> Option<Value> {
+        let question = serde_json::from_slice(&LAST_IMPACT.take()?).expect("JSON");
+        Some(self.api.post(&format!("{IMPACTS}?plan=only"), question).await.value()["status"]["plan"].clone())
     }
 
     pub(crate) async fn join(&self, host: Machine, role: Option<&str>) -> Output {
@@ -111,21 +131,15 @@ impl Cluster {
 
     /// `ctl join` needs a running node on the new host, so this sends its request.
     async fn warnings_of_join(&self, host: Machine) -> String {
-        let impact =
-            self.api.post("/apis/appliance/v1/impacts", json!({"spec": {"joined": host}})).await.value();
+        let impact = self.api.post(IMPACTS, json!({"spec": {"joined": host}})).await.value();
         let warnings = impact["status"]["warnings"].as_array().expect("a list of warnings");
 
         let messages = warnings.iter().map(|warning| warning["message"].as_str().expect("a message"));
         messages.map(|message| format!("Warning: {message}\n")).collect()
     }
 
-    /// `--ssh-on` is refused for a host whose interfaces are not known.
     async fn describe_network(&self, host: Machine) {
-        let interface = json!({"addresses": [format!("{}/32", address(host))]});
-        let network = json!({
-            "interfaces": {PUBLIC: interface, VPN: {"addresses": [host.replace("host", "10.8.0.") + "/32"]}},
-            "routing": {"routes": [{"table": 254, "to": "0.0.0.0/0", "interfaces": [PUBLIC]}]},
-        });
+        let network = network(host);
         let op = record_store::put(records::network_key(host), &json!({"rules": [], "network": network}))
             .expect("JSON");
         self.api.cluster.records.txn(author::node(host, ""), Vec::new(), vec![op]).await.expect("a write");
@@ -179,6 +193,28 @@ impl Cluster {
             .into_iter()
             .filter_map(|(key, object)| Some((key, object?)))
             .collect()
+    }
+
+    /// The table of a host, after its way through JSON. The API would send no rows, because the simulated hosts do not answer.
+    pub(crate) async fn table(&self, host: Machine) -> AccessTable {
+        let registry = &self.api.registry;
+        let mut changes =
+            self.trial().map(|name| registry.trial_changes(&name).expect("a trial")).unwrap_or_default();
+        if host == HOSTS[0] {
+            changes.extend(registry.local_rules().changes());
+        }
+
+        let policy = registry.policy().await.expect("the policy").tracer.with_changes(changes);
+        let text = serde_json::to_string(&AccessTable::new(&policy, host, None, &|| true)).expect("JSON");
+        serde_json::from_str(&text).expect("a table")
+    }
+
+    /// Whether a stored rule has ended only for the users. The queries of the member follow the real clock.
+    pub(crate) fn has_ended_rule(&self) -> bool {
+        self.in_force(self.stored())
+            .values()
+            .flat_map(AnyResource::expiries)
+            .any(|end| end <= Time::from(self.now))
     }
 
     pub(crate) async fn pass_hour(&mut self, cleans_up: bool) {
@@ -279,6 +315,29 @@ impl Cluster {
     }
 }
 
+/// Tables, plans and warnings leave out the connections that cannot exist. So each probe needs its interfaces and routes.
+fn network(host: Machine) -> Value {
+    let mut interfaces = json!({
+        PUBLIC: {"addresses": [format!("{}/32", address(host)), format!("{}/128", ipv6_address(host))]},
+        VPN: {"addresses": [host.replace("host", "10.8.0.") + "/32"]},
+        PRIVATE: {},
+    });
+    let route = |to: &str, interfaces: &[&str]| json!({"table": 254, "to": to, "interfaces": interfaces});
+
+    let mut routes = Vec::new();
+    for (interface, server) in SERVERS {
+        interfaces[interface] = json!({});
+        for network in [IpNet::new_assert(address(server), 24), IpNet::new_assert(ipv6_address(server), 120)]
+        {
+            routes.push(route(&network.trunc().to_string(), &[interface]));
+        }
+    }
+    routes.push(route("fd00:1::/64", &[SERVERS[0].0]));
+    routes.extend(["0.0.0.0/0", "::/0"].map(|all| route(all, &[PUBLIC, VPN, PRIVATE])));
+
+    json!({"interfaces": interfaces, "routing": {"routes": routes}, "forwardsIpv4": true, "forwardsIpv6": true})
+}
+
 fn as_user(api: &Harness, user: &str) -> Harness {
     if user == AT_HOST {
         return api.at_host(HOSTS[0]);
@@ -300,6 +359,10 @@ async fn respond(api: Arc<Harness>, request: Request<Incoming>) -> Result<Respon
     }
     let (head, body) = request.into_parts();
     let body = body.collect().await.expect("a body").to_bytes();
+    if head.uri.path() == IMPACTS {
+        LAST_IMPACT.set(Some(body.clone()));
+    }
+
     let (mut head, body) = api.respond(Request::from_parts(head, Full::new(body))).await.into_parts();
     // Otherwise `ctl` waits for the end of a trial, which only a later step can bring.
     head.headers.remove(header::RETRY_AFTER);

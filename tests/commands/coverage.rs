@@ -50,6 +50,8 @@ pub(crate) struct Coverage {
     pub(crate) missing_lists: BTreeSet<String>,
     /// The warnings that were needed and given, each with the direction, the other end and the port of a connection.
     warnings: BTreeSet<(Warning, Way, Machine, u16)>,
+    /// What the user was shown, each with a situation in which the judge has confirmed it.
+    pub(crate) shown: BTreeSet<(&'static str, &'static str)>,
 }
 
 impl Coverage {
@@ -67,6 +69,14 @@ impl Coverage {
 
         coverage.missing_lists.extend(flags);
         coverage
+    }
+
+    pub(crate) fn add_shown(
+        &mut self,
+        view: &'static str,
+        situations: impl IntoIterator<Item = &'static str>,
+    ) {
+        self.shown.extend(situations.into_iter().map(|situation| (view, situation)));
     }
 
     pub(crate) fn add_warning(&mut self, kind: Warning, probe: Probe) {

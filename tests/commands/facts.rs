@@ -102,6 +102,15 @@ pub(crate) fn without_bans(facts: &Facts) -> Facts {
     facts
 }
 
+/// The facts that a table of access shows.
+pub(crate) fn without_blocks(facts: &Facts) -> Facts {
+    let mut facts = without_bans(facts);
+    facts.retain(|subject, _| {
+        !matches!(subject, Subject::Block(_) | Subject::List(_) | Subject::LocalBlock(_))
+    });
+    facts
+}
+
 /// The labels of a protected or observed host.
 pub(crate) fn labels(facts: &Facts, host: Machine) -> Option<&Labels> {
     match facts.get(&Subject::Protection(host)) {

@@ -7,6 +7,8 @@ use crate::coverage::{Coverage, Outcome};
 use crate::facts::{Subject, listed};
 use crate::model::Model;
 use crate::refusals::{follow, is_impossible};
+use crate::shown::plan::{self, State};
+use crate::shown::{advice, table};
 use crate::step::{Action, Command, Step};
 use crate::warnings::check_effect;
 use crate::{observed, rules_file, side_effects, text};
@@ -20,7 +22,7 @@ struct Judge<'a> {
     cluster: Cluster,
     model: Model,
     saved: Option<Model>,
-    /// Whether both orders of two commands explain the present state, and predict different later ones.
+    /// Whether the model cannot predict the later states, for example because both orders of two commands explain the present one.
     is_ambiguous: bool,
     coverage: &'a mut Coverage,
 }
@@ -72,7 +74,11 @@ impl Judge<'_> {
     }
 
     fn can_judge(&self, step: &Step) -> bool {
-        let Step::Run(command) = step else { return true };
+        let command = match step {
+            Step::Run(command) | Step::Preview(command) => command,
+            Step::Trace(_) => return self.model.trial.is_none() && !self.cluster.has_ended_rule(),
+            _ => return true,
+        };
         match command.action {
             // A member would create its Node again.
             Action::DeleteNode(host) => !self.model.members.contains_key(host),
@@ -107,6 +113,8 @@ impl Judge<'_> {
                     self.repeat(command).await?;
                 }
             }
+            Step::Preview(command) => Box::pin(self.preview(command)).await?,
+            Step::Trace(choice) => return Box::pin(self.trace(*choice)).await,
             Step::Together(one, other) => return self.together(one, other).await,
             Step::Wait { cleans_up } => {
                 self.cluster.pass_hour(*cleans_up).await;
@@ -170,6 +178,50 @@ impl Judge<'_> {
         Ok(output.code == 0)
     }
 
+    async fn preview(&mut self, command: &Command) -> Result<(), String> {
+        let had_ended_rule = self.cluster.has_ended_rule();
+        let before = self.state().await;
+        let revision = self.cluster.revision();
+
+        let line = Command { on_trial: false, ..command.clone() }.line().replace(" --now", "");
+        let output = self.execute_line(command, line + " --impact").await;
+        let preview = self.cluster.last_plan().await;
+        if self.cluster.revision() != revision {
+            return Err("a preview has changed something".to_owned());
+        }
+
+        let has_succeeded = self.one(command).await?;
+        if had_ended_rule || self.cluster.has_ended_rule() {
+            return Ok(());
+        }
+        if !has_succeeded {
+            return table::check(&before.tables, &before.model, self.coverage);
+        }
+
+        self.cluster.report_addresses().await;
+        let after = self.state().await;
+        table::check(&after.tables, &after.model, self.coverage)?;
+        plan::check(preview.as_ref(), &before, &after, self.coverage)
+            .map_err(|why| format!("{why}\n{}", output.err))
+    }
+
+    async fn state(&self) -> State {
+        State { model: self.model.clone(), tables: table::read(&self.cluster, &self.model).await }
+    }
+
+    /// The model does not follow the advice, so a rollback takes it back. That restores neither bans nor local rules.
+    async fn trace(&mut self, choice: usize) -> Result<(), String> {
+        let revision = self.cluster.revision();
+        let commands = advice::follow(&self.cluster, &self.model, choice, self.coverage).await?;
+
+        self.is_ambiguous =
+            commands.iter().any(|line| line.starts_with("unblock") || line.contains("--local"));
+        if !commands.is_empty() && !self.is_ambiguous {
+            self.cluster.ctl("root", &format!("rollback {revision} --now"), "").await;
+        }
+        Ok(())
+    }
+
     /// A join writes records after its objects, so the revision of the cluster counts only if a command has just deleted objects.
     fn note_revision(&mut self) {
         let (start, _) = self.model.history[self.model.position(0)];
@@ -220,7 +272,10 @@ impl Judge<'_> {
     }
 
     async fn execute(&self, command: &Command) -> Output {
-        let line = command.line();
+        self.execute_line(command, command.line()).await
+    }
+
+    async fn execute_line(&self, command: &Command, line: String) -> Output {
         let with_revision =
             |ago: usize, revision: u64| line.replace(&format!("~{ago}"), &revision.to_string());
         let line = match command.action {

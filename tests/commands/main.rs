@@ -19,6 +19,7 @@ mod observed;
 mod parse;
 mod refusals;
 mod rules_file;
+mod shown;
 mod shrink;
 mod side_effects;
 mod step;
@@ -32,6 +33,7 @@ use appliance_tests::rng::seed;
 
 use self::coverage::{Coverage, Outcome};
 use self::generate::{conflicts, lists, pairs, random};
+use self::shown::situations;
 use self::shrink::check;
 use self::step::Step;
 
@@ -57,6 +59,8 @@ fn commands_do_what_the_manual_says() {
 
     if count >= SEQUENCES {
         assert_covered(RANDOM_VERBS.into_iter().filter(|verb| !coverage.verbs.contains(verb)));
+        let is_judged = |view: &str| coverage.shown.iter().any(|(judged, _)| *judged == view);
+        assert_covered(["table", "plan", "advice"].into_iter().filter(|view| !is_judged(view)));
     }
 }
 
@@ -109,15 +113,32 @@ fn each_kind_of_connection_gets_each_warning() {
 
 #[test]
 fn rare_sequences() {
-    for text in include_str!("rare_sequences.txt").split("\n\n") {
+    check_stored(include_str!("rare_sequences.txt"));
+}
+
+#[test]
+fn tables_plans_and_advice_are_judged_in_each_situation() {
+    let coverage = check_stored(include_str!("shown/sequences.txt"));
+
+    let mut expected = Coverage::default();
+    expected.add_shown("table", situations::ALL);
+    expected.add_shown("plan", situations::ALL);
+    expected.add_shown("advice", [verdicts::NO_RULE, "deny", "blocked"]);
+    assert_covered(expected.shown.difference(&coverage.shown).map(|missing| format!("{missing:?}")));
+}
+
+fn check_stored(sequences: &str) -> Coverage {
+    let mut coverage = Coverage::default();
+    for text in sequences.split("\n\n") {
         let name = text.lines().next().unwrap_or_default().trim_start_matches("# ");
         let steps = parse::steps(text);
-        let outcomes = check(name, &steps, &mut Coverage::default());
+        let outcomes = check(name, &steps, &mut coverage);
         assert!(
             outcomes.len() == steps.len() && !outcomes.contains(&Outcome::Skipped),
             "{name}: a step has not run"
         );
     }
+    coverage
 }
 
 #[test]

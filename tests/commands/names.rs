@@ -1,6 +1,6 @@
 //! The names that commands use. There are few hosts, ports and labels, so that commands often meet.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A host, or the address of another machine.
 pub(crate) type Machine = &'static str;
@@ -76,6 +76,14 @@ pub(crate) fn address(machine: Machine) -> IpAddr {
     match machine.strip_prefix("host") {
         Some(number) => Ipv4Addr::new(10, 0, 0, number.parse().expect("a number")).into(),
         None => machine.parse().expect("an address"),
+    }
+}
+
+/// Hosts and servers also have an IPv6 address, which no command names.
+pub(crate) fn ipv6_address(machine: Machine) -> IpAddr {
+    match address(machine) {
+        IpAddr::V4(ipv4) => (Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0) | ipv4.to_ipv6_compatible()).into(),
+        ipv6 @ IpAddr::V6(_) => ipv6,
     }
 }
 

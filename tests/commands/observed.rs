@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_resources::blocks::LIST;
@@ -20,7 +20,7 @@ use ipnet::IpNet;
 use crate::cluster::{Cluster, Objects};
 use crate::facts::{Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ssh};
 use crate::model::Model;
-use crate::names::{GAME, HOSTS, Machine, OUTSIDERS, PHONE, PUBLIC, address, domain};
+use crate::names::{GAME, HOSTS, Machine, OUTSIDERS, PHONE, PUBLIC, address, domain, ipv6_address};
 use crate::step::Way;
 use crate::text;
 use crate::verdicts::{Probe, Verdict};
@@ -85,6 +85,15 @@ pub(crate) fn compare_policy(cluster: &Cluster, stored: &Objects, model: &Model)
         }
     }
     Ok(())
+}
+
+/// What a host does with one connection now.
+pub(crate) fn verdict(cluster: &Cluster, probe: Probe) -> Verdict {
+    let mut objects = cluster.in_force(cluster.stored());
+    if probe.host == HOSTS[0] {
+        objects.extend(cluster.local());
+    }
+    evaluate(&objects, Time::from(cluster.now), &[probe])[0]
 }
 
 /// The settings that each host enforces. The model does not know them.
@@ -221,7 +230,7 @@ fn evaluate(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
     packets.iter().zip(passes).map(verdict).collect()
 }
 
-fn packet(probe: &Probe) -> Packet {
+pub(crate) fn packet(probe: &Probe) -> Packet {
     let (path, client, server) = match probe.way {
         Way::In => (Path::In { from: probe.on.to_owned() }, probe.other, probe.host),
         Way::Out => (Path::Out { to: probe.on.to_owned() }, probe.host, probe.other),
@@ -238,14 +247,6 @@ fn packet(probe: &Probe) -> Packet {
     let server = SocketAddr::new(address(server), probe.port);
     let protocol = if probe.port == GAME { UDP } else { TCP };
     Packet { names: AddressNames { source, destination }, ..Packet::new(path, protocol, client, server) }
-}
-
-/// Hosts and servers also have an IPv6 address, which no command names.
-fn ipv6_address(machine: Machine) -> IpAddr {
-    match address(machine) {
-        IpAddr::V4(ipv4) => (Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0) | ipv4.to_ipv6_compatible()).into(),
-        ipv6 @ IpAddr::V6(_) => ipv6,
-    }
 }
 
 fn equal_labels(what: &str, object: Option<&AnyResource>, expected: Option<&Labels>) -> Result<(), String> {

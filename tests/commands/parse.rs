@@ -36,12 +36,16 @@ fn step(line: &'static str) -> Step {
     if let Some(line) = line.strip_prefix("twice ") {
         return Step::Twice(command(line));
     }
+    if let Some(line) = line.strip_prefix("preview ") {
+        return Step::Preview(command(line));
+    }
     match Vec::from_iter(line.split(' '))[..] {
         ["wait"] => Step::Wait { cleans_up: false },
         ["wait", "and", "clean", "up"] => Step::Wait { cleans_up: true },
         ["move", host, "behind", router] => Step::Move { host, router },
         ["require", "trials"] => Step::RequireTrial,
         ["add", "the", "test"] => Step::AddTest,
+        ["trace", choice] => Step::Trace(number(choice)),
         ["export"] => Step::Export,
         ["save"] => Step::Save,
         ["restore"] => Step::Restore,

@@ -20,6 +20,10 @@ pub(crate) enum Step {
     Run(Command),
     /// Runs a command, and repeats it if it succeeds.
     Twice(Command),
+    /// Asks for the plan of a command, runs it, and compares the plan with the tables of the hosts.
+    Preview(Command),
+    /// Traces the closed connection that the number selects, and follows the advice. It is the last step of its sequence.
+    Trace(usize),
     /// Two users run their commands at the same time.
     Together(Command, Box<Command>),
     /// An hour passes, so the open trial ends. The leader may be late with deleting what has expired.
@@ -188,6 +192,22 @@ impl Command {
 }
 
 impl Action {
+    /// Whether `--impact` shows the action as a difference of tables. These leave out the blocks.
+    pub(crate) fn has_plan(&self) -> bool {
+        matches!(
+            self.edit(),
+            Action::Protect(_)
+                | Action::Unprotect(_)
+                | Action::Add { .. }
+                | Action::Remove(_)
+                | Action::AddNat { .. }
+                | Action::RemoveNat(_)
+                | Action::Label { .. }
+                | Action::Rollback { .. }
+                | Action::Undo(_)
+        )
+    }
+
     /// The edit of a `sync`, or else the action itself.
     pub(crate) fn edit(&self) -> &Action {
         if let Action::Sync(edit) = self { edit } else { self }

@@ -93,6 +93,8 @@ impl Display for Step {
         match self {
             Step::Run(command) => write!(formatter, "{command}"),
             Step::Twice(command) => write!(formatter, "twice {command}"),
+            Step::Preview(command) => write!(formatter, "preview {command}"),
+            Step::Trace(choice) => write!(formatter, "trace {choice}"),
             Step::Together(one, other) => write!(formatter, "{one} & {other}"),
             Step::Wait { cleans_up: false } => formatter.write_str("wait"),
             Step::Wait { cleans_up: true } => formatter.write_str("wait and clean up"),

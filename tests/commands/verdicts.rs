@@ -178,7 +178,7 @@ impl Model {
         databases.all(|host| {
             let probe =
                 Probe { host, other: STRANGER, way: Way::In, on: PUBLIC, port: DATABASE, server: SERVERS[0] };
-            self.decide(facts, probe).0 == Verdict::Closed
+            [PUBLIC, VPN].into_iter().all(|on| self.decide(facts, Probe { on, ..probe }).0 == Verdict::Closed)
         })
     }
 

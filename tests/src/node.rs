@@ -271,6 +271,18 @@ impl Node {
         ctl::run(command.arg("ctl").arg("--socket").arg(self.socket()).args(arguments), "")
     }
 
+    /// The same with the views for a terminal of unlimited width, in ASCII. The arguments have blanks between them.
+    #[must_use]
+    pub fn view(&self, line: &str) -> CommandOutput {
+        let mut command = self.namespace.command(&self.binary.display().to_string());
+        command
+            .env("APPLIANCE_OUTPUT", "pretty")
+            .env("LC_ALL", "C")
+            .env("NO_COLOR", "1")
+            .env_remove("COLUMNS");
+        ctl::run(command.arg("ctl").arg("--socket").arg(self.socket()).args(line.split_whitespace()), "")
+    }
+
     /// Applies manifests, and waits until this node enforces them.
     ///
     /// # Panics

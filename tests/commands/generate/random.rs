@@ -65,10 +65,29 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
             generator.insert_nat_step(&rules);
         }
     }
+    generator.add_preview();
+    generator.steps.push(Step::Trace(generator.rng.below(1_000) as usize));
     generator.steps
 }
 
 impl Generator {
+    /// Chooses one command whose plan is judged. It is a late one, which meets more rules.
+    fn add_preview(&mut self) {
+        let mut candidates = Vec::new();
+        for (position, step) in self.steps.iter().enumerate() {
+            if let Step::Run(command) = step
+                && command.action.has_plan()
+            {
+                candidates.push((position, command.clone()));
+            }
+        }
+
+        if !candidates.is_empty() {
+            let (position, command) = self.rng.choose(&candidates[candidates.len() / 2..]).clone();
+            self.steps[position] = Step::Preview(command);
+        }
+    }
+
     /// Adds a local rule, a rule for a site or a new address of a site somewhere after the first joins.
     fn insert_edge_step(&mut self) {
         let (rule, host, removes) = (self.rule(), self.host(), self.rng.percent(20));

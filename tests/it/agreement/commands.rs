@@ -217,7 +217,7 @@ impl Generator {
         let network = if is_administrator || self.rng.percent(50) { quarter } else { address };
         // Only lists have a quarter, because `unblock` fails if another block remains.
         if network == quarter {
-            let name = format!("list-{}", network.addr()).replace([':', '.'], "-");
+            let name = list_name(network);
             let file = self.lists.path().join(&name);
             std::fs::write(&file, format!("{network}\n")).expect("write a list");
             self.blocks.push((format!("--list {name}"), network));
@@ -229,4 +229,9 @@ impl Generator {
         self.blocks.push((network.to_string(), network));
         Command { line: format!("block {network}"), intent: Intent::Block(network) }
     }
+}
+
+/// The name of the blocked list that has this quarter of a network.
+pub(super) fn list_name(quarter: IpNet) -> String {
+    format!("list-{}", quarter.addr()).replace([':', '.'], "-")
 }

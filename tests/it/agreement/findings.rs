@@ -48,9 +48,9 @@ impl Findings {
         let (deadline, mut pause) = (Instant::now() + TIMEOUT, FIRST_PAUSE);
         for attempt in 1.. {
             let found = check();
-            // Further examples of a known kind do not change the result of the test, so they get less time.
-            let is_known = found.iter().all(|found| self.examples.contains_key(&found.kind));
-            if found.is_empty() || (attempt >= ATTEMPTS_MIN && (is_known || Instant::now() > deadline)) {
+            // Further findings do not change the result of the test, so they get less time.
+            let has_failed = !self.is_empty();
+            if found.is_empty() || (attempt >= ATTEMPTS_MIN && (has_failed || Instant::now() > deadline)) {
                 return self.add(found);
             }
             thread::sleep(pause);

@@ -1,7 +1,5 @@
 //! Runs commands on one site, and all checks after each of them.
 
-use std::cell::RefCell;
-
 use appliance_resources::protection::OBSERVE;
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::dns::{Record, Resolver, ask};
@@ -19,6 +17,7 @@ use super::queries::{Queries, items};
 use super::round::{Packet, Round};
 use super::rule::{Rule, UNNAMED};
 use super::script::Script;
+use super::shown::{Plan, Viewer};
 use super::status_text::Text;
 use super::{drops, effects, guarantees, preview, status, status_text, trace};
 
@@ -41,6 +40,7 @@ struct Judge<'a> {
     /// The status of all hosts after the last command.
     status: Value,
     remedies: Remedies,
+    viewer: Viewer,
     findings: Findings,
 }
 
@@ -59,6 +59,7 @@ pub(super) fn run(layouts: Vec<Layout>, forms: fn(&mut Script<'_>), traces: usiz
         site: &site,
         node: &node,
         page: &page,
+        viewer: Viewer::new(rng.clone()),
         rng,
         outcomes,
         status: Value::Null,
@@ -66,7 +67,7 @@ pub(super) fn run(layouts: Vec<Layout>, forms: fn(&mut Script<'_>), traces: usiz
         findings: Findings::default(),
     };
     let commands = traces.div_ceil(TRACES);
-    judge.wait_for_feature_level();
+    site.wait_for_feature_level();
     judge.run_forms(forms);
     judge.run_commands(commands);
     let _resolver = judge.allow_by_name();
@@ -83,13 +84,6 @@ pub(super) fn run(layouts: Vec<Layout>, forms: fn(&mut Script<'_>), traces: usiz
 }
 
 impl<'a> Judge<'a> {
-    fn wait_for_feature_level(&self) {
-        let needs_newest_level = || self.ctl("deny 80/tcp --on eth0 --dry-run");
-        eventually("the feature level to rise", needs_newest_level, |output| {
-            !output.err.contains("feature level")
-        });
-    }
-
     /// Leaves the site without policy again.
     fn run_forms(&mut self, forms: fn(&mut Script<'_>)) {
         let revision = self.read_status()["revision"].clone();
@@ -175,7 +169,7 @@ impl<'a> Judge<'a> {
         script.expect(format!("a DNS name admits nothing: {}", command.line), &[(probe, Outcome::Passed)]);
         self.check_after(&command, &output);
         if is_outgoing {
-            self.run_command(&restore);
+            self.check_after(&restore, &self.ctl(&restore.line));
         }
         Some(resolver)
     }
@@ -183,13 +177,7 @@ impl<'a> Judge<'a> {
     /// A random one between a host and a machine without a node.
     /// The planner cannot warn of a rule or a block for the address of a name.
     fn lost_probe(&mut self, direction: Direction) -> Option<&'a Probe> {
-        let round = Round {
-            site: self.site,
-            node: self.node,
-            is_on_trial: false,
-            packets: Vec::new(),
-            stopped_elsewhere: RefCell::default(),
-        };
+        let round = Round::new(self.site, self.node, &self.outcomes, &self.outcomes);
         let lost = self.site.probes.iter().zip(&self.outcomes).filter(|(probe, outcome)| {
             let is_plain = matches!(&probe.hops[..], [hop] if hop.direction == direction)
                 && !probe.destination.is_multicast()
@@ -204,11 +192,20 @@ impl<'a> Judge<'a> {
 
     /// Returns whether the command has started a trial.
     fn run_command(&mut self, command: &Command) -> bool {
-        self.check_after(command, &self.ctl(&command.line))
+        let plan = Plan::of(self.site, &command.line);
+        let round = self.check_after(command, &self.ctl(&command.line));
+        self.viewer.check(&round, plan.as_ref(), &mut self.findings);
+
+        // A rollback could not take back the advice to end a ban or a local rule.
+        let has_ban = items(&self.status["blocks"]).any(|block| block.to_string().contains("jail"));
+        if plan.is_some() && !round.is_on_trial && !has_ban {
+            self.viewer.follow_advice(&round, plan.as_ref(), &mut self.findings);
+        }
+        round.is_on_trial
     }
 
-    /// Runs all checks after a command. Returns whether a trial is open.
-    fn check_after(&mut self, Command { line, intent }: &Command, output: &CommandOutput) -> bool {
+    /// Sends the probes after a command, and compares them with the responses of the API and the texts in a pipe.
+    fn check_after(&mut self, Command { line, intent }: &Command, output: &CommandOutput) -> Round<'a> {
         let site = self.site;
         let warnings: String = output.err.lines().map(|line| format!("\n        {line}")).collect();
         self.findings.add_command(format!("{line}{warnings}"));
@@ -221,13 +218,7 @@ impl<'a> Judge<'a> {
 
         let is_on_trial = self.status["trial"].is_object();
         let before = std::mem::replace(&mut self.outcomes, site.send(&site.probes));
-        let round = Round {
-            site,
-            node: self.node,
-            is_on_trial,
-            packets: Packet::list(site, &before, &self.outcomes),
-            stopped_elsewhere: RefCell::default(),
-        };
+        let round = Round { is_on_trial, ..Round::new(site, self.node, &before, &self.outcomes) };
         self.findings.add(guarantees::check_ssh(&round));
         self.check_statements(&round);
         if output.code == 0 {
@@ -235,7 +226,7 @@ impl<'a> Judge<'a> {
         } else {
             self.findings.add(vec![disagreement("a command fails", &output.err)]);
         }
-        is_on_trial
+        round
     }
 
     fn check_statements(&mut self, round: &Round<'_>) {
@@ -263,10 +254,13 @@ impl<'a> Judge<'a> {
     }
 
     fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {
-        // Each rule for a site says that it admits all machines there, which excuses nothing. Nor does another firewall.
+        // Each rule for a site says that it admits all machines there, which excuses nothing. Nor does another firewall,
+        // or what stays beside the rule.
         let is_excuse = |line: &str| {
             line.contains("Warning:")
                 && !line.contains("another firewall")
+                && !line.contains("more than this rule")
+                && !line.contains("does not cover the containers")
                 && !line.contains("stands for the whole site")
         };
         self.findings.add_lasting(|| effects::check(round, intent, output.err.lines().any(is_excuse)));

@@ -3,6 +3,7 @@
 //! Each test runs random [`commands`] on one kind of typical host, and sends all its probes after each of them ([`judge`]). The packets
 //! are compared with the [`preview`], [`status`], [`trace`] and [`drops`], also through the server of the web page, with the
 //! [`effects`] that the command states, and with the [`guarantees`] of the README. None of these evaluates policy.
+//! [`shown`] does the same for the views on a terminal.
 //!
 //! Random commands reach a given form only by chance. So each test first runs its share of the [`lists`] and the [`pairs`], for which
 //! the seed chooses only the values and the order.
@@ -25,6 +26,7 @@ mod queries;
 mod round;
 mod rule;
 mod script;
+mod shown;
 mod status;
 mod status_text;
 mod trace;

@@ -36,6 +36,12 @@ pub(super) struct Offer {
 }
 
 impl<'a> Round<'a> {
+    /// A round without a trial.
+    pub(super) fn new(site: &'a Site, node: &'a Queries, before: &[Outcome], now: &[Outcome]) -> Round<'a> {
+        let packets = Packet::list(site, before, now);
+        Round { site, node, is_on_trial: false, packets, stopped_elsewhere: RefCell::default() }
+    }
+
     /// The packets to each service of this host.
     pub(super) fn offers(&self, host: &str) -> BTreeMap<Offer, Vec<Packet<'a>>> {
         let mut offers: BTreeMap<_, Vec<_>> = BTreeMap::new();

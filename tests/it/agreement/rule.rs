@@ -284,7 +284,7 @@ fn random_interface(rng: &mut Rng, host: &Layout, actual: Option<&str>) -> Optio
     }
 }
 
-fn has_interface(patterns: Option<&str>, actual: Option<&str>) -> bool {
+pub(super) fn has_interface(patterns: Option<&str>, actual: Option<&str>) -> bool {
     let Some(patterns) = patterns else { return true };
     patterns.split(',').any(|pattern| match pattern.strip_suffix('*') {
         Some(prefix) => actual.is_some_and(|name| name.starts_with(prefix)),

@@ -149,7 +149,7 @@ impl Denial {
     }
 }
 
-fn question(site: &Site, probe: &Probe, hop: &Hop) -> Value {
+pub(super) fn question(site: &Site, probe: &Probe, hop: &Hop) -> Value {
     let destination = probe.destination;
     let to = match probe.service {
         Service::Tcp(port) => format!("{}/tcp", SocketAddr::new(destination, port)),
@@ -176,6 +176,6 @@ fn question(site: &Site, probe: &Probe, hop: &Hop) -> Value {
     spec
 }
 
-fn has_two_sources(probe: &Probe) -> bool {
+pub(super) fn has_two_sources(probe: &Probe) -> bool {
     probe.hops.iter().any(|hop| hop.source != probe.source())
 }

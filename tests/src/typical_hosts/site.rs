@@ -62,6 +62,12 @@ impl Site {
         site
     }
 
+    /// Waits until the cluster accepts rules for interfaces, which need a higher feature level than a new one has.
+    pub fn wait_for_feature_level(&self) {
+        let needs_level = || self.nodes[0].ctl_on_host(&["deny", "80/tcp", "--on", "eth0", "--dry-run"]);
+        eventually("the feature level to rise", needs_level, |output| !output.err.contains("feature level"));
+    }
+
     /// The host with this name.
     pub fn layout(&self, name: &str) -> &Layout {
         self.layouts.iter().find(|layout| layout.name == name).expect("a known host")
