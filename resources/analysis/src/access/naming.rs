@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use super::cells::{Cell, Place, PortCells};
 use super::peers::{Addresses, Group, Peers, PeersPart};
 use super::search::HostSearch;
+use super::sides::stranger;
 
 /// Describes the cells of some ports.
 pub(super) struct Namer<'a> {
@@ -159,7 +160,9 @@ impl<'a> Namer<'a> {
         let (except, excluded) = self.exactly(&[&self.sets[..], &versions].concat(), &exceptions, wanted);
         let with_exceptions = Addresses { only, except };
         // The rest of the internet is no list that a person wants to read.
-        if has_version && !cover(&largest_first, wanted, unwanted).1.covers(wanted) {
+        let unnamed = wanted.without(&cover(&largest_first, wanted, unwanted).1);
+        let has_stranger = |family: Family| unnamed.has(all.class_of(family.address(stranger(family))));
+        if has_version && Family::ALL.into_iter().any(has_stranger) {
             return (with_exceptions, outer.without(&excluded));
         }
 
