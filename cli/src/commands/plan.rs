@@ -1,13 +1,13 @@
 //! Asks the node what a change would do, and prints that: the plan on a terminal, and with `--impact` the released text in a pipe.
 //!
-//! A script does not pay for a plan, because only a terminal and `--json --impact` ask for one.
+//! A script does not pay for a plan, unless it prints one with `--impact`.
 
 use appliance_analysis::access::Way;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_host::sockets::listeners;
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_protocol::queries::plan::{AccessPlan, PlanStatus};
-use appliance_resources::Message;
+use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
 
 use super::login_check::{IMPACTS, impact_spec};
@@ -88,9 +88,23 @@ impl PlanRequest {
                 .for_each(|advice| client.outcome().note_preview(&advice.for_people()));
         }
 
+        // The verdicts of endpoints ignore NAT, so their empty list would say that nothing changes.
+        if parameter.is_none()
+            && impact.rules.verdicts.is_empty()
+            && self.changes_nat()
+            && let Some(planned) = self.read(client, &self.ask(client, Some("only")).await?)?
+        {
+            env.console.out(&output::impact::of_nat(&planned.plan));
+        }
+
         let is_complete = impact.is_complete();
         client.outcome().record().impact = Some(impact);
         Ok(is_complete)
+    }
+
+    fn changes_nat(&self) -> bool {
+        let lists = ["objects", "delete"].map(|field| self.spec[field].as_array());
+        lists.into_iter().flatten().flatten().any(|object| object["kind"] == Kind::NatPolicy.name())
     }
 
     async fn ask(&self, client: &Client, plan: Option<&str>) -> Result<Value, ClientError> {

@@ -119,7 +119,11 @@ impl Wording {
             _ => Sign::Changes,
         };
 
-        let now = self.text(&row.before);
+        // The targets of NAT are no help in a row that closes for everybody.
+        let is_published = !row.before.nat_targets().is_empty();
+        let omits_targets = is_published && sign == Sign::Closes && !self.is_wide;
+
+        let now = if omits_targets { self.text(&row.before.admitted) } else { self.text(&row.before) };
         let mut afterwards = self.text(&row.after);
         // A list or a label keeps its name when its addresses change, and a long text is cut.
         if now == afterwards {
@@ -130,7 +134,11 @@ impl Wording {
             }
         }
 
-        let program = row.target.program.clone().unwrap_or_default();
+        let program = if omits_targets {
+            "(published)".to_owned()
+        } else {
+            row.target.program.clone().unwrap_or_default()
+        };
         PlanRow {
             sign,
             port: self.port(&row.target),

@@ -93,6 +93,7 @@ fn clients_lose_access_if_only_their_translation_changes() {
 
     let masquerade = "masquerade --on eth1 --out-on eth0";
     piped(node, &format!("{masquerade} --wait"));
+    assert_line(&piped(node, &format!("{masquerade} --remove --impact")), "h1 forwarded: all ports", "");
     let _outward = connect(p1, p0.ipv4, &listen(p0));
     assert_loses(&format!("{masquerade} --remove"), p1);
 

@@ -88,7 +88,8 @@ fn inner_interfaces<'a>(group: &HostGroup, scope: &'a ChangeScope) -> BTreeSet<&
     let mut uplinks = BTreeSet::new();
     for host in &group.hosts {
         let Some(inventory) = scope.inventories.get(host) else { return BTreeSet::new() };
-        inner.extend(inventory.network.links().map(|(name, _)| name).filter(|name| *name != LOOPBACK));
+        let routed = inventory.network.routing.routes.iter().flat_map(|route| &route.interfaces);
+        inner.extend(routed.map(String::as_str).filter(|name| *name != LOOPBACK));
         uplinks.extend(Family::ALL.into_iter().flat_map(|family| inventory.network.routing.uplinks(family)));
     }
     &inner - &uplinks
