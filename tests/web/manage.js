@@ -240,6 +240,7 @@ describe('changes on the page', () => {
     await click('Remove… role=web');
     await sees('fewer clients can reach SSH on db1');
     await tableRow('db1 after this change', /22\/tcp .*\(2 hosts\).*\(1 host\)/);
+    assert.doesNotMatch(await dialog().innerText(), /also closes/);
     assert.equal(await dialog().locator('.t-ok').count(), 0);
     await click('Cancel');
   });

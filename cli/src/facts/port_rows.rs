@@ -235,8 +235,13 @@ impl<'a> Reader<'a> {
             decision.passes() || is_own_deny || (access.admitted.is_nobody() && is_for_server)
         };
 
+        // The rule beside the word "anyone" must not be one for a few clients.
+        let names_clients = |share: &Share| share.peers.0.iter().all(|part| !part.addresses.only.is_empty());
+        let mut shares = Vec::from_iter(&access.shares);
+        shares.sort_by_key(|share| (!share.decision.passes(), names_clients(share)));
+
         let mut seen = BTreeSet::new();
-        let decisions = access.shares.iter().map(|share| &share.decision).filter(is_named);
+        let decisions = shares.into_iter().map(|share| &share.decision).filter(is_named);
         let distinct = decisions.map(|decision| &decision.cause).filter(|cause| seen.insert(*cause));
         distinct.map(|cause| self.reason(&row.target.ports, cause)).collect()
     }

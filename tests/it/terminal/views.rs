@@ -74,7 +74,7 @@ fn node_explains_each_rule_in_the_words_of_the_user() {
         &status,
         &[
             "Outgoing: closed unless allowed",
-            "53 - anyone on eth7 allow 53 --on eth7 --to h1 (ends in 3 h) (the interface eth7 is absent)",
+            "anyone on eth7 allow 53 --on eth7 --to h1 (ends in 3 h) (the interface eth7 is absent)",
             "nobody deny 8057/tcp --to h1",
             "- allow 8057/tcp --from 172.17.0.3 --to h1 (no effect: another rule decides first)",
             "- deny 6443/tcp --to h1 (no effect: this always stays open)",

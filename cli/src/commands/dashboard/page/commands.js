@@ -17,9 +17,10 @@ import { plan } from './impact.js';
  * `undo` replaces the command `undo`, and `back` opens the form again.
  * @typedef {{title: string, command: Command, undo?: string[], back?: () => void}} Proposal
  */
+/** @typedef {{reason: string, message: string}} Warning */
 /**
  * The response to an action. Most fields are those of `ctl --json`.
- * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: {message: string}[], revision?: number | null,
+ * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: Warning[], revision?: number | null,
  *   trial?: string | null, impact?: Impact, needsTrial?: string[], notInForce?: string[], words?: string[], joinCommand?: string}} Result
  */
 
@@ -75,11 +76,28 @@ function showPreview(proposal, { error, changed, preview = [], warnings = [], im
     shownCommand(proposal),
     preview.length > 0 && h('pre', preview.join('\n')),
     changed ? impact && plan(impact) : h('p', 'This changes nothing.'),
-    warnings.map(({ message }) => h('p.callout', `Warning: ${message}`)),
+    warningNotes(warnings, impact),
     changed && needsTrial.length > 0 && trialNote(needsTrial),
   ];
   const choice = needsTrial.length > 0 ? button('Start the trial', () => save(proposal, true)) : button('Save', () => save(proposal, false));
   showDialog(title, text, [backButton, changed && choice]);
+}
+
+/**
+ * A complete plan already shows what closes, so the warnings about that only add the causes.
+ * @param {Warning[]} warnings
+ * @param {Impact | undefined} impact
+ */
+function warningNotes(warnings, impact) {
+  const tables = impact?.shown.tables ?? [];
+  const isComplete = tables.length > 0 && tables.every(({ unknown }) => unknown.length === 0);
+  const causes = isComplete ? warnings.filter(({ reason }) => reason === 'ClosesMore') : [];
+  const paragraphs = causes.map(({ message }) => h('p.dim', message));
+
+  return [
+    causes.length > 0 && h('details.objects', h('summary', 'This closes more than the command names'), paragraphs),
+    warnings.filter(warning => !causes.includes(warning)).map(({ message }) => h('p.callout', `Warning: ${message}`)),
+  ];
 }
 
 /** @param {string} message */

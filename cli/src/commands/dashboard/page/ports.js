@@ -17,12 +17,12 @@ const FOLLOWED = 'Clients by name';
 const TONES = { unfiltered: '.t-deny', closed: '.dim', idle: '.dim', unknown: '.t-trial' };
 
 /** @param {Ports} ports */
-export function portsSheet({ shown, forwarding }) {
+export function portsSheet({ shown, forwarding, nat = [] }) {
   return (
     shown &&
     sheet(
       TITLE,
-      forwarding && h('span.dim', forwardingText(forwarding)),
+      forwarding && h('span.dim', forwardingText(forwarding, nat.length > 0)),
       shown.rows.length > 0 && table('.dense.access', TITLE, ['Port', 'Program', 'Open to', 'Rule'], shown.rows.map(portRow)),
       shown.moreRows > 0 && h('p.dim', `and ${number(shown.moreRows)} more`),
       shown.notes.map(note => h('p.dim', note)),
@@ -56,10 +56,13 @@ export function natSheet({ nat = [] }) {
   return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed', nat.map(item)));
 }
 
-/** @param {Forwarding} forwarding */
-function forwardingText({ ipVersions, isClosed, guestBridges, paths = [] }) {
+/**
+ * @param {Forwarding} forwarding
+ * @param {boolean} hasNat
+ */
+function forwardingText({ ipVersions, isClosed, guestBridges, paths = [] }, hasNat) {
   const exceptions = [...new Set(paths.filter(path => path.partly || path.isOpen === isClosed).map(({ from, to }) => `${from} to ${to}`))];
   const state = (isClosed ? 'closed' : 'open') + (exceptions.length > 0 ? `, except ${some(exceptions)}` : '');
   const guests = guestBridges.length > 0 ? `; guests on ${some(guestBridges)}` : '';
-  return `Forwarding is ${ipVersions.length > 0 ? state : 'off'}${guests}`;
+  return `Forwarding is ${ipVersions.length > 0 ? state : hasNat ? 'only for NAT' : 'off'}${guests}`;
 }
