@@ -42,10 +42,13 @@ impl Links {
         own.retain(|net| !net.addr().is_loopback());
         let own = ByFamily::from_fn(|family| Vec::from_iter(own.iter().filter_map(|net| family.range(net))));
 
-        // Every interface has link-local neighbours, but they are no reason to name an IP version.
+        // Every interface has link-local neighbours, but they are no reason to name an IP version while the host filters them.
+        let ignores_ipv6 = states.iter().any(|state| !state.evaluator.filters_ipv6());
         let mut sides = Side::all(inventory, &states[states.len() - 1].evaluator);
         for side in &mut sides {
-            side.unrouted.retain(|range| *range != LINK_LOCAL && !own.get(side.family).is_empty());
+            side.unrouted.retain(|range| {
+                if *range == LINK_LOCAL { ignores_ipv6 } else { !own.get(side.family).is_empty() }
+            });
         }
         sides.retain(|side| !side.routed.is_empty() || !side.unrouted.is_empty());
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::host::sites::{SITES, SITES_OF};
 use appliance_resources::rule_text::{peers_text, selector_text};
 use appliance_resources::{AnyResource, EntityRule, Kind};
 
@@ -20,7 +21,7 @@ impl Collector<'_> {
             };
 
             if let Some(addresses) = selected {
-                let name = || stored().map(|entity| selection_text(entity, excluded.is_none()));
+                let name = || stored().map(|entity| selection_text(tracer, entity, excluded.is_none()));
                 self.sets.name(addresses, Some(state), || selector_label(tracer, name(), addresses));
             }
             if let Some(addresses) = excluded {
@@ -32,7 +33,13 @@ impl Collector<'_> {
 }
 
 /// The selectors of one end of a rule, as a command has them.
-fn selection_text(entity: &EntityRule, has_exception: bool) -> String {
+fn selection_text(tracer: &Tracer, entity: &EntityRule, has_exception: bool) -> String {
+    let is_plain = entity.not_selector.is_empty() && !entity.selector.contains('(');
+    if is_plain && entity.selector.contains(SITES) {
+        let text = |term| site_text(tracer, term).unwrap_or_else(|| selector_text(term));
+        return Vec::from_iter(entity.selector.split(" || ").map(text)).join(" or ");
+    }
+
     let selectors = EntityRule {
         selector: entity.selector.clone(),
         not_selector: if has_exception { entity.not_selector.clone() } else { String::new() },
@@ -43,10 +50,19 @@ fn selection_text(entity: &EntityRule, has_exception: bool) -> String {
     peers_text(&selectors, "its namespace")
 }
 
-/// Only a label gets the number of its hosts. The name of a host, a list or a site has no equals sign.
+/// `site-of:web1`, if the selector is that of the set with the sites of some hosts.
+fn site_text(tracer: &Tracer, selector: &str) -> Option<String> {
+    let name = selector.strip_prefix(SITES)?.strip_prefix(" == '")?.strip_suffix('\'')?;
+    let mut sets = tracer.of_kind(Kind::GlobalNetworkSet).map(AnyResource::meta);
+    let set = sets.find(|set| set.labels.get(SITES).is_some_and(|value| value == name))?;
+
+    Some(format!("site-of:{}", selector_text(set.annotations.get(SITES_OF)?)))
+}
+
+/// Only a label gets the number of its hosts. The name of a host or a list has no equals sign, and that of a site has a colon.
 fn selector_label(tracer: &Tracer, name: Option<String>, addresses: &Addresses) -> Group {
     let mut hosts = BTreeSet::new();
-    if name.as_ref().is_some_and(|name| name.contains('=')) {
+    if name.as_ref().is_some_and(|name| name.contains('=') && !name.contains(':')) {
         for (key, object) in tracer.objects().of_kind(Kind::HostEndpoint) {
             if let AnyResource::HostEndpoint(endpoint) = object
                 && let Some(own) = tracer.objects().addresses(key)

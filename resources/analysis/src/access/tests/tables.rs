@@ -1,5 +1,7 @@
 //! The rows of one host.
 
+use appliance_resources::host::sites::{SITES, SITES_OF};
+
 use super::*;
 
 fn table(policy: &str, network: HostNetwork) -> AccessTable {
@@ -77,6 +79,31 @@ fn host_without_ipv6_names_it_only_for_a_rule() {
 
     assert_eq!(clients(&[("Allow", "nets: [0.0.0.0/0]")], network.clone()), "anyone");
     assert_eq!(clients(&[("Allow", "nets: ['fd00::/64']")], network), "fd00::/64");
+}
+
+#[test]
+fn link_local_neighbours_count_if_ipv6_is_not_filtered() {
+    let mut network = network(1);
+    network.routing.routes.pop();
+    network.interfaces.get_mut("eth0").unwrap().addresses[1] = "fe80::1/64".parse().unwrap();
+    let table =
+        table(&(protected(1, "") + "FelixConfiguration | name: default | ipv6Support: false"), network);
+
+    assert_eq!(
+        table.rows.iter().find(|row| row.target.ports.contains(TCP, 80)).unwrap().access.to_string(),
+        "any IPv6 address"
+    );
+}
+
+#[test]
+fn site_has_the_name_that_a_command_takes() {
+    let set = format!(
+        "GlobalNetworkSet | name: s, labels: {{{SITES}: s}}, annotations: {{{SITES_OF}: appliance/host == 'h2'}} \
+         | nets: [192.0.2.9/32]"
+    );
+    let policy = protected(1, "") + &rule("ftp", "Allow", 21, &format!("selector: {SITES} == 's'")) + &set;
+
+    assert_eq!(table(&policy, network(1)).rows[0].access.to_string(), "site-of:h2");
 }
 
 #[test]
