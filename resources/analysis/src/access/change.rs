@@ -87,18 +87,22 @@ impl AccessChange {
         AccessChange { groups: joined(found) }
     }
 
-    /// The hosts at which a row can differ.
-    pub fn concerned_hosts(before: &Tracer, after: &Tracer) -> BTreeSet<String> {
+    /// The hosts at which a row can differ. Once `may_continue` returns false, all remaining hosts count.
+    pub fn concerned_hosts(
+        before: &Tracer,
+        after: &Tracer,
+        may_continue: &dyn Fn() -> bool,
+    ) -> BTreeSet<String> {
         let search = ClusterSearch {
             states: &[before, after],
             inventories: &BTreeMap::new(),
             compares_blocks: true,
-            focus: &|states, _| Focus::on_change(states, &|_| false).map(|_| Focus::default()),
-            may_continue: &|| true,
+            focus: &|states, _| Focus::on_change(states, &|_| false),
+            may_continue,
         };
 
         let hosts = Vec::from_iter(Comparison::new(before, after).hosts());
-        search.run(&hosts, |_| ()).into_iter().flat_map(|(hosts, _)| hosts).collect()
+        search.hosts_with_focus(&hosts)
     }
 }
 
@@ -119,11 +123,25 @@ impl ChangeScope {
         };
 
         let unfinished = || HostGroup { unknown: [Unknown::LimitReached].into(), ..HostGroup::default() };
-        let groups = search.run(hosts, |host| HostGroup::of(host, ways));
+        let mut groups = Vec::new();
+        for (hosts, group) in search.run(hosts, |host| HostGroup::of(host, ways)) {
+            let mut group = group.unwrap_or_else(unfinished);
+
+            // The hosts of a group can have different programs at the ports that the change does not concern.
+            for inventory in hosts.iter().skip(1).filter_map(|host| self.inventories.get(host)) {
+                let programs = inventory.programs();
+                group.unchanged.retain(|AccessRow { target, .. }| {
+                    let mut numbers = programs
+                        .iter()
+                        .filter(|(_, name)| Some(*name) == target.program.as_ref())
+                        .map(|(number, _)| split(*number));
+                    target.program.is_none()
+                        || numbers.any(|(protocol, port)| target.ports.contains(protocol, port))
+                });
+            }
+            groups.push(HostGroup { hosts, ..group });
+        }
         groups
-            .into_iter()
-            .map(|(hosts, group)| HostGroup { hosts, ..group.unwrap_or_else(unfinished) })
-            .collect()
     }
 
     fn focus(&self, states: &[State<'_>], inventory: &Inventory) -> Option<Focus> {
@@ -155,7 +173,6 @@ impl HostGroup {
                             after,
                             lost,
                             gained,
-                            is_named: true,
                             losers: Vec::new(),
                         });
                     }
@@ -212,11 +229,12 @@ pub(crate) fn narrowed_interfaces(
     narrowed
 }
 
-/// Joins the groups with equal rows, and omits those at which certainly nothing changes.
+/// Joins the groups with equal rows, and omits those without rows unless their hosts may have some.
 fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
     let mut by_rows: BTreeMap<_, (Vec<String>, Vec<AccessRow>)> = BTreeMap::new();
     for HostGroup { hosts, rows, unchanged, unknown } in found {
-        if rows.is_empty() && !unknown.contains(&Unknown::LimitReached) {
+        if rows.is_empty() && unknown.iter().all(|reason| matches!(reason, Unknown::Programs | Unknown::Nat))
+        {
             continue;
         }
         let (all, common) = by_rows.entry((rows, unknown)).or_insert_with(|| (Vec::new(), unchanged.clone()));

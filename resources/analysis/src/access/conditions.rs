@@ -64,13 +64,12 @@ impl Condition {
 }
 
 impl Collector<'_> {
-    /// The conditions of all states for the connections of one way.
+    /// The conditions of all states for the connections of one way. The first one has the ports that the focus names itself.
     pub(super) fn collect(&mut self, way: Way) -> Vec<Condition> {
         let ports = self.focus.rule_ports(way, self.states);
         let wanted = if self.focus.has_all(way) { Ranges::all() } else { self.focus.ports.clone() };
 
-        let mut conditions = vec![Condition { is_in_focus: true, ..Condition::of_ports(wanted) }];
-        conditions.extend(self.of_filters(way, &ports));
+        let mut conditions = self.of_filters(way, &ports);
         if way != Way::Outgoing {
             conditions.extend(self.of_nat(way, &ports));
             conditions.extend(self.of_changed_blocks());
@@ -78,6 +77,7 @@ impl Collector<'_> {
 
         conditions.sort_unstable();
         conditions.dedup();
+        conditions.insert(0, Condition { is_in_focus: true, ..Condition::of_ports(wanted) });
         conditions
     }
 

@@ -1,14 +1,17 @@
 //! Searches many hosts, once for all that are alike.
 //!
-//! Hosts are alike if they have the same policy, routes and programs, and no condition tells their addresses apart.
+//! Hosts are alike if they have the same policy, the same interfaces and the same programs at the changed ports, and if no condition
+//! tells their addresses or their neighbours apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use appliance_resources::network::HostNetwork;
+use appliance_resources::address::{Family, Ranges};
+use appliance_resources::network::{HostNetwork, Route};
 
 use super::focus::Focus;
 use super::inventory::Inventory;
+use super::links::Links;
 use super::search::HostSearch;
 use super::state::State;
 use crate::tracer::{HostOutline, Tracer};
@@ -34,13 +37,15 @@ struct Pending<'a> {
     outlines: Vec<HostOutline<'a>>,
     facts: Facts<'a>,
     addresses: Vec<IpAddr>,
+    routes: &'a [Route],
+    programs: BTreeMap<u128, String>,
 }
 
-/// What a search knows about a host, apart from its policy and its addresses.
+/// What a search knows about a host, and what must be equal for hosts that are alike.
 #[derive(PartialEq)]
 struct Facts<'a> {
     network: Option<HostNetwork>,
-    programs: Option<BTreeMap<u128, &'a str>>,
+    omits_ports: bool,
     followed: Option<&'a BTreeMap<String, BTreeSet<IpAddr>>>,
 }
 
@@ -63,12 +68,8 @@ impl<'a> ClusterSearch<'a> {
             };
 
             let search = HostSearch::new(first.name, &inventory, &states, &focus, self.may_continue);
-            let class_of = |address: &IpAddr| search.space.sets.class_of(*address);
-            let alike = pending.extract_if(.., |other| {
-                other.outlines == first.outlines
-                    && other.facts == first.facts
-                    && other.addresses.iter().map(class_of).eq(first.addresses.iter().map(class_of))
-            });
+            let changed = search.space.changed_ports(&focus);
+            let alike = pending.extract_if(.., |other| self.are_alike(&first, other, &search, &changed));
 
             let names = [first.name].into_iter().chain(alike.map(|host| host.name));
             groups.push((names.map(str::to_owned).collect(), Some(each(&search))));
@@ -80,6 +81,54 @@ impl<'a> ClusterSearch<'a> {
         groups
     }
 
+    /// The hosts that [`ClusterSearch::run`] would search, and those for which no time was left.
+    pub(super) fn hosts_with_focus(&self, hosts: &[&'a str]) -> BTreeSet<String> {
+        let mut pending = self.pending(hosts);
+        let mut found = Vec::new();
+        while !pending.is_empty() && (self.may_continue)() {
+            let first = pending.remove(0);
+            let alike = Vec::from_iter(pending.extract_if(.., |other| other.outlines == first.outlines));
+
+            let inventory = Inventory::best(self.states, first.name, None);
+            if (self.focus)(&self.states_of(first.name, &inventory.network), &inventory).is_some() {
+                found.extend(alike.into_iter().chain([first]));
+            }
+        }
+        found.iter().chain(&pending).map(|host| host.name.to_owned()).collect()
+    }
+
+    /// `search` is that of the first host, and `changed` has the port numbers at which rows can differ.
+    fn are_alike(
+        &self,
+        first: &Pending<'_>,
+        other: &Pending<'_>,
+        search: &HostSearch<'_>,
+        changed: &Ranges,
+    ) -> bool {
+        let sets = &search.space.sets;
+        let class_of = |address: &IpAddr| sets.class_of(*address);
+        let is_changed = |(number, _): &(&u128, &String)| changed.has(**number);
+        let is_similar = other.outlines == first.outlines
+            && other.facts == first.facts
+            && other.programs.iter().filter(is_changed).eq(first.programs.iter().filter(is_changed))
+            && other.addresses.iter().map(class_of).eq(first.addresses.iter().map(class_of));
+        if !is_similar || other.routes == first.routes {
+            return is_similar;
+        }
+
+        // Other routes make no difference if they lead to the same classes of peers, and to the same targets of NAT.
+        let inventory = Inventory::best(self.states, other.name, self.inventories.get(other.name));
+        let nat = search.states.iter().flat_map(|state| &state.network.nat);
+        let mut targets = nat.filter_map(|rule| rule.target.as_ref()?.address);
+
+        inventory.network.routing.rules.is_empty()
+            && targets.all(|target| {
+                inventory.network.interface_to(target) == search.network(0).interface_to(target)
+            })
+            && (self.may_continue)()
+            && Links::new(&inventory, search.states, sets).is_like(&search.links)
+    }
+
     fn pending(&self, hosts: &[&'a str]) -> Vec<Pending<'a>> {
         let mut pending = Vec::new();
         for name in hosts.iter().copied() {
@@ -87,12 +136,17 @@ impl<'a> ClusterSearch<'a> {
             let network = Inventory::known_network(self.states, name, inventory);
             let facts = Facts {
                 network: network.map(without_addresses),
-                programs: inventory.map(Inventory::programs),
+                omits_ports: inventory.is_some_and(|inventory| inventory.omits_ports),
                 followed: inventory.map(|inventory| &inventory.followed),
             };
-            let addresses =
-                network.into_iter().flat_map(HostNetwork::links).map(|(_, net)| net.addr()).collect();
-            pending.push(Pending { name, outlines: Vec::new(), facts, addresses });
+            let addresses = network
+                .into_iter()
+                .flat_map(HostNetwork::links)
+                .flat_map(|(_, net)| [net.addr(), net.broadcast()])
+                .collect();
+            let routes = network.map(|network| &network.routing.routes[..]).unwrap_or_default();
+            let programs = inventory.map(Inventory::programs).unwrap_or_default();
+            pending.push(Pending { name, outlines: Vec::new(), facts, addresses, routes, programs });
         }
 
         for state in self.states {
@@ -118,11 +172,12 @@ impl<'a> ClusterSearch<'a> {
     }
 }
 
-/// The network with only the subnet of each address, and without the alternative names that come from MAC addresses.
+/// The network without its routes, with only the IP version of each address, and without the alternative names that come from MAC addresses.
 fn without_addresses(network: &HostNetwork) -> HostNetwork {
     let mut network = network.clone();
+    network.routing.routes.clear();
     for interface in network.interfaces.values_mut() {
-        interface.addresses.iter_mut().for_each(|net| *net = net.trunc());
+        interface.addresses.iter_mut().for_each(|net| *net = Family::of(net).unspecified().into());
         interface.former_names.clear();
     }
     network

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::host::listener::{Groups, Listener};
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::domain;
@@ -43,6 +44,9 @@ pub struct Inventory {
     /// The link-local IPv6 address of each interface, which that summary omits.
     pub(crate) link_local: BTreeMap<String, IpAddr>,
     pub(crate) listeners: Vec<Listener>,
+    /// Whether the host has further listening ports.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) omits_ports: bool,
     pub(crate) groups: Groups,
     /// The addresses of the DNS names in its incoming rules.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -77,8 +81,12 @@ impl Inventory {
         self.network = self.network.summary();
         let ports =
             self.listeners.chunk_by(|one, next| (one.port, one.protocol) == (next.port, next.protocol));
+        let last_port = |listeners: &[Listener]| listeners.last().map(|last| (last.port, last.protocol));
+        let highest = last_port(&self.listeners);
         let listeners = ports.take(SERVICES_MAX).flat_map(|port| port.iter().take(LISTENERS_OF_PORT_MAX));
         self.listeners = listeners.take(LISTENERS_MAX).cloned().collect();
+        self.omits_ports |= last_port(&self.listeners) != highest;
+
         self.link_local.retain(|name, _| self.network.interfaces.contains_key(name));
         self.groups.retain(|name, _| self.network.interfaces.contains_key(name));
         // A name that is left out counts as one that can have any address.
@@ -133,16 +141,16 @@ impl Inventory {
         sent.map(|sent| &sent.network).into_iter().chain(stored).find(|network| has_routes(network))
     }
 
-    /// The name of the program for each port number that has a listener. An unknown name is empty.
-    pub(super) fn programs(&self) -> BTreeMap<u128, &str> {
-        let mut programs: BTreeMap<u128, &str> = BTreeMap::new();
+    /// The names of the programs for each port number that has a listener. The text is empty if no name is known.
+    pub(super) fn programs(&self) -> BTreeMap<u128, String> {
+        let mut programs: BTreeMap<u128, BTreeSet<&str>> = BTreeMap::new();
         for listener in &self.listeners {
-            let name = programs.entry(port_number(listener.protocol, listener.port)).or_default();
-            if name.is_empty() {
-                *name = &listener.name;
+            let names = programs.entry(port_number(listener.protocol, listener.port)).or_default();
+            if !listener.name.is_empty() {
+                names.insert(&listener.name);
             }
         }
-        programs
+        programs.into_iter().map(|(number, names)| (number, first_names(names, NAMED_MAX))).collect()
     }
 }
 

@@ -46,7 +46,7 @@ impl HostSearch<'_> {
 
             for (target, content) in self.rows_without_ports(cells, &content) {
                 for number in ports.and(&listed).values() {
-                    let program = programs.get(&number).map(|name| (*name).to_owned());
+                    let program = programs.get(&number).cloned();
                     let row = (Target { program, ..target.clone() }, content.clone());
                     ports_of.entry(row).or_default().push(Ranges::of([number]));
                 }
@@ -69,7 +69,7 @@ impl HostSearch<'_> {
             );
         }
         if rows.len() >= ROWS_MAX || !(self.space.may_continue)() {
-            self.space.spend(usize::MAX);
+            self.space.mark_incomplete();
         }
         rows.sort();
         rows
@@ -80,12 +80,16 @@ impl HostSearch<'_> {
         cells: &PortCells<T>,
         content: &impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
     ) -> Vec<(Target, C)> {
-        let namer = Namer::new(self, cells, None);
+        let groups = cells.groups();
+        let namer = (groups.len() > 1).then(|| Namer::new(self, cells, None));
 
         let mut rows = Vec::new();
-        for places in cells.groups() {
-            let Some(content) = content(cells, &places) else { continue };
-            for (at, out_on) in namer.places(&places, &cells.places) {
+        for places in &groups {
+            let Some(content) = content(cells, places) else { continue };
+            for (at, out_on) in namer
+                .as_ref()
+                .map_or_else(|| vec![Default::default()], |namer| namer.places(places, &cells.places))
+            {
                 let only_link = self.links.all.iter().find(|link| out_on == [link.name.as_str()]);
                 let program = only_link.and_then(|link| link.workload.clone());
                 rows.push((
@@ -132,6 +136,9 @@ impl HostSearch<'_> {
         let mut unknown = self.inventory.unknown.clone();
         if !self.inventory.network.nat.iter().all(|rule| rule.is_known()) {
             unknown.insert(Unknown::Nat);
+        }
+        if self.inventory.omits_ports {
+            unknown.insert(Unknown::Programs);
         }
         if !self.space.is_complete() {
             unknown.insert(Unknown::LimitReached);

@@ -70,6 +70,23 @@ impl Links {
         });
         Links { own, all }
     }
+
+    /// Whether the same classes of addresses can occur at the same links.
+    pub(super) fn is_like(&self, other: &Links) -> bool {
+        let same = |one: &ByFamily<Samples>, other: &ByFamily<Samples>| {
+            one.v4.has_classes_of(&other.v4) && one.v6.has_classes_of(&other.v6)
+        };
+        let same_link = |(one, other): (&Link, &Link)| {
+            (&one.name, one.is_expected, one.has_strangers)
+                == (&other.name, other.is_expected, other.has_strangers)
+                && same(&one.peers, &other.peers)
+                && same(&one.routed, &other.routed)
+        };
+
+        same(&self.own, &other.own)
+            && self.all.len() == other.all.len()
+            && self.all.iter().zip(&other.all).all(same_link)
+    }
 }
 
 impl Link {

@@ -14,6 +14,9 @@ use super::peers::{Addresses, Group, Peers, PeersPart};
 use super::search::HostSearch;
 use super::sides::stranger;
 
+/// Upper limit for the cells of a description that is kept for other ports.
+const KEPT_CELLS_MAX: usize = 16;
+
 /// Describes the cells of some ports.
 pub(super) struct Namer<'a> {
     search: &'a HostSearch<'a>,
@@ -72,6 +75,25 @@ impl<'a> Namer<'a> {
     /// The peers whose result is wanted.
     pub(super) fn peers<T>(&self, places: &[&Place<T>], is_wanted: impl Fn(&T) -> bool) -> Peers {
         let cells: Vec<&Cell<T>> = places.iter().flat_map(|place| &place.cells).collect();
+        if cells.len() > KEPT_CELLS_MAX {
+            return self.peers_of_cells(&cells, is_wanted);
+        }
+
+        let groups = self.sets.iter().map(|(_, group)| std::ptr::from_ref(*group));
+        let marks = cells
+            .iter()
+            .map(|cell| (is_wanted(&cell.result), cell.link, cell.peers.clone(), cell.source_ports.clone()));
+        let id = (groups.collect(), marks.collect());
+
+        self.search
+            .described
+            .borrow_mut()
+            .entry(id)
+            .or_insert_with(|| self.peers_of_cells(&cells, is_wanted))
+            .clone()
+    }
+
+    fn peers_of_cells<T>(&self, cells: &[&Cell<T>], is_wanted: impl Fn(&T) -> bool) -> Peers {
         let mut pieces =
             partition((0, u16::MAX.into()), cells.iter().flat_map(|cell| cell.source_ports.iter()));
         pieces.retain(|(first, _)| cells.iter().any(|cell| cell.source_ports.has(*first)));

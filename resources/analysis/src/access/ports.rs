@@ -70,7 +70,7 @@ impl Ports {
     }
 
     /// Whether a connection can have both values.
-    pub(crate) fn overlaps(&self, other: &Ports) -> bool {
+    pub fn overlaps(&self, other: &Ports) -> bool {
         let own = self.numbers();
         other.numbers().iter().any(|range| own.within(range).next().is_some())
     }

@@ -36,8 +36,6 @@ pub struct ChangedRow {
     pub lost: Peers,
     /// The peers whose connections begin to pass.
     pub gained: Peers,
-    /// Whether the command has named this effect.
-    pub is_named: bool,
     /// The real clients among `lost`, from open connections and recorded flows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losers: Vec<LostClient>,
@@ -47,6 +45,9 @@ pub struct ChangedRow {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LostClient {
+    /// The hosts that have seen it.
+    #[serde(default)]
+    pub hosts: BTreeSet<String>,
     /// Its address. A viewer does not get it.
     pub address: Option<IpAddr>,
     /// Its name, if the cluster knows one.
@@ -122,6 +123,8 @@ pub enum Unknown {
     Nat,
     /// The kernel of the host has other rules than those of the policy.
     OtherRules,
+    /// The host has too many listening ports, so some rows lack their programs.
+    Programs,
     /// The calculation has reached a limit, so rows are missing.
     LimitReached,
     /// The connections or the flows of the host could not be read completely, so clients can be missing.
@@ -185,6 +188,11 @@ impl<'a> Connection<'a> {
 }
 
 impl AccessRow {
+    /// Whether a program or the target of a NAT rule waits for the connections.
+    pub fn has_server(&self) -> bool {
+        self.target.program.is_some() || !self.access.nat_targets().is_empty()
+    }
+
     /// Whether the row exists only for DHCP, IGMP or the DNS of guests, and nothing listens. A short view can omit it.
     pub fn is_housekeeping(&self) -> bool {
         self.target.program.is_none() && self.access.is_housekeeping()
@@ -248,7 +256,9 @@ impl Access {
     /// The share of a connection of the row. `None` if several shares may have it.
     pub fn share_of(&self, connection: &Connection<'_>) -> Option<&Share> {
         let mut possible = self.shares.iter().filter(|share| connection.is_with(&share.peers) != Some(false));
-        possible.next().xor(possible.next())
+        let first = possible.next()?;
+
+        possible.next().is_none().then_some(first)
     }
 
     /// The destinations to which NAT sends the connections, as `--to` takes them.
@@ -308,6 +318,7 @@ impl fmt::Display for Unknown {
             Unknown::Network => "the network of the host is not known",
             Unknown::Nat => "the host cannot read all NAT rules of other programs, so more ports may be open",
             Unknown::OtherRules => "the host enforces other rules than these",
+            Unknown::Programs => "the host has too many listening ports, so some programs are missing",
             Unknown::LimitReached => "the calculation has reached a limit, so rows are missing",
             Unknown::Traffic => {
                 "the traffic of the host is not known completely, so more clients may lose access"

@@ -3,6 +3,8 @@
 //! A cell is visited only if it can occur: at an address of the host, from a peer behind the interface. The exceptions are peers and
 //! multicast groups that a rule names, such as an IPv6 network on a host without IPv6. Their author expects a row for them.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_resources::address::{Family, Ranges};
@@ -17,6 +19,7 @@ use super::decision::Decision;
 use super::focus::Focus;
 use super::inventory::Inventory;
 use super::links::Links;
+use super::peers::{Group, Peers};
 use super::ports::message;
 use super::row::Way;
 use super::space::{PACKET_WORK, Part, Space};
@@ -30,7 +33,12 @@ pub(crate) struct HostSearch<'a> {
     pub(super) states: &'a [State<'a>],
     pub(super) space: Space<'a>,
     pub(super) links: Links,
+    /// Many ports have the same peers, which are described once.
+    pub(super) described: RefCell<BTreeMap<PeersId, Peers>>,
 }
+
+/// The groups that a description can use, and for each cell whether it is wanted, its link, its peers and its source ports.
+type PeersId = (Vec<*const Group>, Vec<(bool, usize, Ranges, Ranges)>);
 
 /// Gets the first packet of a cell as each state translates and routes it, and whether the cell is in the focus.
 pub(super) type Judge<'j, T> = &'j dyn Fn(&[Packet], bool) -> T;
@@ -60,7 +68,7 @@ impl<'a> HostSearch<'a> {
         let space = Space::new(states, &inventory.followed, focus, may_continue);
         let links = Links::new(inventory, states, &space.sets);
 
-        HostSearch { host, inventory, states, space, links }
+        HostSearch { host, inventory, states, space, links, described: RefCell::default() }
     }
 
     pub(crate) fn host(&self) -> &'a str {

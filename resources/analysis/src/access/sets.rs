@@ -20,11 +20,16 @@ const NETS_MAX: usize = 256;
 /// The same for a group with a name.
 const NAMED_NETS_MAX: usize = 16;
 
+/// Sets with fewer ranges than this are compared by their content.
+const FEW_RANGES: usize = 5;
+
 /// The sets while they are collected.
 #[derive(Default)]
 pub(super) struct SetList {
     sets: Vec<Set>,
     positions: BTreeMap<*const Arc<AddressSet>, usize>,
+    /// Many rules name the same few networks, and share one set.
+    by_content: BTreeMap<[Vec<Range>; 2], usize>,
 }
 
 /// All sets, with their classes.
@@ -47,6 +52,22 @@ pub(super) struct Set {
 impl SetList {
     /// The position of a set, which is added if it is new.
     pub(super) fn add(&mut self, addresses: &Addresses) -> usize {
+        let content = Family::ALL.map(|family| Vec::from_iter(addresses.ranges(family).take(FEW_RANGES)));
+        if self.positions.contains_key(&addresses.0.as_ptr())
+            || content.iter().any(|ranges| ranges.len() == FEW_RANGES)
+        {
+            return self.add_by_identity(addresses);
+        }
+        if let Some(position) = self.by_content.get(&content) {
+            return *position;
+        }
+
+        let position = self.add_by_identity(addresses);
+        self.by_content.insert(content, position);
+        position
+    }
+
+    fn add_by_identity(&mut self, addresses: &Addresses) -> usize {
         *self.positions.entry(addresses.0.as_ptr()).or_insert_with(|| {
             self.sets.push(Set {
                 addresses: addresses.clone(),
@@ -66,7 +87,7 @@ impl SetList {
         state: Option<usize>,
         label: impl FnOnce() -> Group,
     ) {
-        let position = self.add(addresses);
+        let position = self.add_by_identity(addresses);
         let set = &mut self.sets[position];
         if set.label.name.is_none() {
             set.label = label();
@@ -169,6 +190,10 @@ impl Set {
 pub(super) struct Samples(BTreeMap<u128, IpAddr>);
 
 impl Samples {
+    pub(super) fn has_classes_of(&self, other: &Samples) -> bool {
+        self.0.keys().eq(other.0.keys())
+    }
+
     /// An address in one of these classes.
     pub(super) fn among(&self, classes: &Ranges) -> Option<IpAddr> {
         classes

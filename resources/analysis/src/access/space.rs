@@ -69,6 +69,17 @@ impl<'a> Space<'a> {
         self.divide(&ports, &conditions, |condition| Some(condition.ports.as_slice()))
     }
 
+    /// The incoming port numbers at which a change can have an effect.
+    pub(super) fn changed_ports(&self, focus: &Focus) -> Ranges {
+        if focus.has_all(Way::Incoming) {
+            return Ranges::all();
+        }
+
+        // The first condition has the further ports of the focus.
+        let changed = self.conditions[&Way::Incoming].iter().filter(|condition| condition.is_in_focus);
+        Ranges::union(changed.skip(1).map(|condition| &condition.ports))
+    }
+
     /// The conditions of all ways for one port number.
     pub(super) fn conditions_for(&self, number: u128) -> Vec<&Condition> {
         self.conditions.values().flatten().filter(|condition| condition.ports.has(number)).collect()
@@ -114,6 +125,10 @@ impl<'a> Space<'a> {
         let total = if (self.may_continue)() { self.work.get().saturating_add(work) } else { usize::MAX };
         self.work.set(total);
         self.is_complete()
+    }
+
+    pub(super) fn mark_incomplete(&self) {
+        self.work.set(usize::MAX);
     }
 
     /// Whether no limit has been reached.

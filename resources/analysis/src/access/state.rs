@@ -31,7 +31,7 @@ pub(crate) struct State<'a> {
 #[derive(Clone)]
 pub(crate) struct PortNat {
     rules: Vec<NatRule>,
-    /// The same if all conditions that the host cannot read are true.
+    /// The rules without the conditions that the host cannot read.
     widened: Vec<NatRule>,
 }
 

@@ -141,6 +141,17 @@ fn blocks_appear_only_in_their_own_change() {
 }
 
 #[test]
+fn silent_host_whose_rules_change_is_unknown_even_without_a_row() {
+    let before = cluster(&protected(1, ""), [network(1), network(2)]);
+    let after = with(&before, &rule("web", "Deny", 80, ""));
+    let silent = AccessChange::new(&before, &after, &ChangeScope::default(), &|| true).groups.remove(0);
+
+    assert_eq!((silent.rows.len(), silent.unknown), (0, [Unknown::SilentHost].into()));
+    assert_eq!(Vec::from_iter(AccessChange::concerned_hosts(&before, &after, &|| true)), ["h1"]);
+    assert_eq!(AccessChange::concerned_hosts(&before, &after, &|| false).len(), 2);
+}
+
+#[test]
 fn hosts_without_a_result_are_unknown() {
     let before = cluster("", [network(1)]);
     let change =

@@ -39,6 +39,35 @@ fn equal_hosts_are_searched_once() {
 }
 
 #[test]
+fn own_subnets_and_programs_at_other_ports_need_no_further_search() {
+    let with_subnet = |number: u8| {
+        let text =
+            serde_json::to_string(&network(number)).unwrap().replace("10.1.0.", &format!("10.1.{number}."));
+        serde_json::from_str::<HostNetwork>(&text).unwrap()
+    };
+    let change = |count: u8, source: &str| {
+        let before = cluster(
+            &(1..=count).map(|number| protected(number, "")).collect::<String>(),
+            (1..=count).map(with_subnet),
+        );
+        let after = with(&before, &rule("web", "Allow", 80, source));
+
+        let mut scope = ChangeScope::default();
+        for number in 1..=count {
+            let listener = Listener::new(TCP, [0, 0, 0, 0].into(), 40_000 + u16::from(number));
+            scope.inventories.insert(
+                format!("h{number}"),
+                Inventory::new(with_subnet(number), [listener].into(), Groups::new()),
+            );
+        }
+        with_steps(|may_continue| AccessChange::new(&before, &after, &scope, may_continue))
+    };
+
+    assert!(change(10, "").1 < 2 * change(1, "").1);
+    assert_eq!(change(3, "interfaces: [lan0], nets: [10.1.2.9/32]").0.groups[0].hosts, ["h2"]);
+}
+
+#[test]
 fn host_that_a_rule_names_is_not_like_the_others() {
     for (spec, expected) in [
         ("selector: appliance/host == 'h2', ingress: [{action: Allow}]", vec!["h2"]),
@@ -46,7 +75,13 @@ fn host_that_a_rule_names_is_not_like_the_others() {
         ("ingress: [{action: Allow, source: {nets: [203.0.113.2/32]}}]", vec!["h1", "h3"]),
     ] {
         let (change, _) = fleet_change(3, &format!("GlobalNetworkPolicy | name: p | {spec}"));
-        assert_eq!(Vec::from_iter(change.groups.into_iter().map(|group| group.hosts)), [expected], "{spec}");
+        assert_eq!(
+            Vec::from_iter(
+                change.groups.into_iter().filter(|group| !group.rows.is_empty()).map(|group| group.hosts)
+            ),
+            [expected],
+            "{spec}"
+        );
     }
 }
 

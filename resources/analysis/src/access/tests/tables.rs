@@ -146,6 +146,18 @@ fn host_without_a_description_has_rows_and_says_what_is_unknown() {
 }
 
 #[test]
+fn omitted_listeners_are_unknown() {
+    let listeners = (1..=300).map(|port| Listener::new(TCP, [0, 0, 0, 0].into(), port));
+    let sent = serde_json::to_value(Inventory::new(network(1), listeners.collect(), Groups::new())).unwrap();
+    let inventory = serde_json::from_value::<Inventory>(sent).unwrap().bounded();
+
+    assert_eq!(
+        AccessTable::new(&cluster("", [network(1)]), "h1", Some(&inventory), &|| true).unknown,
+        [Unknown::Programs].into()
+    );
+}
+
+#[test]
 fn values_of_a_newer_version_can_be_read() {
     let table = table(&protected(1, ""), docker_network());
     let mut sent = serde_json::to_value(&table).unwrap();
