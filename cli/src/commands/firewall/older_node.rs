@@ -7,7 +7,9 @@ use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Need, Request};
 use appliance_planner::source::Source;
+use appliance_planner::text::quoted;
 use appliance_resources::command::{CommandSpec, CommandStatus, CommandWarning, WarningReason};
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, parse_duration};
 use serde_json::json;
@@ -118,6 +120,21 @@ pub(super) fn without_profiles(spec: &CommandSpec) -> CommandSpec {
         protect.profiles.clear();
     }
     spec
+}
+
+/// The warning for a removal at such a node, if another profile has one of its ports.
+pub(super) fn shared_ports_warning(spec: &CommandSpec) -> Option<CommandWarning> {
+    let removal = spec.allow.as_ref().or(spec.deny.as_ref()).filter(|rule| rule.remove)?;
+    let others = removal.profiles.iter().filter(|profile| profile.is_other);
+    let names = first_names(others.map(|profile| quoted(&profile.name)), NAMED_MAX);
+    if names.is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "the node is too old to keep the ports that other profiles share; if you use {names}, add that again"
+    );
+    Some(CommandWarning::new(WarningReason::Replaced, message))
 }
 
 /// The node checks only the objects that a transaction has.

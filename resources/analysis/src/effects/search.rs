@@ -40,7 +40,11 @@ pub(super) fn find(states: &[&Tracer], statement: &Statement, may_continue: &dyn
             Filtering::Continues => states.to_vec(),
             _ if !statement.states_any() => continue,
             // The first protection of a host names all that it closes there, so only the stated rules remain to be judged.
-            Filtering::Begins => [&states[1..2], &states[1..]].concat(),
+            Filtering::Begins => {
+                let mut unchanged = states.to_vec();
+                unchanged[0] = states[1];
+                unchanged
+            }
             // Users write their rules before they close a host, and that is the time to tell them of a conflict.
             Filtering::Observed | Filtering::Unprotected => {
                 protected = states.iter().map(|state| as_if_protected(state)).collect();

@@ -46,7 +46,7 @@ pub(crate) struct Holders(BTreeMap<String, Option<Time>>);
 pub(super) struct Addition<'a> {
     pub(super) end: Option<Time>,
     pub(super) comment: Option<&'a str>,
-    /// Whether the command sets a comment or an option. With a port number, such a command only edits an existing rule.
+    /// Whether the command sets an option or replaces the rule. With a port number, such a command only edits an existing rule.
     pub(super) edits: bool,
 }
 
@@ -65,17 +65,19 @@ impl Profiles {
             None => Holders::default(),
         };
         let mut after = before.clone();
+        let has_same_comment = addition.comment.is_some() && addition.comment == stored.and_then(comment);
 
         if names.is_empty() {
-            if before.is_empty() || addition.edits {
+            let only_edits = (addition.edits || has_same_comment) && lasts(before.end(), addition.end);
+            if before.is_empty() || only_edits {
                 return Ok(None);
             }
             names.push(BY_PORT);
         } else if let Some(stored) = stored
             && before.is_empty()
         {
-            // The same comment shows that this command has written the rule.
-            if addition.comment.is_some() && addition.comment == comment(stored) {
+            // A rule without holders comes from a port number, unless the user repeats an older `allow PROFILE --comment TEXT`.
+            if has_same_comment {
                 return Ok(None);
             }
             after.add(BY_PORT, Periods::of(stored).end());

@@ -41,7 +41,7 @@ impl<'a> Wanted<'a> {
         id: &RuleId,
         stored: Option<&AnyResource>,
     ) -> Result<Option<Holders>, PlanError> {
-        let edits = self.replaces || self.option.is_some() || self.comment.or(self.default_comment).is_some();
+        let edits = self.replaces || self.option.is_some() || self.default_comment.is_some();
 
         self.profiles.after_addition(
             source,
