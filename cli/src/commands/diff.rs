@@ -134,11 +134,9 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
         let written =
             manifests.iter().map(|one| Change::new("apply", one.target.clone(), one.object.clone()));
         let deleted = surplus.iter().map(|(target, _)| Change::deletion(target, None));
-        let is_complete =
-            PlanRequest::of(written.chain(deleted).collect()).print_impact(env, &client).await?;
-        if args.strict && !is_complete {
-            return Err("the impact is not completely known".into());
-        }
+        let mut request = PlanRequest::of(written.chain(deleted).collect());
+        request.is_strict = args.strict;
+        request.print_impact(env, &client).await?;
     }
     Ok(status)
 }

@@ -77,7 +77,7 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
         login_check::of_updates(env, &client, &changes(&objects)).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);
-        return question.print_impact(env, &client).await.map(|_| ExitStatus::Success);
+        return question.print_impact(env, &client).await.map(|()| ExitStatus::Success);
     }
 
     let risk = if is_offline {

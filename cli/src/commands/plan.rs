@@ -28,6 +28,16 @@ pub(crate) struct PlanRequest {
     /// Advice to keep something open helps only if the command does not name what it closes.
     pub(crate) wants_advice: bool,
     pub(crate) is_wide: bool,
+    /// Whether an impact that is not completely known is an error.
+    pub(crate) is_strict: bool,
+}
+
+/// What the response has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    WithoutPlan,
+    All,
+    OnlyPlan,
 }
 
 /// A plan that is about to be shown.
@@ -39,11 +49,11 @@ pub(crate) struct Planned {
 
 impl PlanRequest {
     pub(crate) fn of(changes: Vec<Change>) -> PlanRequest {
-        PlanRequest { spec: impact_spec(changes), wants_advice: false, is_wide: false }
+        PlanRequest { spec: impact_spec(changes), wants_advice: false, is_wide: false, is_strict: false }
     }
 
     pub(crate) fn of_join(host: &str) -> PlanRequest {
-        PlanRequest { spec: json!({"joined": host}), wants_advice: true, is_wide: false }
+        PlanRequest { spec: json!({"joined": host}), wants_advice: true, is_wide: false, is_strict: false }
     }
 
     /// The caller must show the result, because the console leaves out the warnings that repeat it. There is none in a pipe, or from
@@ -51,7 +61,7 @@ impl PlanRequest {
     pub(crate) async fn for_terminal(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
         env.console.screen()?;
 
-        let planned = self.ask(client, Some("only")).await.and_then(|status| self.read(client, &status));
+        let planned = self.ask(client, Parts::OnlyPlan).await.and_then(|status| self.read(client, &status));
         let planned = planned.unwrap_or_else(|error| {
             let why = CommandError::from(error).message;
             env.console.warn(Message::from("it is not known what this change opens or closes: ").then(why));
@@ -62,44 +72,43 @@ impl PlanRequest {
         Some(planned)
     }
 
-    /// `--impact`. Returns whether the impact is completely known.
+    /// `--impact`.
     pub(crate) async fn print_impact(
         &self,
         env: &mut Environment,
         client: &Client,
-    ) -> Result<bool, CommandError> {
+    ) -> Result<(), CommandError> {
         let has_screen = env.console.screen().is_some();
-        let parameter =
-            if has_screen { Some("only") } else { env.console.collects_output().then_some("true") };
-        let status = self.ask(client, parameter).await?;
+        let parts = if has_screen && !self.is_strict {
+            Parts::OnlyPlan
+        } else if has_screen || env.console.collects_output() {
+            Parts::All
+        } else {
+            Parts::WithoutPlan
+        };
 
-        if has_screen && let Some(planned) = self.read(client, &status)? {
-            planned.show(env, PlanView::default());
-            return Ok(planned.plan.has_all_rows() && planned.plan.unknown.is_empty());
+        let status = self.ask(client, parts).await.inspect_err(|_| env.console.print_omitted_warnings())?;
+        let planned = if has_screen { self.read(client, &status)? } else { None };
+        if !planned.as_ref().is_some_and(|planned| planned.plan.has_all_rows()) {
+            env.console.print_omitted_warnings();
+        }
+        match planned {
+            Some(planned) => planned.show(env, PlanView::default()),
+            None => print_released(env, client, decode(&status)?),
         }
 
-        let mut impact: ImpactStatus = decode(&status)?;
-        env.console.out(&output::impact::render(&impact));
-        if let Some(plan) = &mut impact.plan {
-            add_programs(client, plan);
-            plan.advice
-                .values()
-                .flatten()
-                .for_each(|advice| client.outcome().note_preview(&advice.for_people()));
-        }
-
-        // The verdicts of endpoints ignore NAT, so their empty list would say that nothing changes.
-        if parameter.is_none()
-            && impact.rules.verdicts.is_empty()
+        // The verdicts of endpoints do not show a connection that only gets another translation.
+        if parts == Parts::WithoutPlan
             && self.changes_nat()
-            && let Some(planned) = self.read(client, &self.ask(client, Some("only")).await?)?
+            && let Some(planned) = self.read(client, &self.ask(client, Parts::OnlyPlan).await?)?
         {
-            env.console.out(&output::impact::of_nat(&planned.plan));
+            env.console.out(&output::impact::of_nat(planned.plan));
         }
 
-        let is_complete = impact.is_complete();
-        client.outcome().record().impact = Some(impact);
-        Ok(is_complete)
+        if self.is_strict && !decode::<ImpactStatus>(&status)?.is_complete() {
+            return Err("the impact is not completely known".into());
+        }
+        Ok(())
     }
 
     fn changes_nat(&self) -> bool {
@@ -107,8 +116,13 @@ impl PlanRequest {
         lists.into_iter().flatten().flatten().any(|object| object["kind"] == Kind::NatPolicy.name())
     }
 
-    async fn ask(&self, client: &Client, plan: Option<&str>) -> Result<Value, ClientError> {
+    async fn ask(&self, client: &Client, parts: Parts) -> Result<Value, ClientError> {
         let _activity = client.progress().begin("asking the hosts whom the change affects");
+        let plan = match parts {
+            Parts::WithoutPlan => None,
+            Parts::All => Some("true"),
+            Parts::OnlyPlan => Some("only"),
+        };
         let advice = (self.wants_advice && plan.is_some()).then_some("true");
         let path = with_query(IMPACTS, &[("plan", plan), ("advice", advice)]);
 
@@ -141,6 +155,19 @@ impl Planned {
         self.show(env, view);
         env.console.out("\n");
     }
+}
+
+/// Prints the text for scripts, and notes the impact for `--json`.
+fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStatus) {
+    env.console.out(&output::impact::render(&impact));
+
+    if let Some(plan) = &mut impact.plan {
+        add_programs(client, plan);
+        for advice in plan.advice.values().flatten() {
+            client.outcome().note_preview(&advice.for_people());
+        }
+    }
+    client.outcome().record().impact = Some(impact);
 }
 
 /// Names the unknown programs of this host, because this process may look into more processes than the node.

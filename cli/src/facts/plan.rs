@@ -8,6 +8,7 @@ use appliance_analysis::access::{
 };
 use appliance_protocol::queries::plan::AccessPlan;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::packet::IGMP;
 use serde::{Deserialize, Serialize};
 
 /// Clients in one cell, rows in one table, and services in the line `Unchanged`. The wide form has all.
@@ -100,7 +101,7 @@ impl Wording {
         for row in all.iter().filter(|row| self.is_wide || is_rest(row) || !is_implied(row)) {
             let is_important = !row.losers.is_empty() || row.target.program.is_some() || is_rest(row);
             if is_important || rows.len() < self.limit(ROWS_MAX) {
-                rows.push(self.row(row));
+                rows.push(self.row(row, all));
             } else {
                 omitted += 1;
             }
@@ -112,7 +113,7 @@ impl Wording {
         rows
     }
 
-    fn row(self, row: &ChangedRow) -> PlanRow {
+    fn row(self, row: &ChangedRow, all: &[ChangedRow]) -> PlanRow {
         let sign = match (row.before.admitted.is_nobody(), row.after.admitted.is_nobody()) {
             (true, false) => Sign::Opens,
             (false, true) => Sign::Closes,
@@ -141,7 +142,7 @@ impl Wording {
         };
         PlanRow {
             sign,
-            port: self.port(&row.target),
+            port: self.port(&row.target, all),
             program,
             now,
             afterwards,
@@ -149,21 +150,25 @@ impl Wording {
         }
     }
 
-    fn port(self, target: &Target) -> String {
+    fn port(self, target: &Target, all: &[ChangedRow]) -> String {
         let way = match target.way {
             Way::Incoming => "",
             Way::Outgoing => "outgoing: ",
             Way::Forwarded => "forwarded: ",
         };
 
-        let mut text = format!("{way}{}", self.text(target));
-        if let Ports::AllOthers { except } = &target.ports
-            && self.is_wide
-            && !except.is_empty()
-        {
-            text += &format!(" (not {})", first_names(except.iter().map(Ports::to_string), usize::MAX));
-        }
-        text
+        let text = format!("{way}{}", self.text(target));
+        let Ports::AllOthers { except } = &target.ports else { return text };
+
+        // The short form names only the exceptions that neither a row nor the line `Unchanged` has.
+        let is_evident = |ports: &Ports| {
+            target.way == Way::Incoming
+                || ports.contains(IGMP, 0)
+                || all.iter().any(|row| row.target.way == target.way && row.target.ports.overlaps(ports))
+        };
+        let named = except.iter().filter(|ports| self.is_wide || !is_evident(ports));
+        let named = first_names(named.map(Ports::to_string), self.limit(NAMED_MAX));
+        if named.is_empty() { text } else { format!("{text} (not {named})") }
     }
 
     /// A viewer gets no addresses, so the cell has only the number.
@@ -175,11 +180,10 @@ impl Wording {
         }
     }
 
-    /// The line says what stays open while "all other ports" close, so no other table needs it.
+    /// The services that stay open. The short form lists them only if "all other ports" change.
     fn unchanged(self, group: &HostGroup) -> String {
-        let closes_rest =
-            |row: &ChangedRow| row.target.way == Way::Incoming && is_rest(row) && !row.lost.is_nobody();
-        if !self.is_wide && !group.rows.iter().any(closes_rest) {
+        let is_incoming_rest = |row: &ChangedRow| row.target.way == Way::Incoming && is_rest(row);
+        if !self.is_wide && !group.rows.iter().any(is_incoming_rest) {
             return String::new();
         }
 
@@ -188,7 +192,7 @@ impl Wording {
         let mut services = Vec::new();
         let mut has_cluster = false;
         for row in group.unchanged.iter().filter(|row| self.is_wide || !row.is_housekeeping()) {
-            let port = self.port(&row.target);
+            let port = self.port(&row.target, &[]);
             match row.target.program.as_deref() {
                 _ if has_cause(row, Cause::Cluster) && !self.is_wide => has_cluster = true,
                 _ if has_cause(row, Cause::Ssh) => services.push(format!("{port} (SSH)")),

@@ -1,5 +1,6 @@
 //! The impact of a change as text, in Calico's terms.
 
+use appliance_analysis::access::{Access, ChangedRow};
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_protocol::queries::plan::AccessPlan;
 use appliance_resources::text::printable;
@@ -11,10 +12,12 @@ pub(crate) fn render(impact: &ImpactStatus) -> String {
     sections(impact).iter().map(section).collect()
 }
 
-/// The rows of a plan in which only NAT makes the difference.
-pub(crate) fn of_nat(plan: &AccessPlan) -> String {
+/// The rows of a plan whose connections still pass, but with another translation.
+pub(crate) fn of_nat(mut plan: AccessPlan) -> String {
+    plan.change.groups.iter_mut().for_each(|group| group.rows.retain(has_other_translation));
+
     let mut rows = Vec::new();
-    for table in tables(plan, false).iter().filter(|table| !table.hosts.is_empty()) {
+    for table in tables(&plan, false).iter().filter(|table| !table.hosts.is_empty()) {
         let hosts = table.hosts.join(", ");
         rows.extend(
             table.rows.iter().map(|row| format!("{hosts} {}: {} -> {}", row.port, row.now, row.afterwards)),
@@ -27,6 +30,18 @@ pub(crate) fn of_nat(plan: &AccessPlan) -> String {
     } else {
         section(&Section { title: "Changed by NAT", summary: None, rows })
     }
+}
+
+fn has_other_translation(row: &ChangedRow) -> bool {
+    let translated = |access: &Access| {
+        Vec::from_iter(
+            access.passing().filter_map(|share| Some((share.decision.translation?, share.peers.clone()))),
+        )
+    };
+
+    !row.before.admitted.is_nobody()
+        && !row.after.admitted.is_nobody()
+        && translated(&row.before) != translated(&row.after)
 }
 
 pub(crate) fn section(Section { title, summary, rows }: &Section) -> String {

@@ -203,7 +203,6 @@ mod tests {
             "after": {"admitted": [{"addresses": {"only": networks}}]},
             "lost": [{"addresses": {"except": networks}}],
             "gained": [],
-            "isNamed": true,
             "losers": [{"address": "10.1.0.66", "isConnected": true, "isYours": false}],
         });
         json!({"change": {"groups": [{"hosts": ["db1", "db2"], "rows": [row]}]}})

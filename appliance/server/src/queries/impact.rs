@@ -25,7 +25,7 @@ use serde_json::Value;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries::plan::answers::Audience;
+use crate::queries::plan::answers::AskedHosts;
 use crate::queries::{self, EmptySpec, connections, effects, login_check, plan, ssh_access, traffic};
 use crate::request::options::{WantedPlan, wanted_plan};
 
@@ -45,7 +45,7 @@ struct ImpactSpec {
 }
 
 /// A change with the states that all parts of the response compare.
-struct Comparison {
+struct PreparedChange {
     change: ExpandedChange,
     /// They lack the local rules, which each host adds for itself.
     states: States,
@@ -100,19 +100,21 @@ async fn of_trial(api: &Api, call: &Call<'_>, name: String) -> Answer {
 
 /// Asks only the hosts that the change concerns.
 async fn only_plan(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer {
-    let Comparison { change, states, revision, concerned } = Comparison::new(api, call, change).await?;
+    let PreparedChange { change, states, revision, concerned } =
+        PreparedChange::new(api, call, change).await?;
 
-    let audience = Audience { for_traffic: concerned.clone().unwrap_or_default(), for_plan: concerned };
+    let asked = AskedHosts { for_traffic: concerned.clone().unwrap_or_default(), for_plan: concerned };
     let (answers, tests) =
-        tokio::try_join!(audience.ask(api, call, &change, revision), broken_tests(states.clone()))?;
+        tokio::try_join!(asked.ask(api, call, &change, revision), broken_tests(states.clone()))?;
 
-    let plan = plan::make(api, call, change, states, answers).await?;
+    let plan = plan::make(api, call, &change, states, answers).await?;
     queries::created("Impact", &EmptySpec {}, &PlanStatus { plan, tests })
 }
 
 /// Asks all hosts, because the response also lists the connections that are denied without the change.
 async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer {
-    let Comparison { change, states, revision, concerned } = Comparison::new(api, call, change).await?;
+    let PreparedChange { change, states, revision, concerned } =
+        PreparedChange::new(api, call, change).await?;
     let wants_plan = concerned.is_some();
 
     let States { before, after } = states.clone();
@@ -123,9 +125,9 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer
         });
         Ok((tests, verdicts.await?))
     };
-    let audience = Audience { for_traffic: traffic::members(api)?, for_plan: concerned };
+    let asked = AskedHosts { for_traffic: traffic::members(api)?, for_plan: concerned };
     let (answers, (tests, (rules, mut needs_trial))) =
-        tokio::try_join!(audience.ask(api, call, &change, revision), calculation)?;
+        tokio::try_join!(asked.ask(api, call, &change, revision), calculation)?;
 
     if change.changes.keys().any(|key| guard::is_tried(key.kind))
         && guard::requires_trials(api.registry.reader(), call.caller.name())?
@@ -144,13 +146,13 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer
         flows: Some(traffic::for_response(api, call, answers.flows.clone(), states.after.clone()).await?),
         tests,
         needs_trial: Some(needs_trial),
-        plan: if wants_plan { Some(plan::make(api, call, change, states, answers).await?) } else { None },
+        plan: if wants_plan { Some(plan::make(api, call, &change, states, answers).await?) } else { None },
     };
     queries::created("Impact", &EmptySpec {}, &status)
 }
 
-impl Comparison {
-    async fn new(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<Comparison, ApiError> {
+impl PreparedChange {
+    async fn new(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<PreparedChange, ApiError> {
         let stored = api.registry.policy().await?;
         for (key, object) in &change.changes {
             if object.is_none() && !stored.records.contains_key(key) && !change.undone.contains_key(key) {
@@ -160,11 +162,12 @@ impl Comparison {
 
         let wants_plan = wanted_plan(call.query) != WantedPlan::None;
         let members = traffic::members(api)?;
-        let calculation = queries::calculate(move |_| {
+        let calculation = queries::calculate(move |may_continue| {
             let states = change.states_with(&stored.tracer, Changes::new());
-            let concerned =
-                wants_plan.then(|| &AccessChange::concerned_hosts(&states.before, &states.after) & &members);
-            Comparison { change, states, revision: stored.revision.0, concerned }
+            let concerned = wants_plan.then(|| {
+                &AccessChange::concerned_hosts(&states.before, &states.after, may_continue) & &members
+            });
+            PreparedChange { change, states, revision: stored.revision.0, concerned }
         });
         calculation.await
     }

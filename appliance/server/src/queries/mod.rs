@@ -52,6 +52,17 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[serde(deny_unknown_fields)]
 pub(crate) struct EmptySpec {}
 
+/// A response. Its status can have megabytes, so it is written without a copy as a `Value`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Created<'a, Spec, Outcome> {
+    kind: &'a str,
+    api_version: &'a str,
+    metadata: Value,
+    spec: &'a Spec,
+    status: &'a Outcome,
+}
+
 /// The answers show policy, so the caller must be allowed to read all of it.
 pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     let scope = |kind| Scope { kind, namespace: None, name: None };
@@ -108,7 +119,7 @@ pub(crate) async fn calculate<T: Send + 'static>(
 }
 
 pub(crate) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
-    let object = json!({"kind": kind, "apiVersion": API_VERSION, "metadata": {"creationTimestamp": null},
-        "spec": spec, "status": status});
+    let metadata = json!({"creationTimestamp": null});
+    let object = Created { kind, api_version: API_VERSION, metadata, spec, status };
     Ok(response::json(StatusCode::CREATED, &object))
 }

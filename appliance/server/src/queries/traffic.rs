@@ -134,16 +134,26 @@ async fn collect(
     let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
     let status = queries::calculate(move |may_continue| {
         let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
+        let mut sent = BTreeMap::new();
         for (host, reply) in replies {
             let Reply::Flows(mut traffic) = reply else {
                 status.unknown.insert(host, problem(reply));
                 continue;
             };
             traffic.flows.iter_mut().for_each(|flow| flow.host.clone_from(&host));
+            if traffic.more_flows > 0 || traffic.omitted > 0 {
+                status.incomplete.insert(host.clone());
+            }
+            sent.insert(host, traffic.flows.len());
             status.traffic.add(traffic);
             status.hosts += 1;
         }
         status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
+        sent.retain(|host, count| {
+            status.traffic.flows.iter().filter(|flow| flow.host == *host).count() < *count
+        });
+        status.incomplete.extend(sent.into_keys());
+
         let stored = stored.with_bans(&reader, status.traffic.flows.iter().map(|flow| flow.key.source))?;
         let names = Names::new(&stored.tracer);
         let adviser = Adviser::new(&stored.tracer, may_continue);

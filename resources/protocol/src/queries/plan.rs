@@ -26,7 +26,7 @@ pub struct AccessPlan {
     pub other_losers: BTreeMap<String, Vec<LostClient>>,
     /// What is not known about single hosts, with their names.
     pub unknown: BTreeMap<Unknown, BTreeSet<String>>,
-    /// With `?advice=true`: commands that keep something open, by the first host of their group. The node has tested them.
+    /// With `?advice=true`: commands that keep something open, by their first host. The node has tested them.
     pub advice: BTreeMap<String, Vec<Message>>,
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::access::{
-    AccessChange, ChangeScope, ChangedRow, HostGroup, PeersPart, Ports, Target, Unknown, Way,
+    AccessChange, ChangeScope, ChangedRow, HostGroup, LostClient, PeersPart, Ports, Target, Unknown, Way,
 };
 use appliance_analysis::exposure::Service;
 use appliance_analysis::remedy::Remedy;
@@ -16,6 +16,7 @@ use appliance_registry::expanded_change::States;
 use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
+use appliance_resources::network::is_public;
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, LOOPBACK, UDP};
 
 /// Upper limit for the commands that are tested for one plan.
@@ -26,6 +27,7 @@ const CLIENTS_MAX: usize = 3;
 
 /// Some of the access that a row loses. An empty list is no condition.
 struct Need {
+    hosts: Vec<String>,
     way: Way,
     ports: Ports,
     peers: Vec<IpAddr>,
@@ -49,6 +51,7 @@ pub(super) fn add(
 
     let adviser = Adviser::new(&states.after, may_continue);
     for (hosts, need) in all.into_iter().take(TESTS_MAX) {
+        let hosts = if need.hosts.is_empty() { hosts } else { &need.hosts };
         let remedy = Remedy::allow(need.rule(hosts));
         let Some(advised) = adviser.state_after(&remedy) else { continue };
 
@@ -97,7 +100,15 @@ fn inner_interfaces<'a>(group: &HostGroup, scope: &'a ChangeScope) -> BTreeSet<&
 
 impl Need {
     fn new(way: Way, ports: &Ports, what: String) -> Need {
-        Need { way, ports: ports.clone(), peers: Vec::new(), on: Vec::new(), out_on: Vec::new(), what }
+        Need {
+            hosts: Vec::new(),
+            way,
+            ports: ports.clone(),
+            peers: Vec::new(),
+            on: Vec::new(),
+            out_on: Vec::new(),
+            what,
+        }
     }
 
     /// A VPN server or a protocol without ports that closes completely.
@@ -143,15 +154,27 @@ impl Need {
         Some(Need { on, out_on: out_on.clone(), ..Need::new(*way, ports, what) })
     }
 
-    /// The few real clients of a port.
+    /// The few real clients of a port, at the hosts that they use. A stranger in the internet may be a scanner, and gets no advice.
     fn of_losers(row: &ChangedRow) -> Option<Need> {
         let Target { way, ports, .. } = &row.target;
-        let peers = Vec::from_iter(row.losers.iter().filter_map(|loser| loser.address));
+        let is_known = |loser: &&LostClient| {
+            loser.is_yours || loser.name.is_some() || loser.address.is_some_and(|address| !is_public(address))
+        };
+
+        let hosts = &row.losers.iter().find(is_known)?.hosts;
+        let clients = row.losers.iter().filter(is_known).filter(|loser| loser.hosts == *hosts);
+        let peers = Vec::from_iter(clients.filter_map(|loser| loser.address));
         if *way == Way::Forwarded || first_port(ports).is_none() || !(1..=CLIENTS_MAX).contains(&peers.len())
         {
             return None;
         }
-        Some(Need { peers, ..Need::new(*way, ports, "that access".to_owned()) })
+
+        let what = if peers.len() == row.losers.len() { "that access" } else { "some of that access" };
+        Some(Need {
+            hosts: hosts.iter().cloned().collect(),
+            peers,
+            ..Need::new(*way, ports, what.to_owned())
+        })
     }
 
     /// A listening port that closes completely. A join has asked no question, so its user may not have meant that.
@@ -182,12 +205,7 @@ impl Need {
 
     fn may_be_lost_in(&self, row: &ChangedRow) -> bool {
         let Target { way, ports, out_on, .. } = &row.target;
-        let begins_in = |one, other: &Ports| {
-            first_port(one).is_some_and(|(protocol, port)| other.contains(protocol, port))
-        };
-        let shares_ports = first_port(&self.ports).is_none()
-            || begins_in(&self.ports, ports)
-            || begins_in(ports, &self.ports);
+        let shares_ports = first_port(&self.ports).is_none() || self.ports.overlaps(ports);
 
         let has_peer = |part: &PeersPart| {
             self.peers.is_empty()
@@ -218,7 +236,7 @@ fn first_port(ports: &Ports) -> Option<(u8, u16)> {
     }
 }
 
-/// Whether packets would leave where they have arrived. A row does not exclude such peers, because they do not use the host.
+/// Whether a path arrives and leaves at the same interface. Such peers reach each other directly, so they need no rule.
 fn returns(on: &[String], out_on: &[String]) -> bool {
     on.len() == 1 && on == out_on
 }
@@ -226,4 +244,26 @@ fn returns(on: &[String], out_on: &[String]) -> bool {
 /// Whether two lists of interfaces have one in common. An empty list stands for all.
 fn overlap(one: &[String], other: &[String]) -> bool {
     one.is_empty() || other.is_empty() || one.iter().any(|name| other.contains(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn advice_names_neither_a_stranger_nor_a_host_that_the_client_does_not_use() {
+        let loser = |address, host| json!({"address": address, "hosts": [host], "isConnected": true, "isYours": false});
+        let ports = json!({"type": "range", "protocol": 6, "first": 6379, "last": 6379});
+        let row = json!({
+            "target": {"way": "incoming", "ports": ports},
+            "before": {}, "after": {}, "lost": [{}], "gained": [],
+            "losers": [loser("8.8.8.8", "db1"), loser("10.0.0.66", "db1"), loser("10.0.0.67", "db2")],
+        });
+
+        let need = Need::of_losers(&serde_json::from_value(row).unwrap()).unwrap();
+        assert_eq!(need.hosts, ["db1"]);
+        assert_eq!(need.peers, [IpAddr::from([10, 0, 0, 66])]);
+    }
 }

@@ -17,7 +17,7 @@ use crate::{enforcement, host_services};
 const DOWN: &str = "was not asked, because it is down";
 
 /// Which members are asked.
-pub(crate) struct Audience {
+pub(crate) struct AskedHosts {
     /// These are asked for their traffic.
     pub(crate) for_traffic: BTreeSet<String>,
     /// These are asked for their inventory. `None` if the response has no plan.
@@ -32,7 +32,7 @@ pub(crate) struct Answers {
     pub(super) services: BTreeMap<String, services::Reply>,
 }
 
-impl Audience {
+impl AskedHosts {
     pub(crate) async fn ask(
         self,
         api: &Api,
@@ -77,7 +77,6 @@ impl Answers {
 
         !self.connections.get(host).is_some_and(is_complete)
             || self.flows.unknown.contains_key(host)
-            || self.flows.traffic.more_flows > 0
-            || self.flows.traffic.omitted > 0
+            || self.flows.incomplete.contains(host)
     }
 }

@@ -1,5 +1,6 @@
 //! Adds the real clients that lose access to the rows of a plan. They come from open connections and from recorded flows.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use appliance_agent::connections::messages::OPEN_FLOWS_MAX;
@@ -23,7 +24,8 @@ struct Stopped<'a> {
     is_yours: bool,
 }
 
-pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>) {
+/// Without `shows_traffic`, the plan tells neither the addresses of the clients nor the ports that only they reveal.
+pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>, shows_traffic: bool) {
     let mut all = Vec::new();
     for (host, found) in &answers.connections {
         all.extend(found.flows.iter().take(OPEN_FLOWS_MAX).map(|flow| Stopped {
@@ -50,19 +52,29 @@ pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>) {
     all.sort_by_key(|flow| (!flow.is_yours, !flow.is_connected, flow.key));
     for flow in all {
         let client = flow.client(names);
-        if let Some(losers) = flow.losers_in(plan)
-            && losers.iter().all(|known| known.address != client.address)
-        {
-            losers.push(client);
+        let Some(losers) = flow.losers_in(plan, shows_traffic) else { continue };
+        match losers.iter_mut().find(|known| known.address == client.address) {
+            Some(known) => known.hosts.extend(client.hosts),
+            None => losers.push(client),
         }
+    }
+
+    if !shows_traffic {
+        hide_addresses(plan);
     }
 }
 
 /// Leaves only the number of the clients, for a viewer.
-pub(super) fn hide_addresses(plan: &mut AccessPlan) {
+fn hide_addresses(plan: &mut AccessPlan) {
     let rows = plan.change.groups.iter_mut().flat_map(|group| &mut group.rows);
     for client in rows.map(|row| &mut row.losers).chain(plan.other_losers.values_mut()).flatten() {
-        *client = LostClient { address: None, name: None, is_connected: false, is_yours: false };
+        *client = LostClient {
+            hosts: BTreeSet::new(),
+            address: None,
+            name: None,
+            is_connected: false,
+            is_yours: false,
+        };
     }
 }
 
@@ -72,6 +84,7 @@ impl Stopped<'_> {
         let address =
             if self.direction == Direction::Outgoing { self.key.destination } else { self.key.source };
         LostClient {
+            hosts: [self.host.to_owned()].into(),
             address: Some(address),
             name: names.host(address).map(str::to_owned),
             is_connected: self.is_connected,
@@ -80,14 +93,15 @@ impl Stopped<'_> {
     }
 
     /// The list to which the flow belongs. `None` if the change makes no difference to it.
-    fn losers_in<'p>(&self, plan: &'p mut AccessPlan) -> Option<&'p mut Vec<LostClient>> {
+    fn losers_in<'p>(&self, plan: &'p mut AccessPlan, names_port: bool) -> Option<&'p mut Vec<LostClient>> {
         let mut groups = plan.change.groups.iter_mut();
         let group = groups.find(|group| group.hosts.iter().any(|host| host == self.host));
 
-        match group.and_then(|group| self.row_in(&mut group.rows)) {
+        match group.and_then(|group| self.find_or_add_row(&mut group.rows, names_port)) {
             Some(row) => Some(&mut row.losers),
             None if self.was_allowed && !self.may_be_stray => {
-                let service = format!("{} at {}", self.key.service(), self.host);
+                let port = if names_port { self.key.service() } else { "any port".to_owned() };
+                let service = format!("{port} at {}", self.host);
                 Some(plan.other_losers.entry(service).or_default())
             }
             None => None,
@@ -95,7 +109,11 @@ impl Stopped<'_> {
     }
 
     /// A service without a socket, such as one of IPVS, is only known from its clients. It leaves "all other ports" for a row of its own.
-    fn row_in<'r>(&self, rows: &'r mut Vec<ChangedRow>) -> Option<&'r mut ChangedRow> {
+    fn find_or_add_row<'r>(
+        &self,
+        rows: &'r mut Vec<ChangedRow>,
+        may_add: bool,
+    ) -> Option<&'r mut ChangedRow> {
         let connection = self.connection();
         let index = rows.iter().position(|row| row.may_lose(&connection))?;
 
@@ -104,7 +122,8 @@ impl Stopped<'_> {
             return None;
         }
 
-        if connection.way != Way::Forwarded
+        if may_add
+            && connection.way != Way::Forwarded
             && let Some(ports) = self.ports()
             && let Ports::AllOthers { except } = &mut rows[index].target.ports
         {

@@ -10,14 +10,13 @@ mod losers;
 use std::time::{Duration, Instant};
 
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
-use appliance_analysis::effects::{self, Change};
 use appliance_analysis::exposure::Inventory;
 use appliance_analysis::traffic::Names;
 use appliance_protocol::queries::plan::AccessPlan;
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::local_rules;
-use appliance_resources::host::state::HostState;
+use appliance_resources::host::state::{GapKind, HostState};
 
 use self::answers::Answers;
 use crate::api::Api;
@@ -31,11 +30,11 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 25 
 pub(super) async fn make(
     api: &Api,
     call: &Call<'_>,
-    change: ExpandedChange,
+    change: &ExpandedChange,
     states: States,
     mut answers: Answers,
 ) -> Result<AccessPlan, ApiError> {
-    let shows_addresses = traffic::authorise(api, call).is_ok();
+    let shows_traffic = traffic::authorise(api, call).is_ok();
     let wants_advice = takes_advice(call.query);
     let is_join = !change.undone.is_empty();
 
@@ -44,14 +43,10 @@ pub(super) async fn make(
         let may_continue = || is_wanted() && Instant::now() < deadline;
 
         let scope = take_scope(&mut answers);
-        let mut rows = AccessChange::new(&states.before, &states.after, &scope, &may_continue);
-        effects::mark_named(&mut rows, &states.before, Change::of_manifests(change.changes), &may_continue);
+        let rows = AccessChange::new(&states.before, &states.after, &scope, &may_continue);
         let mut plan = AccessPlan { change: rows, ..AccessPlan::default() };
 
-        losers::add(&mut plan, &answers, &Names::new(&states.before));
-        if !shows_addresses {
-            losers::hide_addresses(&mut plan);
-        }
+        losers::add(&mut plan, &answers, &Names::new(&states.before), shows_traffic);
         add_unknown(&mut plan, &answers, is_join);
         if wants_advice {
             advice::add(&mut plan, &states, scope, is_join, &may_continue);
@@ -75,7 +70,7 @@ fn take_scope(answers: &mut Answers) -> ChangeScope {
     scope
 }
 
-/// The plan of a join never has all clients, because the hosts enforce it already. So it needs no remark about that.
+/// A join gets no remark about missing clients: its plan is made after the change, when only connected clients can be found.
 fn add_unknown(plan: &mut AccessPlan, answers: &Answers, is_join: bool) {
     for group in &plan.change.groups {
         let takes_access = group.rows.iter().any(|row| !row.lost.is_nobody());
@@ -83,13 +78,16 @@ fn add_unknown(plan: &mut AccessPlan, answers: &Answers, is_join: bool) {
         for host in &group.hosts {
             let reason = match answers.services.get(host) {
                 None => Unknown::SilentHost,
-                Some(reply) if reply.state.as_ref().is_some_and(HostState::may_ignore_policy) => {
-                    Unknown::OtherRules
-                }
+                Some(reply) if reply.state.as_ref().is_some_and(enforces_other_rules) => Unknown::OtherRules,
                 Some(_) if takes_access && !is_join && answers.lack_traffic_of(host) => Unknown::Traffic,
                 Some(_) => continue,
             };
             plan.unknown.entry(reason).or_default().insert(host.clone());
         }
     }
+}
+
+/// Whether `status` does not show the stored policy for a host in this state.
+fn enforces_other_rules(state: &HostState) -> bool {
+    state.may_ignore_policy() || state.has_gap(GapKind::LostChanges)
 }
