@@ -8,9 +8,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::interface;
 
-use super::port_rows::{
-    NOT_KNOWN, PortState, has_server, incoming, is_complete, is_of_cluster, numbers_text,
-};
+use super::port_rows::{NOT_KNOWN, PortState, doubts, incoming, is_complete, is_of_cluster, numbers_text};
 
 /// The ports in one cell, unless the view is wide.
 pub(crate) const PORTS_MAX: usize = 6;
@@ -35,7 +33,7 @@ impl OpenPorts {
 
         let mut to_anyone = Vec::new();
         let mut to_some = Vec::new();
-        for row in incoming(table).filter(|row| has_server(row) && !is_of_cluster(host, row)) {
+        for row in incoming(table).filter(|row| row.has_server() && !is_of_cluster(host, row)) {
             if row.access.admits_strangers {
                 to_anyone.push(name(row) + &place(&row.access.admitted));
             } else if !row.access.admitted.is_nobody() {
@@ -47,11 +45,12 @@ impl OpenPorts {
         to_anyone.dedup();
         to_some.dedup();
         to_some.retain(|port| !to_anyone.contains(port));
-        OpenPorts {
-            state: PortState::Open,
-            to_anyone: first_names(to_anyone, limit),
-            to_some: first_names(to_some, limit),
+
+        let mut to_anyone = first_names(to_anyone, limit);
+        if doubts(table).next().is_some() {
+            to_anyone += if to_anyone.is_empty() { NOT_KNOWN } else { ", perhaps more" };
         }
+        OpenPorts { state: PortState::Open, to_anyone, to_some: first_names(to_some, limit) }
     }
 }
 
@@ -71,4 +70,28 @@ fn place(Peers(clients): &Peers) -> String {
     }
 
     format!(" on {}", first_names(interfaces, NAMED_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn to_anyone(is_open: bool, unknown: &[&str]) -> String {
+        let ports = json!({"type": "range", "protocol": 6, "first": 80, "last": 80});
+        let target = json!({"way": "incoming", "ports": ports, "program": "nginx"});
+        let access = if is_open { json!({"admitted": [{}], "admitsStrangers": true}) } else { json!({}) };
+
+        let table = json!({"rows": [{"target": target, "access": access}], "unknown": unknown});
+        let host = json!({"endpoints": [{"interface": "*"}], "access": table});
+        OpenPorts::of(&serde_json::from_value(host).unwrap(), PORTS_MAX).to_anyone
+    }
+
+    #[test]
+    fn doubtful_table_gives_no_definite_list() {
+        assert_eq!(to_anyone(true, &[]), "80");
+        assert_eq!(to_anyone(true, &["nat"]), "80, perhaps more");
+        assert_eq!(to_anyone(false, &["network"]), "not known");
+    }
 }

@@ -126,11 +126,6 @@ pub(super) fn incoming(table: &AccessTable) -> impl Iterator<Item = &AccessRow> 
     })
 }
 
-/// Whether a program or the target of a NAT rule waits for the connections.
-pub(super) fn has_server(row: &AccessRow) -> bool {
-    row.target.program.is_some() || is_published(row)
-}
-
 pub(super) fn is_of_cluster(host: &HostExposure, row: &AccessRow) -> bool {
     let Ports::Range { protocol: TCP, first, last } = row.target.ports else { return false };
     (first..=last).all(|port| host.exposure.cluster_ports.contains(&port))
@@ -159,7 +154,7 @@ impl<'a> Reader<'a> {
             PortState::Unfiltered
         } else if !access.admitted.is_nobody() {
             PortState::Open
-        } else if has_own_rule || has_server(row) || self.has_open_rest {
+        } else if has_own_rule || row.has_server() || self.has_open_rest {
             PortState::Closed
         } else {
             return None;
@@ -194,7 +189,7 @@ impl<'a> Reader<'a> {
         let is_ping = row.target.ports == Ports::Ping && row.access.admitted.is_anyone();
         let is_needed = causes(row).any(|cause| matches!(cause, Cause::Network | Cause::GuestService));
 
-        is_of_cluster(self.host, row) || (!has_server(row) && (self.is_unprotected || is_ping || is_needed))
+        is_of_cluster(self.host, row) || (!row.has_server() && (self.is_unprotected || is_ping || is_needed))
     }
 
     /// What is behind a port. The text is empty if the host does not know the program.

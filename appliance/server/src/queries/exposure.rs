@@ -2,6 +2,7 @@
 //!
 //! It uses the policy of this member, so it also works without a quorum.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -129,7 +130,6 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
     let has_tables = takes_access(call.query);
     let status = queries::calculate(move |may_continue| {
-        let start = Instant::now();
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
         let tracer = changed.as_ref().unwrap_or(&stored.tracer);
         let policy = Policy {
@@ -140,7 +140,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             is_current,
             detail,
             has_tables,
-            has_time: &|| may_continue() && start.elapsed() < TABLES_TIME_MAX,
+            time_for_tables: Cell::new(TABLES_TIME_MAX),
+            may_continue,
         };
         for host in hosts.iter_mut().take_while(|_| may_continue()) {
             let reply = replies.remove(&host.name);
@@ -244,7 +245,9 @@ struct Policy<'a> {
     detail: Detail,
     /// Whether each host gets its table of access.
     has_tables: bool,
-    has_time: &'a dyn Fn() -> bool,
+    /// The time that the tables of the earlier hosts have left.
+    time_for_tables: Cell<Duration>,
+    may_continue: &'a dyn Fn() -> bool,
 }
 
 impl Policy<'_> {
@@ -326,24 +329,25 @@ impl Policy<'_> {
         let unknown = |cause| AccessTable { rows: Vec::new(), unknown: BTreeSet::from([cause]) };
         let state = host.state();
 
+        let deadline = Instant::now() + self.time_for_tables.get();
+        let has_time = || (self.may_continue)() && Instant::now() < deadline;
+
         let mut table = if !host.answered {
             unknown(Unknown::SilentHost)
-        } else if !(self.has_time)() {
+        } else if !has_time() {
             unknown(Unknown::LimitReached)
         } else if state.has_gap(GapKind::Disarmed) || state.has_gap(GapKind::Disabled) {
-            AccessTable::without_enforcement(tracer, &host.name, inventory, self.has_time)
+            AccessTable::without_enforcement(tracer, &host.name, inventory, &has_time)
         } else if state.may_ignore_policy() || state.has_gap(GapKind::LostChanges) {
             unknown(Unknown::OtherRules)
         } else {
-            AccessTable::new(tracer, &host.name, inventory, self.has_time)
+            AccessTable::new(tracer, &host.name, inventory, &has_time)
         };
+        self.time_for_tables.set(deadline.saturating_duration_since(Instant::now()));
 
         // The rows for the rules of all hosts together can be millions.
         if matches!(self.detail, Detail::WithoutRules | Detail::WithPaths) {
-            table.rows.retain(|row| {
-                let has_server = row.target.program.is_some() || !row.access.nat_targets().is_empty();
-                has_server || matches!(row.target.ports, Ports::AllOthers { .. })
-            });
+            table.rows.retain(|row| row.has_server() || matches!(row.target.ports, Ports::AllOthers { .. }));
         }
         table
     }
