@@ -156,9 +156,13 @@ impl<'a> Batch<'a> {
         env: &mut Environment,
         client: &Client,
         changes: &[Change],
-        known: Forecast,
+        mut known: Forecast,
         skips: bool,
     ) -> Result<Option<ExitStatus>, CommandError> {
+        if skips && changes.len() > transaction::LISTED_MAX && client.knows_ssh() {
+            add_skipped(client, changes, &mut known).await?;
+        }
+
         let (risk, forecast) = login_check::of_batch(env, client, changes, known).await?;
         if automatic::is_needed(env, client, &risk, self.flags.dry_run) {
             let tried = for_trial(client, changes, &forecast.unwrap_or_default(), skips).await?;
@@ -200,7 +204,9 @@ impl<'a> Batch<'a> {
 
         for (position, change) in changes.iter().enumerate() {
             let result = match forecast.refused.get(&position) {
-                Some(_) if skips && can_skip(client, change).await => Ok(Written::local(Effect::Skipped)),
+                Some(_) if skips && matches!(can_skip(client, change).await, Ok(true)) => {
+                    Ok(Written::local(Effect::Skipped))
+                }
                 Some(refusal) => Err(WriteError::Refused(refusal.clone())),
                 None => Ok(written.remove(&change.target).unwrap_or(Written::local(Effect::Unchanged))),
             };
@@ -229,6 +235,7 @@ impl<'a> Batch<'a> {
                 Ok(written.effect)
             }
             Err(WriteError::Refused(cause)) => {
+                self.warn_of_unforeseen_refusal(env);
                 self.places.extend(origin.map(|origin| format!("  {}\n", origin.places(&cause))));
                 Err(if origin.is_some() { cause.text } else { cause.calicoctl_wording() })
             }
@@ -325,6 +332,16 @@ impl<'a> Batch<'a> {
         Ok(if summary.failed { ExitStatus::Failure } else { ExitStatus::Success })
     }
 
+    /// The next object can lock the operator out if it needs the refused one, so this warning cannot wait for the summary.
+    fn warn_of_unforeseen_refusal(&self, env: &mut Environment) {
+        if let Some(forecast) = &self.forecast
+            && !forecast.refused.contains_key(&self.results.len())
+            && self.flags.dry_run.is_none()
+        {
+            warn_of_invalid_check(env);
+        }
+    }
+
     /// Names what was written, which calicoctl's summary does not. `is_unchecked` is whether the check has assumed other objects.
     fn warn_of_partial_write(&self, env: &mut Environment, is_unchecked: bool) {
         if self.changed.is_empty() || self.flags.dry_run.is_some() {
@@ -334,7 +351,7 @@ impl<'a> Batch<'a> {
         let changed = first_names(&self.changed, WRITTEN_NAMED_MAX);
         env.console.warn(format!("a part of the change was written: {changed}"));
         if is_unchecked {
-            login_check::failed(env, ClientError::Local("the check has not covered this part alone".into()));
+            warn_of_invalid_check(env);
         }
     }
 
@@ -347,6 +364,23 @@ impl<'a> Batch<'a> {
     }
 }
 
+fn warn_of_invalid_check(env: &mut Environment) {
+    let why = "the check assumed that other objects would be written too";
+    login_check::failed(env, ClientError::Local(why.into()));
+}
+
+/// Reads which changes will be skipped. A dry run names only the first ones, so a long file would need many dry runs.
+async fn add_skipped(client: &Client, changes: &[Change], known: &mut Forecast) -> Result<(), ClientError> {
+    for (position, change) in changes.iter().enumerate() {
+        if can_skip(client, change).await? {
+            // The operator sees this text only if the change cannot be skipped after all.
+            let why = format!("another client has changed {} meanwhile", change.target);
+            known.refused.entry(position).or_insert(why.into());
+        }
+    }
+    Ok(())
+}
+
 /// A trial has all changes that are not skipped, so one refusal stops it.
 async fn for_trial(
     client: &Client,
@@ -356,7 +390,7 @@ async fn for_trial(
 ) -> Result<Vec<Change>, CommandError> {
     let mut refused = Vec::new();
     for (position, refusal) in &forecast.refused {
-        if !skips || !can_skip(client, &changes[*position]).await {
+        if !skips || !can_skip(client, &changes[*position]).await? {
             refused.push((*position, refusal.clone()));
         }
     }
@@ -369,10 +403,11 @@ async fn for_trial(
 }
 
 /// Whether the object of a creation exists, or that of a deletion is missing.
-async fn can_skip(client: &Client, change: &Change) -> bool {
+async fn can_skip(client: &Client, change: &Change) -> Result<bool, ClientError> {
     match client.get(&object_path(&change.target)).await {
-        Ok(_) => change.operation == "create",
-        Err(error) => change.operation == "delete" && error.is_not_found(&change.target),
+        Ok(_) => Ok(change.operation == "create"),
+        Err(error) if error.is_connection() => Err(error),
+        Err(error) => Ok(change.operation == "delete" && error.is_not_found(&change.target)),
     }
 }
 

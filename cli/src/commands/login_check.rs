@@ -34,8 +34,8 @@ const NETS_MAX: usize = 100_000;
 /// A check may use only this part of a trial, because the confirmation must still arrive.
 pub(super) const PARTS_OF_TRIAL: u32 = 10;
 
-/// How long a write waits for one step of its check. A node that is running gives up earlier, but needs more time in a build that is
-/// not optimised.
+/// How long a write waits for one step of its check. The node ends its search after 10 s, and the remaining time is for the other
+/// warnings, which take longer in a debug build.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 45 } else { 15 });
 
 /// The result of a check.
@@ -68,6 +68,7 @@ pub(super) async fn of_transaction(
         && let Ok(forecast) = ask_forecast(env, client, changes, Forecast::default()).await
         && !forecast.refused.is_empty()
     {
+        // The node will refuse the transaction, so nothing is written.
         return Ok(Risk::None);
     }
     Ok(finding.print(env))
@@ -96,11 +97,8 @@ pub(super) async fn of_batch(
             Ok((finding.print(env), Some(forecast)))
         }
         Err(error) if error.is_connection() => Err(error),
-        Err(_) => match finding.print(env) {
-            Risk::None => {
-                let why = "the node cannot tell which of the resources it will accept";
-                Ok((Finding::unknown(why).print(env), None))
-            }
+        Err(error) => match finding.print(env) {
+            Risk::None => Ok((failed(env, error), None)),
             risk => Ok((risk, None)),
         },
     }
@@ -204,7 +202,7 @@ async fn ask_forecast(
 async fn ask_for_risk(client: &Client, spec: Value) -> Result<Finding, ClientError> {
     let mut finding = Finding::of(ask(client, "?risk=true", spec).await?);
     if finding.risk != Risk::Unknown {
-        finding.warnings.retain(is_cut_off);
+        finding.warnings.retain(|warning| is_cut_off(warning) || warning.reason == WarningReason::NotChecked);
     }
     Ok(finding)
 }

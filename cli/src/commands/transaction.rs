@@ -19,7 +19,7 @@ use crate::response::decode;
 const PATH: &str = "/apis/appliance/v1/transactions";
 
 /// A node lists at most this many refused changes.
-const LISTED_MAX: usize = 100;
+pub(super) const LISTED_MAX: usize = 100;
 
 /// The metadata that only a node writes, apart from the version.
 const STORED_METADATA: [&str; 6] = [

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::trial::{DRY_RUN, at_terminal, in_session, node, ready_for_trial, transaction};
 use super::*;
+use crate::views::screen::Screen;
 
 const COMMIT: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict";
 const UNKNOWN: &str = "it is unknown whether this change can lock you out";
@@ -105,4 +106,62 @@ fn script_is_warned_if_other_objects_are_written_than_were_checked() {
 
     let (unforeseen, _) = ready_for_trial(TestNode::with(&[HEP1]));
     assert!(in_session(&unforeseen, &format!("create -f {file}"), "").err.contains(UNKNOWN));
+}
+
+#[test]
+fn script_is_warned_before_it_writes_on_after_an_unforeseen_refusal() {
+    let (node, _) = ready_for_trial(TestNode::with(&[HEP1]));
+    let file = node.file("two.yaml", &documents(&[HEP1, HEP2]));
+
+    let err = in_session(&node, &format!("create -f {file} -v"), "").err;
+    let (earlier, later) = err.split_once("HostEndpoint(endpoint1) failed").unwrap();
+    assert!(earlier.contains(UNKNOWN) && !later.contains(UNKNOWN), "{err}");
+}
+
+#[test]
+fn warning_says_why_the_node_has_refused_the_whole_dry_run() {
+    let node = TestNode::new();
+    node.answers(DRY_RUN, 400, json!({"kind": "Status", "code": 400, "message": "too many operations"}));
+    let file = node.file("two.yaml", &documents(&[HEP1, HEP2]));
+
+    let written = in_session(&node, &format!("create -f {file}"), "");
+    assert!(written.status == 0 && written.err.contains("too many operations"), "{written:?}");
+}
+
+#[test]
+fn long_file_of_skipped_objects_needs_no_dry_run() {
+    let endpoints = Vec::from_iter((0..101).map(|number| HEP3.replace("endpoint3", &format!("e{number}"))));
+    let text = endpoints.join("---\n");
+    let node = TestNode::with(&[&text]);
+    let file = node.file("long.yaml", &text);
+
+    assert_eq!(in_session(&node, &format!("create -f {file} --skip-exists"), "").status, 0);
+    assert!(node.sent().iter().all(|(request, _)| request != DRY_RUN));
+}
+
+#[test]
+fn interrupted_label_and_deletion_name_what_they_have_written() {
+    for (words, requests, expected) in [
+        ("label hep endpoint1 endpoint2 a=b", 4, "set label a on hep endpoint1\n"),
+        ("delete hep endpoint1 endpoint2", 1, "was written: deleted HostEndpoint(endpoint1)\n"),
+    ] {
+        let node = TestNode::with(&[HEP1, HEP2]);
+        node.api.state().requests.clear();
+        node.api.state().quorum_lost_after = Some(requests);
+
+        let CommandResult { status, out, err } = node.ctl(words, "");
+        assert!(status == 1 && format!("{out}{err}").contains(expected), "{out}{err}");
+    }
+}
+
+#[test]
+fn trial_does_not_reuse_the_preview_of_a_direct_write() {
+    let node = TestNode::new();
+    let preview = "POST /apis/appliance/v1/commands?dryRun=All";
+    node.answers(preview, 201, json!({"status": {"changed": false}}));
+    node.answers("POST /apis/appliance/v1/commands", 201, json!({"status": {"changed": false}}));
+
+    node.ctl_in("undo 5 --detach", "", |env| env.console.screens.out = Some(Screen::PLAIN));
+    let previews = node.sent().into_iter().filter(|(request, _)| request == preview);
+    assert_eq!(Vec::from_iter(previews.map(|(_, body)| body["spec"]["trial"].is_string())), [false, true]);
 }

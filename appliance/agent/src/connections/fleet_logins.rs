@@ -15,7 +15,7 @@ use appliance_resources::{AnyResource, Message};
 
 use super::login_cause;
 use super::tunnel::{Opening, any_client};
-use super::ways_in::{Client, Rank, Server, Way, Ways, has_own_route};
+use super::ways_in::{Client, Rank, Server, Way, Ways, has_own_route, link_with};
 
 /// The description of a host has the kind of a VPN interface, but not its port. These are the usual UDP ports of WireGuard, OpenVPN and
 /// Tailscale.
@@ -48,6 +48,13 @@ pub(super) struct Loss<'a> {
 /// The calculation has reached a limit.
 pub(super) struct Incomplete;
 
+/// Whether the caller has evaluated the direct packet at this host, where it has more exact facts.
+#[derive(Clone, Copy, PartialEq)]
+enum ThisHost {
+    Checked,
+    Unchecked,
+}
+
 impl<'a> Fleet<'a> {
     pub(super) fn new(
         this_host: &'a str,
@@ -73,7 +80,8 @@ impl<'a> Fleet<'a> {
     ) -> Result<(), Incomplete> {
         let client = Client { names: client.names.clone(), ..Client::at(client.address) };
         let server = Server { host, addresses: vec![to.ip()], protocol: TCP, ports: [to.port()].into() };
-        self.check(&client, &server, None, host == Some(self.this_host))
+        let this_host = if host == Some(self.this_host) { ThisHost::Checked } else { ThisHost::Unchecked };
+        self.check(&client, &server, None, this_host)
     }
 
     /// The same for a tunnel of this host.
@@ -84,7 +92,7 @@ impl<'a> Fleet<'a> {
 
         let server =
             Server { host, addresses: vec![to.ip()], protocol: packet.protocol, ports: [to.port()].into() };
-        self.check(&Client::at(packet.source.ip()), &server, Some(&opening.tunnel), true)
+        self.check(&Client::at(packet.source.ip()), &server, Some(&opening.tunnel), ThisHost::Checked)
     }
 
     /// Checks SSH and the VPN of each member besides that of the session. `vpn_ports` are the UDP ports of the session's own tunnel.
@@ -92,6 +100,7 @@ impl<'a> Fleet<'a> {
         &mut self,
         client: &Client,
         of_session: Option<&str>,
+        session_address: IpAddr,
         vpn_ports: &BTreeSet<u16>,
     ) -> Result<(), Incomplete> {
         for (host, addresses) in self.members.clone() {
@@ -102,29 +111,57 @@ impl<'a> Fleet<'a> {
             let mut server = Server { host: Some(host), addresses, protocol: TCP, ports: BTreeSet::new() };
             for port in ssh_ports(self.before, self.after, host) {
                 server.ports = [port].into();
-                self.check(client, &server, None, false)?;
+                self.check(client, &server, None, ThisHost::Unchecked)?;
             }
-            self.check_vpn(client, Server { protocol: UDP, ports: vpn_ports.clone(), ..server })?;
+            self.check_vpn(
+                client,
+                session_address,
+                Server { protocol: UDP, ports: vpn_ports.clone(), ..server },
+            )?;
         }
         Ok(())
     }
 
-    /// Checks the VPN through which a host reaches the operator, if a rule shows that the host is its server.
-    fn check_vpn(&mut self, client: &Client, mut server: Server<'a>) -> Result<(), Incomplete> {
-        let Some((tunnel, usual_ports)) = self.vpn_to(client.address, &server) else { return Ok(()) };
+    /// Checks the VPN through which a host reaches the operator, if a rule or the way of the session shows that the host is its server.
+    fn check_vpn(
+        &mut self,
+        client: &Client,
+        session_address: IpAddr,
+        mut server: Server<'a>,
+    ) -> Result<(), Incomplete> {
+        let Some(host) = server.host else { return Ok(()) };
+        let Some((tunnel, usual_ports)) = self.vpn_to(client.address, host) else { return Ok(()) };
         server.ports.extend(usual_ports);
-        let outer = Client::at(client.outer.unwrap_or(any_client(Ipv4Addr::UNSPECIFIED.into())));
+        let outer = Client::at(self.outer_address(client, host));
 
         let unused = Server { ports: [DISCARD_PORT].into(), ..server.clone() };
-        if self.used_ways(&outer, &unused)?.is_empty() {
-            self.check(&outer, &server, Some(tunnel), false)?;
+        if self.is_vpn_gateway(host, client, session_address) || self.used_ways(&outer, &unused)?.is_empty() {
+            self.check(&outer, &server, Some(tunnel), ThisHost::Unchecked)?;
         }
         Ok(())
+    }
+
+    /// Whether a host with a VPN is on the link of a session whose own host has none.
+    fn is_vpn_gateway(&self, host: &str, client: &Client, session_address: IpAddr) -> bool {
+        let own_vpn = self.owner(session_address).and_then(|own| self.vpn_to(client.address, own));
+        let link = self.before.network(host).and_then(|network| link_with(network, session_address));
+
+        client.outer.is_none() && own_vpn.is_none() && link.is_some()
+    }
+
+    /// The address from which the operator reaches the VPN of a host. If that host is the peer of the session's tunnel and only passes
+    /// the session on, the address is unknown.
+    fn outer_address(&self, client: &Client, host: &str) -> IpAddr {
+        let Some(outer) = client.outer else { return any_client(Ipv4Addr::UNSPECIFIED.into()) };
+        let is_peer =
+            self.owner(outer) == Some(host) || self.before.visibility(host).addresses().contains(&outer);
+
+        if is_peer && self.owner(client.address) != Some(host) { any_client(outer) } else { outer }
     }
 
     /// The VPN interface that leads to the client, with its usual ports.
-    fn vpn_to(&self, client: IpAddr, server: &Server<'_>) -> Option<(&'a str, &'static [u16])> {
-        let network = self.before.network(server.host?).filter(|network| has_own_route(network, client))?;
+    fn vpn_to(&self, client: IpAddr, host: &str) -> Option<(&'a str, &'static [u16])> {
+        let network = self.before.network(host).filter(|network| has_own_route(network, client))?;
         let name = network.interface_to(client)?;
         let interface = network.interfaces.get(name)?;
 
@@ -132,19 +169,21 @@ impl<'a> Fleet<'a> {
         Some((name, ports))
     }
 
-    /// With `is_checked_here`, the caller has evaluated the direct packet at this host, and with more exact facts.
+    /// Records a loss if the change closes a way on which the client reaches the server.
     fn check(
         &mut self,
         client: &Client,
         server: &Server<'a>,
         tunnel: Option<&'a str>,
-        is_checked_here: bool,
+        this_host: ThisHost,
     ) -> Result<(), Incomplete> {
         for way in self.used_ways(client, server)? {
             let attempts = self.attempts(self.after, client, server, &way)?;
             let Some((dialed, delivery)) = attempts.first() else { continue };
 
-            let is_known = is_checked_here && delivery.host == self.this_host && way.rank != Rank::Redirect;
+            let is_known = this_host == ThisHost::Checked
+                && delivery.host == self.this_host
+                && way.rank != Rank::Redirect;
             if !is_known && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
                 let cause = self.cause(*dialed, delivery, server);
                 self.losses.push(Loss { host: server.host, tunnel, from: way.from, dialed: *dialed, cause });

@@ -32,6 +32,8 @@ use super::login_cause;
 use super::tunnel::{Opening, any_client};
 use super::ways_in::Client;
 
+const LIMIT_REACHED: &str = "the check has reached its limit before it has covered all hosts";
+
 /// This host.
 pub struct LoginHost {
     pub name: String,
@@ -78,7 +80,7 @@ impl LoginHost {
         let risk = if !closed.findings.is_empty() {
             Risk::CutsOffOperator { other_hosts: closed.other_hosts }
         } else if closed.is_incomplete {
-            return LoginCheck::unknown("the check has reached its limit");
+            return LoginCheck::unknown(LIMIT_REACHED);
         } else {
             Risk::None
         };
@@ -87,9 +89,14 @@ impl LoginHost {
         let warning = |finding: Message| {
             CommandWarning::new(WarningReason::CutsOffOperator, finding.then(". ").then(&remedy))
         };
+        let mut warnings = Vec::from_iter(closed.findings.into_iter().map(warning));
+        if closed.is_incomplete {
+            warnings.extend(LoginCheck::unknown(LIMIT_REACHED).warnings);
+        }
+
         LoginCheck {
             closed_logins: closed.logins,
-            warnings: closed.findings.into_iter().map(warning).collect(),
+            warnings,
             checked_addresses: self.checked_addresses(stored, access),
             risk: Some(risk),
         }
@@ -173,7 +180,7 @@ impl LoginHost {
             };
 
             fleet.check_session(&client, host, to)?;
-            fleet.check_others(&client, host, &vpn_ports)?;
+            fleet.check_others(&client, host, to.ip(), &vpn_ports)?;
         }
         Ok(())
     }

@@ -332,3 +332,45 @@ fn check_that_cannot_finish_is_unknown() {
 
     assert_eq!(cluster.check(&["-allow db TCP 80 0.0.0.0/0"]).risk, Some(Risk::Unknown));
 }
+
+#[test]
+fn finding_does_not_hide_that_the_check_is_incomplete() {
+    let cluster = Cluster { has_time: false, ..Cluster::on_one_link() };
+
+    let warnings = cluster.check(&["-allow web TCP 22 0.0.0.0/0"]).warnings;
+    let reasons = Vec::from_iter(warnings.iter().map(|warning| warning.reason));
+    assert_eq!(reasons, [WarningReason::CutsOffOperator, WarningReason::NotChecked]);
+}
+
+#[test]
+fn public_address_of_the_other_ip_version_does_not_replace_the_jump_host() {
+    let db = "eth0=10.0.0.2/24 eth0=2001:db8:1::2/64";
+    let bastion = Cluster::new("eth0=203.0.113.1/24 eth1=10.0.0.1/24", db, "198.51.100.9");
+
+    bastion.warns(
+        &["-allow db TCP 2222 0.0.0.0/0", "+allow db TCP 2222 198.51.100.9/32"],
+        "for logins from web",
+    );
+    bastion.is_safe(&["-allow db TCP 2222 0.0.0.0/0", "+allow db TCP 2222 10.0.0.0/24"]);
+}
+
+#[test]
+fn vpn_of_an_open_host_is_needed_if_the_session_passes_that_host() {
+    let with_web = |links| Cluster::new(links, "eth0=10.0.0.2/24 wg0=10.6.0.1/24", "10.6.0.9");
+    let closing = ["-allow db UDP 9 0.0.0.0/0", "-allow db UDP 51820 0.0.0.0/0"];
+
+    with_web("eth0=10.0.0.1/24").warns(&closing, "the tunnel wg0 at 10.0.0.2:51820");
+    with_web("eth0=10.0.0.1/24 wg0=10.6.0.2/24").is_safe(&closing);
+}
+
+#[test]
+fn hub_of_a_vpn_is_not_taken_for_the_operator() {
+    let mut cluster =
+        Cluster::new("eth0=10.0.0.1/24 wg0=10.6.0.2/24", "eth0=10.0.0.3/24 wg0=10.6.0.1/24", "10.6.0.9");
+    cluster.access.tunnels = through_tunnel(false).tunnels;
+
+    cluster.warns(
+        &["-allow db UDP 51820 0.0.0.0/0", "+allow db UDP 51820 10.0.0.0/24"],
+        "the tunnel wg0 at 10.0.0.3:51820",
+    );
+}

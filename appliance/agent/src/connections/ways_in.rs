@@ -215,7 +215,8 @@ impl Server<'_> {
 }
 
 fn direct_rank(network: Option<&HostNetwork>, client: &Client, server: &Server<'_>) -> Rank {
-    let is_private = client.uses_internet && !server.addresses.iter().copied().any(is_public);
+    let addresses = facing(None, &server.addresses, client.address);
+    let is_private = client.uses_internet && !addresses.into_iter().any(is_public);
 
     match network {
         Some(network) if link_with(network, client.address).is_some() => Rank::SameLink,
@@ -239,7 +240,7 @@ fn facing(network: Option<&HostNetwork>, addresses: &[IpAddr], client: IpAddr) -
     addresses
 }
 
-fn link_with(network: &HostNetwork, address: IpAddr) -> Option<&str> {
+pub(super) fn link_with(network: &HostNetwork, address: IpAddr) -> Option<&str> {
     network.links().find(|(_, net)| net.contains(&address)).map(|(name, _)| name)
 }
 

@@ -83,7 +83,8 @@ impl Command {
                 return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
             }
             WriteMode::UsualTrial => return self.try_protection(env, flags).await,
-            WriteMode::Direct | WriteMode::Refuse => {}
+            WriteMode::Refuse => return Err(NARROWS_SSH.into()),
+            WriteMode::Direct => {}
         }
 
         self.spec.show_objects |= flags.impact;
@@ -316,6 +317,11 @@ impl Command {
         let duration = flags.confirm.unwrap_or_default();
         self.spec.trial = Some(format!("{}s", duration.as_secs()));
         self.spec.show_objects = true;
+        if self.risk.is_none() {
+            // The check needs the objects of the trial, and an earlier preview has those of a direct write.
+            self.preview = None;
+        }
+
         // A command that changes nothing needs nobody who can confirm it.
         if self.preview().await.map_err(start::refusal)?.changed == Some(true) {
             let client = start::checked_client(env, flags)?;
