@@ -78,6 +78,7 @@ impl NotInForce {
             let consequence = match intent {
                 _ if cause == LagCause::Disarmed => "All ports stay open there until that ends".to_owned(),
                 _ if cause == LagCause::Disabled => "No command opens or closes anything there".to_owned(),
+                _ if cause == LagCause::Refuses => "`appliance cluster status` says why".to_owned(),
                 Intent::Closes => format!("{start} this closes {stays} open {end}"),
                 Intent::Opens => format!("{start} this opens {stays} closed {end}"),
                 Intent::Both => {
@@ -116,6 +117,7 @@ fn sentence(cause: LagCause, hosts: &[&LaggingHost]) -> String {
         (LagCause::Silent, _) => format!("{names} {} not answer", form("does", "do")),
         (LagCause::Behind, _) => format!("{names} {has} not yet loaded the current rules"),
         (LagCause::Failing, _) => format!("{names} cannot load the current rules"),
+        (LagCause::Refuses, _) => format!("{names} cannot enforce an object of this change"),
         (LagCause::Disarmed, _) => format!("{names} {} disarmed", form("is", "are")),
         (LagCause::Disabled, _) => format!("{names} {} with --no-enforce", form("runs", "run")),
         (LagCause::KeepsRules, _) => format!("{names} {} older rules", form("keeps its", "keep their")),

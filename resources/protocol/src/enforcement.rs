@@ -47,6 +47,8 @@ pub enum LagCause {
     Behind,
     /// Its kernel has refused the rules.
     Failing,
+    /// It has the change, but cannot enforce one of its objects. Only a query with `after` gets this cause.
+    Refuses,
     /// An operator has opened the host with `disarm`.
     Disarmed,
     /// Its node runs with `--no-enforce`.

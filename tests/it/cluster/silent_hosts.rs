@@ -70,6 +70,13 @@ fn commands_name_a_silent_host_if_they_concern_it() {
     assert!(ban.err.contains(SILENT), "{ban:?}");
     assert_eq!(ban.success(), "Blocked: 192.0.2.2\n");
 
+    let policy = "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkPolicy\nmetadata: {name: imported}\n\
+                  spec: {selector: all(), ingress: [{action: Allow}]}\n";
+    let mut import = std::process::Command::new(appliance());
+    import.args(["ctl", "datastore", "migrate", "import", "-f", "-", "--socket"]).arg(node.socket());
+    let imported = ctl::run(&mut import, policy);
+    assert!(imported.code == 0 && imported.err.contains(SILENT), "{imported:?}");
+
     let mut for_page = std::process::Command::new(appliance());
     for_page
         .env("APPLIANCE_FOR_PAGE", "1")

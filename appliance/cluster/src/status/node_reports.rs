@@ -13,8 +13,8 @@ use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
 use appliance_resources::host::state::{HostState, lost_changes_message};
 use appliance_resources::{
-    AnyResource, EnforcementState, Kind, LostChanges, Message, NodeReport, NodeReportStatus, ObjectMeta,
-    ResourceKey,
+    AnyResource, EndpointReport, EndpointState, EnforcementState, Kind, LostChanges, Message, NodeReport,
+    NodeReportStatus, ObjectMeta, Refusal, ResourceKey,
 };
 use appliance_storage::{
     ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
@@ -83,6 +83,27 @@ pub struct HostStatus {
     /// The ids of the members for which the node has recently seen two machines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contested_members: Vec<String>,
+    /// See [`refused_keys`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
+}
+
+/// The keys in the store of the objects that a node does not enforce as they are written.
+pub fn refused_keys(refusals: &[Refusal], endpoints: &[EndpointReport]) -> Vec<String> {
+    let key = |kind: &str, namespace: Option<&str>, name: &str| {
+        let namespace = namespace.map(str::to_owned);
+        Some(ResourceKey { namespace, ..ResourceKey::global(Kind::from_name(kind)?, name) }.path())
+    };
+
+    let refused = refusals.iter().filter_map(|refusal| match refusal.name.split_once('/') {
+        Some((namespace, name)) => key(&refusal.kind, Some(namespace), name),
+        None => key(&refusal.kind, None, &refusal.name),
+    });
+    let failed = endpoints
+        .iter()
+        .filter(|endpoint| endpoint.state == EndpointState::Error)
+        .filter_map(|endpoint| key(&endpoint.kind, endpoint.namespace.as_deref(), &endpoint.name));
+    refused.chain(failed).collect()
 }
 
 /// The alarm about the members that keep their last rules because the cluster has lost changes.
@@ -113,6 +134,7 @@ struct LatestReport {
     host_state: Option<HostState>,
     lost_changes: Option<Box<LostChanges>>,
     contested_members: Vec<String>,
+    refused: Vec<String>,
     /// A [`NodeReportStatus`].
     status: Vec<u8>,
     received: Instant,
@@ -236,6 +258,7 @@ impl NodeReports {
             host_state: report.host_state.clone(),
             lost_changes: report.lost_changes.clone(),
             contested_members: report.contested_members.clone(),
+            refused: report.refused.clone(),
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
@@ -328,6 +351,8 @@ impl NodeReports {
                     host_state,
                     lost_changes,
                     contested_members,
+                    refusals,
+                    endpoints,
                     ..
                 })) => {
                     let status = report.unwrap_or_default();
@@ -346,6 +371,7 @@ impl NodeReports {
                             host_state,
                             lost_changes,
                             contested_members,
+                            refused: refused_keys(&refusals, &endpoints),
                             status,
                             received,
                             disconnected: None,

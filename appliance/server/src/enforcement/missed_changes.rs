@@ -3,7 +3,8 @@
 //! Each change counts by itself, because a host can have received a change, but not the one that undid it. A change that the history
 //! lacks, or that cannot be decoded, affects every host.
 
-use std::collections::BTreeSet;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_analysis::tracer::KINDS;
@@ -31,6 +32,35 @@ pub(super) async fn affected(
     hosts: Vec<Standing>,
     last: u64,
 ) -> Result<Vec<LaggingHost>, ApiError> {
+    let found = search(registry, hosts, last, last).await?;
+    Ok(found.into_iter().map(|host| host.lag).collect())
+}
+
+/// For each host that lacks nothing but blocks, the revision before the first of them, or `last`. Blocks can end by themselves.
+pub(super) async fn raised_revisions(
+    registry: &Registry,
+    hosts: Vec<Standing>,
+    last: u64,
+) -> Result<BTreeMap<String, u64>, ApiError> {
+    let mut raised = BTreeMap::from_iter(hosts.iter().map(|host| (host.lag.name.clone(), last)));
+
+    let lagging = search(registry, hosts, last, last).await?;
+    raised.extend(lagging.iter().filter_map(|host| Some((host.lag.name.clone(), host.up_to_date?))));
+
+    // Any other change can make an earlier one look harmless; see `Search::run`.
+    for host in search(registry, lagging, last, 0).await? {
+        raised.remove(&host.lag.name);
+    }
+    Ok(raised)
+}
+
+/// The affected hosts, each with the revision before the first change that was found for it.
+async fn search(
+    registry: &Registry,
+    hosts: Vec<Standing>,
+    last: u64,
+    last_block: u64,
+) -> Result<Vec<Standing>, ApiError> {
     if hosts.is_empty() {
         return Ok(Vec::new());
     }
@@ -47,8 +77,16 @@ pub(super) async fn affected(
         let _permit = permit;
         let objects = KINDS.into_iter().flat_map(|kind| policy.tracer.of_kind(kind));
         let relevance = Relevance::new(objects, hosts.iter().map(|host| host.lag.name.as_str()).collect());
-        Search { reader: &reader, policy: &policy, relevance, last, now: prepared::now(&reader) }
-            .run(&hosts, may_continue)
+        Search {
+            reader: &reader,
+            policy: &policy,
+            relevance,
+            last,
+            last_block,
+            relies_on_policies: Cell::new(false),
+            now: prepared::now(&reader),
+        }
+        .run(&hosts, may_continue)
     };
     Ok(parallel::calculate(search).await??)
 }
@@ -64,23 +102,28 @@ struct Search<'a> {
     policy: &'a Prepared,
     relevance: Relevance<'a>,
     last: u64,
+    /// Blocks count up to this revision. No block influences how another change is judged.
+    last_block: u64,
+    /// Whether a change up to `last` was judged by the current policies, as that of a list or a tier is.
+    relies_on_policies: Cell<bool>,
     now: Time,
 }
 
 impl<'a> Search<'a> {
-    fn run(&self, hosts: &[Standing], may_continue: MayContinue<'_>) -> Result<Vec<LaggingHost>, Fatal> {
+    fn run(&self, hosts: &[Standing], may_continue: MayContinue<'_>) -> Result<Vec<Standing>, Fatal> {
         let mut affected = Vec::new();
         let mut undecided = Vec::new();
-        for Standing { up_to_date, lag } in hosts {
+        for host @ Standing { up_to_date, lag, .. } in hosts {
             match up_to_date {
                 // Such a member only serves the API, so nobody expects it to enforce a block.
                 _ if lag.cause == LagCause::Disabled && !self.relevance.has_endpoint(&lag.name) => {}
-                Some(revision) => undecided.push((*revision, lag)),
-                None => affected.push(lag.clone()),
+                Some(revision) => undecided.push((*revision, host)),
+                None => affected.push(host.clone()),
             }
         }
 
-        // A change after `last` can have taken a label from a host, so that the policy hides an earlier change for it.
+        // Changes are judged by the current objects. If a host has lost a label since, a rule for that label looks harmless.
+        // So the changes after `last` count too.
         let end = self.last.max(self.policy.revision.0);
         let mut searched = 0;
         while let Some(oldest) = undecided.iter().map(|(revision, _)| *revision).min()
@@ -93,9 +136,11 @@ impl<'a> Search<'a> {
                 self.relevance.all_hosts()
             };
 
-            let found = undecided
-                .extract_if(.., |(revision, lag)| *revision < searched && names.contains(lag.name.as_str()));
-            affected.extend(found.map(|(_, lag)| lag.clone()));
+            let found = undecided.extract_if(.., |(revision, host)| {
+                *revision < searched && names.contains(host.lag.name.as_str())
+            });
+            affected
+                .extend(found.map(|(_, host)| Standing { up_to_date: Some(searched - 1), ..host.clone() }));
         }
         Ok(affected)
     }
@@ -111,6 +156,7 @@ impl<'a> Search<'a> {
     /// `None` if a record cannot be decoded.
     fn of_event(&self, event: &Event) -> Option<HostNames<'a>> {
         if let Some(node) = reported_addresses::node_of(&event.key) {
+            self.rely_on_policies(event);
             return Some(self.relevance.of_addresses(node));
         }
         if event.key.as_bytes().starts_with(MEMBERS.as_bytes()) {
@@ -123,6 +169,10 @@ impl<'a> Search<'a> {
         };
         let versions = decode_versions(event, |record| stored::decode(&key, &record.value).ok())?;
 
+        if versions.iter().flatten().any(|object| object.policy().is_none() && object.block().is_none()) {
+            self.rely_on_policies(event);
+        }
+
         if key.kind == Kind::Trial {
             let open = versions.iter().flatten().find_map(|version| match version {
                 AnyResource::Trial(trial) if trial.status.phase == Some(TrialPhase::Open) => {
@@ -134,14 +184,26 @@ impl<'a> Search<'a> {
         }
 
         let [before, after] =
-            versions.map(|version| version.filter(|object| !self.is_idle_block(object, event)));
+            versions.map(|version| version.filter(|object| self.counts(object, event.revision.0)));
         Some(self.relevance.of_change(before.as_ref(), after.as_ref()))
     }
 
-    /// The kernel ends a timed block by itself. A block after `last` is not asked for, and hides no other change.
-    fn is_idle_block(&self, object: &AnyResource, event: &Event) -> bool {
-        object.block().is_some()
-            && (event.revision.0 > self.last || object.expiries().any(|end| end <= self.now))
+    fn rely_on_policies(&self, event: &Event) {
+        if event.revision.0 <= self.last {
+            self.relies_on_policies.set(true);
+        }
+    }
+
+    /// Whether it matters that a revision has written or removed this version of an object.
+    fn counts(&self, object: &AnyResource, revision: u64) -> bool {
+        if object.block().is_some() {
+            // The kernel ends a timed block by itself.
+            let has_ended = object.expiries().any(|end| end <= self.now);
+            return !has_ended && revision <= self.last_block;
+        }
+
+        let is_later_policy = object.policy().is_some() && revision > self.last;
+        !is_later_policy || self.relies_on_policies.get()
     }
 
     fn of_member(&self, event: &Event) -> Option<HostNames<'a>> {
@@ -149,7 +211,12 @@ impl<'a> Search<'a> {
             let member = records::decode::<MemberRecord>(&record.value).ok()?;
             Some((BTreeSet::from_iter(member.socket_addresses()), member.seen, member.restricted))
         })?;
-        Some(if before == after { HostNames::new() } else { self.relevance.of_member() })
+        if before == after {
+            return Some(HostNames::new());
+        }
+
+        self.rely_on_policies(event);
+        Some(self.relevance.of_member())
     }
 
     /// The beginning and the end of a trial affect the same hosts as its objects would.

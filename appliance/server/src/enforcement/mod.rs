@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::SILENT;
-use appliance_protocol::enforcement::{Enforcement, EnforcementQuery, LaggingHost};
+use appliance_protocol::enforcement::{Enforcement, EnforcementQuery, LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_storage::Key;
@@ -80,7 +80,16 @@ async fn decide(
         host.up_to_date = host.up_to_date.max(query.after);
     }
     let mut lagging = missed_changes::affected(registry, behind, revision).await?;
+
+    for host in &hosts {
+        if let Some(after) = query.after
+            && host.refuses_change(registry.reader(), after, revision)?
+        {
+            lagging.push(LaggingHost { cause: LagCause::Refuses, ..host.lag.clone() });
+        }
+    }
     lagging.sort_by(|one, other| one.name.cmp(&other.name));
+    lagging.dedup_by(|one, other| one.name == other.name);
 
     let mut enforcing = 0;
     if query.after.is_some() && !query.only_silent && !lagging.is_empty() {

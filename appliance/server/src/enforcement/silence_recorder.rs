@@ -3,7 +3,7 @@
 //! While no change can affect such a host, the leader raises the revision in its record now and then. So a search for missed changes
 //! stays short, and does not need the history that has been compacted since.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -30,6 +30,12 @@ const SILENCE_MIN_MS: u64 = 2_000;
 /// After an election or a join, a member has so many passes to send its first report.
 const PASSES_FOR_REPORT: u32 = 8;
 
+/// After a quiet time, so many passes can add records at once.
+const ADDITIONS_BURST: u32 = 10;
+
+/// After that, one of so many passes can. Every member stores each write, so hosts with bad links must not cause one each second.
+const PASSES_PER_ADDITION: u32 = 60;
+
 /// The revision in a record is raised after so many further revisions.
 const RAISE_AFTER_REVISIONS: u64 = 250;
 
@@ -52,10 +58,43 @@ pub(super) struct Recorder {
 #[derive(Default)]
 pub(super) struct State {
     members: MemberList,
-    /// For each member without a report, the passes that have missed it.
-    unreported: BTreeMap<MemberId, u32>,
+    delays: Delays,
     /// The revision of the last attempt to raise the records. A new leader makes one at once.
     raised_at: Option<u64>,
+}
+
+/// Keeps the number of writes low.
+#[derive(Default)]
+struct Delays {
+    /// For each member without a report and a record, the passes that have missed it.
+    unreported: BTreeMap<MemberId, u32>,
+    /// The passes until a whole burst of additions is allowed again.
+    passes_until_quiet: u32,
+}
+
+impl Delays {
+    /// Counts a pass for the members that have neither a report nor a record. The count starts again while first reports arrive,
+    /// because thousands of members need some time to reach a new leader.
+    fn count_unreported(&mut self, ids: impl IntoIterator<Item = MemberId>) {
+        let passes = |id| self.unreported.get(&id).map_or(1, |passes| passes.saturating_add(1));
+        let mut unreported = BTreeMap::from_iter(ids.into_iter().map(|id| (id, passes(id))));
+
+        if self.unreported.keys().any(|id| !unreported.contains_key(id)) {
+            unreported.values_mut().for_each(|passes| *passes = 1);
+        }
+        self.unreported = unreported;
+    }
+
+    /// Postpones new records if there were many recently. A deletion never waits, because a trial does not ask a host with a record.
+    fn limit_additions(&mut self, stored: &Records, wanted: &mut Records) {
+        self.passes_until_quiet = self.passes_until_quiet.saturating_sub(1);
+
+        if self.passes_until_quiet > (ADDITIONS_BURST - 1) * PASSES_PER_ADDITION {
+            wanted.retain(|id, _| stored.contains_key(id));
+        } else if wanted.keys().any(|id| !stored.contains_key(id)) {
+            self.passes_until_quiet += PASSES_PER_ADDITION;
+        }
+    }
 }
 
 impl LeaderTask for Recorder {
@@ -80,19 +119,19 @@ impl Recorder {
         let members = state.members.read(store)?;
         let reports = host_reports::received(&self.cluster);
         let stored = silent_hosts::all(store)?;
-        let unreported = std::mem::take(&mut state.unreported);
+
+        let ids = members.iter().map(|member| member.id);
+        state.delays.count_unreported(ids.filter(|id| !reports.contains_key(id) && !stored.contains_key(id)));
 
         let mut wanted = Records::new();
         for member in members.iter().filter(|member| member.id != self.cluster.member) {
             let report = reports.get(&member.id);
-            let passes = unreported.get(&member.id).map_or(1, |passes| passes.saturating_add(1));
-            if report.is_none() {
-                state.unreported.insert(member.id, passes);
-            }
+            let passes = state.delays.unreported.get(&member.id).copied().unwrap_or(0);
             if let Some(record) = wanted_record(member, report, stored.get(&member.id), passes) {
                 wanted.insert(member.id, record);
             }
         }
+        state.delays.limit_additions(&stored, &mut wanted);
 
         let revision = store.reader().revision().0;
         if state.raised_at.is_none_or(|last| revision >= last + RAISE_AFTER_REVISIONS) {
@@ -102,7 +141,7 @@ impl Recorder {
         self.write(&stored, &wanted).await
     }
 
-    /// Sets the revision of each host that no change up to it can affect.
+    /// Moves the revision of each host past the changes that cannot affect it.
     async fn raise(
         &self,
         records: &mut Records,
@@ -113,11 +152,12 @@ impl Recorder {
             Some(Standing::new(&member.name, None, Some(records.get(&member.id)?), 0))
         };
         let hosts = members.iter().filter_map(standing).collect();
-        let lagging = missed_changes::affected(&self.registry, hosts, revision).await?;
-        let lagging = BTreeSet::from_iter(lagging.into_iter().map(|host| host.name));
+        let raised = missed_changes::raised_revisions(&self.registry, hosts, revision).await?;
 
-        for member in members.iter().filter(|member| !lagging.contains(&member.name)) {
-            records.entry(member.id).and_modify(|record| record.up_to_date = Some(revision));
+        for member in members {
+            if let Some(revision) = raised.get(&member.name) {
+                records.entry(member.id).and_modify(|record| record.up_to_date = Some(*revision));
+            }
         }
         Ok(())
     }
@@ -161,4 +201,33 @@ fn wanted_record(
         Some(stored) => SilentRecord { up_to_date, ..stored.clone() },
         None => SilentRecord { id: member.id, up_to_date, since_ms, other: Other::new() },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_that_is_lost_in_each_pass_gets_few_records() {
+        let record = SilentRecord { id: MemberId(2), up_to_date: None, since_ms: None, other: Other::new() };
+        let mut delays = Delays::default();
+
+        let mut additions = 0;
+        for _ in 0..=5 * PASSES_PER_ADDITION {
+            let mut wanted = Records::from([(record.id, record.clone())]);
+            delays.limit_additions(&Records::new(), &mut wanted);
+            additions += u32::from(!wanted.is_empty());
+        }
+        assert_eq!(additions, ADDITIONS_BURST + 5);
+    }
+
+    #[test]
+    fn missing_report_counts_only_after_the_others_have_arrived() {
+        let mut delays = Delays::default();
+
+        for (last_missing, passes) in [(4, 1), (3, 1), (2, 1), (2, 2), (2, 3)] {
+            delays.count_unreported((2..=last_missing).map(MemberId));
+            assert_eq!(delays.unreported[&MemberId(2)], passes);
+        }
+    }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{self, MemberRecord, author};
-use appliance_cluster::status::node_reports::HostStatus;
+use appliance_cluster::status::node_reports::{HostStatus, refused_keys};
 use appliance_protocol::enforcement::{LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
 use appliance_resources::{EnforcementState, NodeReportStatus};
+use appliance_storage::{Fatal, Key, Reader};
 use tokio::sync::watch;
 
 use crate::api::Api;
@@ -20,6 +21,8 @@ pub(super) struct Standing {
     pub(super) up_to_date: Option<u64>,
     /// What a client is told if a later change can affect the host.
     pub(super) lag: LaggingHost,
+    /// The keys of the objects that the host has, but does not enforce.
+    pub(super) refused: Vec<String>,
 }
 
 impl Standing {
@@ -32,6 +35,7 @@ impl Standing {
         let recorded = record.and_then(|record| record.up_to_date);
         let standing = |cause, up_to_date, silent_ms: Option<u64>| Standing {
             up_to_date,
+            refused: report.map(|report| report.refused.clone()).unwrap_or_default(),
             lag: LaggingHost {
                 name: name.to_owned(),
                 cause,
@@ -52,6 +56,20 @@ impl Standing {
             ),
             (None, None) => standing(LagCause::Unknown, None, None),
         }
+    }
+
+    /// Whether the host refuses an object that was written after the revision `after`, and up to `last`.
+    pub(super) fn refuses_change(&self, reader: &Reader, after: u64, last: u64) -> Result<bool, Fatal> {
+        // A host that is behind reports about an older version of the object.
+        let last = last.min(self.up_to_date.unwrap_or(0));
+
+        for key in &self.refused {
+            let written = reader.get(&Key::from(key.clone()))?.map(|record| record.mod_revision.0);
+            if written.is_some_and(|revision| after < revision && revision <= last) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -114,6 +132,7 @@ pub(super) fn own_status(cluster: &ClusterHandle, report: &watch::Receiver<NodeR
         connected: true,
         lost_changes: report.lost_changes.clone(),
         contested_members: cluster.reports.contested(),
+        refused: refused_keys(&report.refusals, &report.endpoints),
         ..HostStatus::default()
     }
 }

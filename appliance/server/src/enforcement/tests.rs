@@ -4,11 +4,11 @@ use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{
     self, MemberId, MemberRecord, Other, author, record_store, reported_addresses,
 };
-use appliance_cluster::status::node_reports::HostStatus;
-use appliance_protocol::enforcement::LagCause;
+use appliance_cluster::status::node_reports::{HostStatus, refused_keys};
+use appliance_protocol::enforcement::{EnforcementQuery, LagCause};
 use appliance_registry::testing::put_ban;
 use appliance_resources::expiry::EARLIEST;
-use appliance_resources::{EnforcementState, Kind, ResourceKey};
+use appliance_resources::{EndpointState, EnforcementState, Kind, NodeReportStatus, ResourceKey};
 use appliance_storage::{Command, Op};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -178,6 +178,68 @@ async fn compacted_change_counts_unless_the_leader_has_found_it_harmless() {
             .unwrap();
 
         assert_eq!(lags(&api, "").await, expected, "{role}");
+    }
+}
+
+#[tokio::test]
+async fn later_policy_counts_only_if_it_can_hide_a_change() {
+    for (change, expected) in [
+        ("GlobalNetworkPolicy p - {selector: role == 'web'}", false),
+        ("GlobalNetworkSet s role=web {nets: [192.0.2.0/24]}", true),
+    ] {
+        let api = start().await;
+        write(&api, object(change)).await;
+        write(&api, object("GlobalNetworkPolicy db")).await;
+
+        assert_eq!(lags(&api, &format!("revision={}", revision(&api) - 1)).await, expected, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn record_advances_to_an_active_ban_unless_the_host_lacks_more() {
+    for (last_change, advances) in [("FelixConfiguration node.a - {}", true), ("HostEndpoint db", false)] {
+        let api = start().await;
+        let recorded = || silent_hosts::all(&api.cluster.records).unwrap()[&DB].up_to_date;
+        write(&api, put_ban(1, EARLIEST.into())).await;
+        let expected = if advances { Some(revision(&api)) } else { recorded() };
+        write(&api, put_ban(2, "2100-01-01T00:00:00Z".parse().unwrap())).await;
+        write(&api, object(last_change)).await;
+
+        let recorder = Recorder { cluster: api.cluster.clone(), registry: api.registry.clone() };
+        recorder.pass(&mut State::default()).await.unwrap();
+
+        assert_eq!(recorded(), expected, "{last_change}");
+        assert!(lags(&api, "").await);
+    }
+}
+
+#[tokio::test]
+async fn refused_object_takes_the_tick_only_from_the_command_that_wrote_it() {
+    let api = start().await;
+    let policy = json!({"refusals": [{"kind": "GlobalNetworkPolicy", "name": "p"}]});
+    let endpoint =
+        json!({"endpoints": [{"kind": "HostEndpoint", "name": "e", "state": EndpointState::Error}]});
+
+    for (change, report, expected) in [
+        ("GlobalNetworkPolicy p - {selector: all()}", &policy, Some(LagCause::Refuses)),
+        ("GlobalNetworkPolicy q - {selector: all()}", &policy, None),
+        ("HostEndpoint e - {node: db, interfaceName: eth9}", &endpoint, Some(LagCause::Refuses)),
+    ] {
+        let query = EnforcementQuery { after: Some(revision(&api)), ..EnforcementQuery::default() };
+        write(&api, object(change)).await;
+
+        let report: NodeReportStatus = serde_json::from_value(report.clone()).unwrap();
+        let status = HostStatus {
+            state: EnforcementState::Enforcing,
+            revision: revision(&api),
+            connected: true,
+            refused: refused_keys(&report.refusals, &report.endpoints),
+            ..HostStatus::default()
+        };
+        let hosts = vec![Standing::new("db", Some(&status), None, 0)];
+        let lagging = super::decide(&api.registry, hosts, query).await.unwrap().lagging;
+
+        assert_eq!(lagging.first().map(|host| host.cause), expected, "{change}");
     }
 }
 
