@@ -2,8 +2,10 @@
 
 use crate::facts::{FORWARD, Facts, Subject, guests, labels};
 use crate::model::Model;
+use crate::names::OUTSIDERS;
 use crate::step::{Rule, Who};
 use crate::verdicts::{Probe, Verdict};
+use crate::warnings::has_site_on_trial;
 
 pub(crate) const ALL: [&str; 6] =
     ["NAT with open forwarding", "NAT with closed forwarding", "guests", "labels", "limit", "not protected"];
@@ -40,8 +42,12 @@ impl Model {
         found
     }
 
-    /// Whether no rule for this service has a DNS name. Only the hosts know the addresses of names, and the simulated ones are silent.
+    /// Whether the node and the model know the same addresses. Only the hosts know those of DNS names, and the simulated ones are silent.
     pub(super) fn is_known_to_node(&self, facts: &Facts, probe: Probe) -> bool {
+        if has_site_on_trial(self) && !OUTSIDERS.contains(&probe.other) {
+            return false;
+        }
+
         !facts.keys().any(|subject| match subject {
             Subject::Rule(rule) | Subject::LocalRule(rule) => {
                 rule.has_domain() && self.names(&Rule { other: &[], on: &[], ..*rule }, probe, facts)
