@@ -8,6 +8,7 @@ use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandSpec, RuleSpec, UnblockSpec};
+use appliance_resources::nat::Nat;
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, Packet, SCTP, TCP, UDP};
 use appliance_resources::rule::cidr::net_text;
@@ -30,11 +31,21 @@ pub(super) fn against(denial: &Denial<'_>, state: &Tracer) -> Vec<Candidate> {
     match &denial.obstacle {
         Obstacle::Block(set) => Vec::from_iter(state.object(set).and_then(unblock)),
         Obstacle::Rule(policy) => Vec::from_iter(state.object(policy).and_then(remove_deny)),
+        Obstacle::NoRule(Stage::Input) if is_forwarded_for_others(state, denial.at) => Vec::new(),
         Obstacle::NoRule(stage) => {
             missing_rules(state, denial.at, *stage).into_iter().flatten().map(allow).collect()
         }
         Obstacle::Other => Vec::new(),
     }
+}
+
+/// Whether the packet has missed a port forward. An `allow` would then open the host's own port, and not lead to the forward's target.
+fn is_forwarded_for_others(state: &Tracer, PacketAt { host, packet }: &PacketAt) -> bool {
+    let nat = state.own_nat_of(host);
+    let mut forwards = nat.iter().filter_map(Nat::forward);
+
+    packet.translated_to.is_none()
+        && forwards.any(|forward| forward.has_port(packet.protocol, packet.destination.port()))
 }
 
 fn unblock(block: &AnyResource) -> Option<Candidate> {
