@@ -41,7 +41,7 @@ impl Page {
     }
 }
 
-/// Narrows the widest columns until the last one has room.
+/// Narrows the widest columns until the last one has room, and further while that lets more rows fit on one line.
 fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> Vec<usize> {
     let cell_widths =
         |column: usize| rows.iter().filter_map(move |row| row.get(column)).map(|cell| width(cell));
@@ -53,7 +53,7 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
     let mut widths: Vec<usize> = (0..headings.len()).map(|column| widest_below(column, usize::MAX)).collect();
     let last = widths.pop().unwrap_or_default().min(TEXT_WIDTH_MIN);
 
-    while INDENT + widths.iter().map(|width| width + GAP).sum::<usize>() + last > screen_width {
+    loop {
         let can_shrink = |column: &usize| widest_below(*column, widths[*column]) < widths[*column];
         let Some(column) = (0..widths.len()).filter(can_shrink).max_by_key(|column| widths[*column]) else {
             break;
@@ -63,7 +63,15 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
         if widths[column] < TEXT_WIDTH_MIN {
             break;
         }
-        widths[column] = widest_below(column, widths[column]);
+
+        let mut narrower = widths.clone();
+        narrower[column] = widest_below(column, widths[column]);
+        let is_better =
+            fitting_rows(rows, &narrower, screen_width) > fitting_rows(rows, &widths, screen_width);
+        if !is_better && last_width(&widths, screen_width) >= last {
+            break;
+        }
+        widths = narrower;
     }
 
     let mut starts = vec![INDENT];
@@ -71,6 +79,18 @@ fn column_starts(headings: &[&str], rows: &[Vec<Cell>], screen_width: usize) -> 
         starts.push(starts[starts.len() - 1] + width + GAP);
     }
     starts
+}
+
+/// The room for the last column, if the others have these widths.
+fn last_width(widths: &[usize], screen_width: usize) -> usize {
+    screen_width.saturating_sub(INDENT + widths.iter().map(|width| width + GAP).sum::<usize>())
+}
+
+/// The number of rows whose cells all fit their columns.
+fn fitting_rows(rows: &[Vec<Cell>], widths: &[usize], screen_width: usize) -> usize {
+    let rooms = [widths, &[last_width(widths, screen_width)]].concat();
+
+    rows.iter().filter(|row| row.iter().zip(&rooms).all(|(cell, room)| width(cell) <= *room)).count()
 }
 
 fn width(cell: &[Span]) -> usize {
