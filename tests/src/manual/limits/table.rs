@@ -150,8 +150,11 @@ const PROTECTION: &[Limit] = &[
     limit("labels of a join token", "appliance/server/src/admin/tokens.rs LABELS_MAX", Count, "use fewer"),
     limit("SSH ports that a host finds", "dataplane/host/src/sockets/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
     limit("SSH ports times `--ssh-from` times `--ssh-on`; they must also fit into one object", "resources/planner/src/protect.rs SSH_COMBINATIONS_MAX", Count, "use wider networks, or `allow ssh --from`"),
-    limit("listening ports in `status`", "resources/analysis/src/exposure/inventory.rs SERVICES_MAX", Count, "the others are not shown"),
+    limit("listening ports in `status`", "resources/analysis/src/access/inventory.rs SERVICES_MAX", Count, "the others are not shown"),
     limit("commands in `status`, counted once for each of their rules", "resources/analysis/src/exposure/rules.rs COMMANDS_BYTES_MAX", Bytes, "further rules have the name of their policy"),
+    limit("rows of a table or a preview, for one host and direction", "resources/analysis/src/access/layout.rs ROWS_MAX", Count, "a note says that rows are missing"),
+    limit("neighbouring rules that differ only in their addresses, and that a row names singly", "resources/analysis/src/access/conditions.rs SIMILAR_RULES_MAX", Count, "the row counts them"),
+    limit("time for the tables of one `status`", "appliance/server/src/queries/exposure.rs TABLES_TIME_MAX", Seconds, "the remaining hosts are shown as not known; ask for them by name"),
     limit("packets that `status` evaluates for one host", "resources/analysis/src/exposure/probe.rs PACKETS_MAX", Count, "the remaining ports count as open"),
     limit("policies of one write in YAML that `ctl` compares with the others", "resources/analysis/src/effects/statement.rs WRITTEN_POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
     limit("policies in the cluster, for warnings to `kubectl` and other clients", "appliance/registry/src/warnings/policy_order.rs POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
@@ -205,6 +208,8 @@ const CALCULATIONS: &[Limit] = &[
     limit("size of the objects in a trial", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
         .past(|bytes| trial(vec![large_policy("a", bytes / 2), large_policy("b", bytes / 2)])),
     limit("duration of a trial", "resources/src/kinds/trial.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("suggested commands for one connection", "resources/analysis/src/traffic/advice/mod.rs COMMANDS_MAX", Count, "there is no suggestion"),
+    limit("suggested commands that one response tests, times the objects", "resources/analysis/src/traffic/advice/mod.rs TESTED_OBJECTS_MAX", Count, "later flows get no suggestion; select them with `--port` or `--address`"),
     limit("duration of a live trace", "resources/src/packet/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("pairs of addresses in a live trace", "resources/src/packet/live_trace.rs FLOWS_MAX", Count, "write addresses instead of names"),
 ];
