@@ -80,7 +80,7 @@ fn meets_address_by_name(model: &Model, facts: &Facts, rule: &Rule, probe: Probe
 }
 
 /// A site on trial keeps its first addresses, which the model does not remember.
-fn has_site_on_trial(model: &Model) -> bool {
+pub(crate) fn has_site_on_trial(model: &Model) -> bool {
     let is_site = |who: &Who| matches!(who, Who::SiteOf(_));
     let mut tried = model.trial.iter().flat_map(|(_, changes)| changes.keys());
 

@@ -22,9 +22,9 @@ pub(crate) struct ChangeFlags {
     #[arg(long, value_name = "server", num_args = 0..=1, require_equals = true, default_missing_value = "server")]
     #[arg(hide_possible_values = true, conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) dry_run: Option<DryRun>,
-    /// Print what the command stores, as yaml or json
+    /// Print what the command stores, as yaml or json; wide shows all details of a preview
     #[arg(short = 'o', long, value_name = "FORMAT", hide_possible_values = true, help_heading = CHECKS)]
-    pub(crate) output: Option<ObjectFormat>,
+    pub(crate) output: Option<ChangeFormat>,
     /// Wait until every host has reported that it enforces the change
     #[arg(long, conflicts_with_all = TRIAL_FLAGS, help_heading = CHECKS)]
     pub(crate) wait: bool,
@@ -43,10 +43,30 @@ impl ChangeFlags {
     pub(crate) fn is_dry_run(&self) -> bool {
         self.dry_run.is_some() || self.impact
     }
+
+    /// The format in which standard output has the objects, and nothing else.
+    pub(crate) fn objects(&self) -> Option<ObjectFormat> {
+        match self.output? {
+            ChangeFormat::Yaml => Some(ObjectFormat::Yaml),
+            ChangeFormat::Json => Some(ObjectFormat::Json),
+            ChangeFormat::Wide => None,
+        }
+    }
+
+    pub(crate) fn is_wide(&self) -> bool {
+        matches!(self.output, Some(ChangeFormat::Wide))
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum ChangeFormat {
+    Yaml,
+    Json,
+    Wide,
 }
 
 /// The formats of manifests.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum ObjectFormat {
     Yaml,
     Json,

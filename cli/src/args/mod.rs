@@ -493,10 +493,8 @@ impl Command {
                 | Edit(_)
                 | Validate(_)
                 | Convert(_)
-        ) || matches!(
-            self,
-            Describe(_) | Diff(_) | Blame(_) | Explain(_) | Endpoint(_) | Datastore(_) | Completion(_)
-        )
+        ) || matches!(self, Describe(_) | Blame(_) | Explain(_) | Endpoint(_) | Datastore(_) | Completion(_))
+            || matches!(self, Diff(diff) if !diff.impact)
     }
 
     /// Whether the command has `--sever`.

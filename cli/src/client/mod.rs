@@ -305,8 +305,10 @@ impl Client {
     /// Sends a request, with the retries that are safe for it.
     async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ClientError> {
         let repeatable = method == Method::GET || path.starts_with("/apis/");
-        let response =
-            self.attempt(method, path, body, Retry::new(self.transport.servers(), repeatable)).await?;
+        let retry = Retry::new(self.transport.servers(), repeatable);
+        // This future is large, and would be a part of the future of every caller.
+        let response = Box::pin(self.attempt(method, path, body, retry)).await?;
+
         // What remains are the writes of the admin API. They have no difference, and no revision.
         if !repeatable && !path.contains("dryRun") {
             self.outcome.record().changed = true;

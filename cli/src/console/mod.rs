@@ -56,6 +56,7 @@ pub(crate) struct Console {
     pub(crate) lacking_flags: &'static [Flag],
     /// Whether the command shows a plan, so that the warnings which repeat its rows are left out.
     pub(crate) omits_plan_warnings: bool,
+    omitted_warnings: Vec<CommandWarning>,
 }
 
 /// What the two streams can show.
@@ -105,6 +106,7 @@ impl Console {
             screens: Screens::PIPES,
             lacking_flags: &[],
             omits_plan_warnings: false,
+            omitted_warnings: Vec::new(),
         }
     }
 
@@ -231,6 +233,7 @@ impl Console {
     pub(crate) fn warn_of<'a>(&mut self, warnings: impl IntoIterator<Item = &'a CommandWarning>) {
         for warning in warnings {
             if warning.is_in_plan && self.omits_plan_warnings {
+                self.omitted_warnings.push(warning.clone());
                 continue;
             }
             self.outcome
@@ -239,6 +242,13 @@ impl Console {
             self.warnings.add(std::iter::once(warning.text()));
         }
         self.print_warnings();
+    }
+
+    /// Prints the warnings that were left out for a plan, because the plan has failed or lacks rows.
+    pub(crate) fn print_omitted_warnings(&mut self) {
+        self.omits_plan_warnings = false;
+        let omitted = std::mem::take(&mut self.omitted_warnings);
+        self.warn_of(&omitted);
     }
 
     /// Prints the warnings that arrived since the last output.

@@ -71,10 +71,12 @@ async fn wait(
     revision: u64,
     written: &[ResourceKey],
 ) -> Result<(), CommandError> {
-    let revision = match revision {
-        0 => cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision,
-        written => Some(written),
-    };
+    // An unchanged object has its old revision, which does not cover the earlier commands of a script.
+    let has_changed = client.outcome().record().changed;
+    let mut revision = if revision == 0 { None } else { Some(revision) };
+    if revision.is_none() || !has_changed {
+        revision = revision.max(cluster_status::read(&client.get(path::STATUS).await?)?.policy_revision);
+    }
     let Some(revision) = revision else { return Ok(()) };
 
     let started = Instant::now();

@@ -3,12 +3,14 @@
 use appliance_resources::Message;
 
 /// A text, and what it is about.
+#[derive(PartialEq)]
 pub(crate) struct Fact {
     pub(crate) kind: FactKind,
     pub(crate) text: Message,
 }
 
 /// What a fact is about. Its title and its colour follow from this.
+#[derive(PartialEq)]
 pub(crate) enum FactKind {
     // The services of a host.
     ListeningOpen,
@@ -51,6 +53,7 @@ pub(crate) enum FactKind {
     SshStaysOpen,
     StaysOpen,
     WillBeClosed,
+    ClosesForSome,
     ClosesForGuests,
     StillForwarded,
     OnlyObserved,
@@ -100,6 +103,7 @@ impl FactKind {
             FactKind::SshStaysOpen => "SSH stays open at",
             FactKind::StaysOpen => "Stays open",
             FactKind::WillBeClosed => "Will be closed",
+            FactKind::ClosesForSome => "Closes for some clients",
             FactKind::ClosesForGuests => "Closes for guests",
             FactKind::StillForwarded => "Still forwarded",
             FactKind::OnlyObserved => "Only observed",

@@ -8,6 +8,7 @@ mod endpoint;
 mod failures;
 mod fake_api;
 mod get;
+mod lock_out;
 mod manifests;
 mod published_examples;
 mod several_servers;

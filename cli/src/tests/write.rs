@@ -382,3 +382,17 @@ fn edit_does_not_undo_the_change_of_another_client() {
     assert_eq!(edit(&node, wrong_version).status, 0, "without the version, the text replaces the object");
     assert_eq!(node.stored("hep endpoint1")["spec"]["interfaceName"], "eth7");
 }
+
+#[test]
+fn wait_of_a_write_that_changes_nothing_covers_the_last_change() {
+    let node = TestNode::with(&[HEP1]);
+    let status = json!({"node": "1", "policyRevision": 77, "members": [{"id": "1", "name": "n1"}]});
+    node.answers("GET /cluster/status", 200, status);
+    let report = json!({"metadata": {"name": "n1"}, "status": {"state": "Disarmed"}});
+    node.api.state().put(appliance_resources::Kind::NodeReport, report);
+
+    for words in ["apply -f -", "label hep endpoint1 type=database", "patch hep endpoint1 -p {}"] {
+        let failed = node.ctl(&format!("{words} --wait"), HEP1);
+        assert!(failed.err.contains("revision 77 is stored"), "{words}: {failed:?}");
+    }
+}

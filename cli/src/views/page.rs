@@ -303,11 +303,7 @@ impl Page {
 fn tone_of(kind: &FactKind) -> Tone {
     match kind {
         FactKind::Problem => Tone::Bad,
-        FactKind::Trial
-        | FactKind::OtherFirewall
-        | FactKind::WillBeClosed
-        | FactKind::ClosesForGuests
-        | FactKind::NotForwarded => Tone::Warning,
+        FactKind::Trial | FactKind::OtherFirewall | FactKind::NotForwarded => Tone::Warning,
         _ => Tone::Plain,
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! `host_addresses` adds the addresses that hosts report to the endpoints, before `ip_sets` receives them. `shared_sets`
 //! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost. `blocks` has the
-//! network sets that are blocked on all hosts.
+//! network sets that are blocked on all hosts. `relevance` tells the API for which hosts a change can give another result.
 //!
 //! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
 //! incrementally, because a set can have 100,000. A changed policy is parsed (`parsed`), and replaces its earlier version in the lists
@@ -39,6 +39,7 @@ mod policy_resolver;
 mod policy_sorter;
 pub(crate) mod prefix_set;
 mod profiles;
+pub mod relevance;
 mod renamed;
 mod rule_scanner;
 pub(crate) mod rules;
@@ -70,6 +71,7 @@ use crate::policy::ip_sets::IpSets;
 use crate::policy::local_endpoints::LocalEndpoints;
 use crate::policy::node_policy::{NodePolicy, NodePolicyInputs};
 use crate::policy::profiles::Profiles;
+use crate::policy::relevance::node_of;
 use crate::policy::rule_scanner::{policy_selector, positive_selector};
 
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
@@ -426,14 +428,5 @@ impl Calculator {
         self.profiles.set(name, profile.filter(|_| is_valid));
         self.ip_sets.on_profile_labels(name, labels.clone());
         self.policies.on_profile_labels(name, labels);
-    }
-}
-
-/// The node of an endpoint.
-fn node_of(resource: &AnyResource) -> Option<&str> {
-    match resource {
-        AnyResource::HostEndpoint(endpoint) => Some(&endpoint.spec.node),
-        AnyResource::WorkloadEndpoint(endpoint) => Some(&endpoint.spec.node),
-        _ => None,
     }
 }

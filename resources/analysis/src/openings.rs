@@ -122,7 +122,7 @@ impl State {
             None => policy.tracer.with_changes(Changes::new()),
         };
         let tracer = tracer.at(time).unwrap_or(tracer);
-        let evaluator = tracer.evaluator_in(policy.node, network);
+        let evaluator = tracer.evaluator_in(policy.node, network).with_all_forwarding();
 
         let blocked = Family::ALL.map(|family| {
             let bans = policy.bans.iter().filter(|ban| ban.end.is_none_or(|end| time < end));

@@ -10,9 +10,10 @@ use appliance_analysis::traffic::{Decision, Key, Outcome};
 use appliance_dataplane::connections::{Connection, Progress};
 use appliance_resources::packet::check::Check;
 
-use super::decisions::{Decided, flow_key};
+use super::decisions::Decided;
 use super::recent::Counts;
 use super::records::Records;
+use crate::connections::messages::flow_key;
 
 pub(super) struct ConnectionTracker {
     /// The sorted [`marked_id`] of each connection in the last listing.

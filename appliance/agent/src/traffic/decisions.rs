@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use appliance_analysis::traffic::{Decision, Direction, Key};
-use appliance_dataplane::connections::Connection;
+use appliance_analysis::traffic::{Decision, Direction};
 
 /// What the policy says about a connection that the kernel has let pass.
 #[derive(Clone)]
@@ -32,17 +31,5 @@ impl SharedDecisions {
 
     pub(super) fn release_unused(&mut self) {
         self.0.retain(|decision| Arc::strong_count(decision) > 1);
-    }
-}
-
-/// The flow of a connection. All its connections get the same decision.
-pub(super) fn flow_key(connection: &Connection) -> Key {
-    let message = connection.message();
-    let port = message.icmp.map_or(message.port, |icmp| icmp.r#type.into());
-    Key {
-        source: connection.client.ip(),
-        destination: connection.server.ip(),
-        protocol: message.protocol,
-        port,
     }
 }

@@ -12,7 +12,7 @@ use appliance_host::network::NetworkReader;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path};
 
-use super::decisions::flow_key;
+use crate::connections::messages::flow_key;
 
 /// Samples arrive more often than the network needs to be read.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,13 +72,13 @@ impl Paths {
         self.arrivals.get(&key).or(self.arrivals.get(&translated)).copied()
     }
 
-    /// Applies the DNAT rules to a connection that is only known from an arriving packet.
-    pub(super) fn translate(&self, connection: &mut Connection) {
+    /// Applies the DNAT rules of `network` to a connection that is only known from an arriving packet.
+    pub(super) fn translate(&self, connection: &mut Connection, network: &HostNetwork) {
         let (client, server) = (connection.client.ip(), connection.server.ip());
         let seen = self.arrival(connection).and_then(|index| self.reader.name_of(index));
         if let Some(interface) = seen.or_else(|| self.network.arriving(client, server).first().copied())
             && let Some(packet) =
-                self.network.receive(interface, connection.message(), client, server).packets.first()
+                network.receive(interface, connection.message(), client, server).packets.first()
         {
             connection.final_server = packet.final_destination();
         }

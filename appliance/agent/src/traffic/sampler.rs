@@ -7,9 +7,10 @@ use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::HookPoint;
 
 use super::counters::RuleCounters;
-use super::decisions::{Decided, flow_key};
+use super::decisions::Decided;
 use super::recent::Counts;
 use super::records::Records;
+use crate::connections::messages::flow_key;
 
 /// Adds samples to the records. A denied packet names its rule, and `see`, which gets all samples, evaluates the others.
 pub(super) fn add(

@@ -59,6 +59,10 @@ impl Write<'_> {
         let mut commands = Vec::new();
         for step in plan.steps() {
             match &step.operation {
+                // A removal leaves a rule that another profile needs, with its end.
+                Operation::Put(object) | Operation::Keep(object) if command.facts.local_for.is_none() => {
+                    objects.entry(step.key.clone()).and_modify(|local| local.object = object.clone());
+                }
                 Operation::Put(object) | Operation::Keep(object) => {
                     self.check_local(object)?;
                     let line = command_of(object)

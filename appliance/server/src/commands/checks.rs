@@ -100,6 +100,7 @@ async fn of_narrowed_ssh(
         return Ok(None);
     }
 
+    let changes = api.registry.expand(changes)?.changes;
     let members = command.facts.hosts.clone();
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {

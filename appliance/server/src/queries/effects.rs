@@ -10,14 +10,11 @@ use std::time::Duration;
 use appliance_analysis::effects::{self, Change};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
-use appliance_cluster::records;
 use appliance_registry::error::ApiError;
-use appliance_registry::policy_cache::{changes, prepared};
+use appliance_registry::policy_cache::prepared;
 use appliance_registry::registry::Registry;
-use appliance_resources::Kind;
 use appliance_resources::command::CommandWarning;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::endpoint_key;
 use tokio::time::{Instant, timeout};
 
 use crate::queries;
@@ -68,21 +65,10 @@ impl Baseline {
 
 /// The warnings about the join of a host, which is stored already. There are none if the history no longer has it.
 pub(crate) async fn of_join(registry: &Registry, host: &str) -> Result<Vec<CommandWarning>, ApiError> {
-    let Some(member) = registry.reader().get(&records::name_key(host))? else { return Ok(Vec::new()) };
+    let Some(join) = registry.expand_join(host)? else { return Ok(Vec::new()) };
 
-    // A host that brings its protection along writes it after the join.
-    let endpoint = registry.reader().get(&endpoint_key(host).path().into())?;
-    let revision =
-        endpoint.map_or(member.mod_revision, |endpoint| endpoint.create_revision.max(member.mod_revision));
-    let Some(join) = registry.history().change(revision)? else { return Ok(Vec::new()) };
-
-    // The Node stays in both states, because it has the addresses of a host that has not reported any yet.
-    let (mut before, mut after) = changes::of_past(&join);
-    before.retain(|key, _| key.kind != Kind::Node);
-    after.retain(|key, _| key.kind != Kind::Node);
-
-    let baseline = Baseline::read(registry, before, prepared::now(registry.reader())).await;
-    Ok(baseline.warnings(Change::of_join(after)).await)
+    let baseline = Baseline::read(registry, join.undone, prepared::now(registry.reader())).await;
+    Ok(baseline.warnings(Change::of_join(join.changes)).await)
 }
 
 fn on_trial(registry: &Registry) -> Result<Changes, ApiError> {
@@ -97,7 +83,7 @@ mod tests {
     use std::pin::pin;
 
     use appliance_registry::testing::TestRegistry;
-    use appliance_resources::ResourceKey;
+    use appliance_resources::{Kind, ResourceKey};
     use futures_util::FutureExt;
     use tokio::time::advance;
 

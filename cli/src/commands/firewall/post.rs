@@ -53,7 +53,9 @@ async fn post_to_any_version(
     }
     let path = with_query(PATH, &[("dryRun", is_dry_run.then_some("All"))]);
     let mut response = client.create(&path, &json!({"spec": spec})).await;
+    let mut warning = None;
     if response.as_ref().is_err_and(older_node::refuses_profiles) {
+        warning = older_node::shared_ports_warning(spec);
         response = client.create(&path, &json!({"spec": older_node::without_profiles(spec)})).await;
     }
 
@@ -62,7 +64,11 @@ async fn post_to_any_version(
         Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
             older_node::run(client, spec, is_dry_run).await
         }
-        response => decode(&response?["status"]),
+        response => {
+            let mut status: CommandStatus = decode(&response?["status"])?;
+            status.warn(warning);
+            Ok(status)
+        }
     }
 }
 

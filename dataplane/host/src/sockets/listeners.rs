@@ -35,7 +35,10 @@ pub fn list() -> io::Result<Vec<Listening>> {
 
 /// Only their protocols and ports, which needs no look into the processes.
 pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
-    Ok(list_without_processes()?.iter().map(|socket| (socket.protocol, socket.local.port())).collect())
+    // No other machine reaches a socket at a loopback address.
+    let sockets = list_without_processes()?.into_iter().filter(|socket| !socket.local.ip().is_loopback());
+
+    Ok(sockets.map(|socket| (socket.protocol, socket.local.port())).collect())
 }
 
 fn list_without_processes() -> io::Result<Vec<Listening>> {

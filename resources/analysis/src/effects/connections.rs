@@ -7,7 +7,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{IGMP, UDP};
 
-use crate::access::{Addresses, Found, Group, Peers, Ports, Target, Way};
+use crate::access::{Addresses, Found, Group, Peers, Ports, Way};
 
 /// The rows that one warning names.
 const ROWS_MAX: usize = 4;
@@ -67,15 +67,6 @@ impl Connections {
 
     pub(super) fn ports_text(&self) -> String {
         ports_text(BTreeSet::from_iter(self.0.keys().flat_map(|row| &row.ports)))
-    }
-
-    /// Whether some of the connections go to a service of one of these hosts.
-    pub(super) fn concern(&self, hosts: &[String], target: &Target) -> bool {
-        self.0.iter().any(|(row, own_hosts)| {
-            row.way == target.way
-                && row.ports.iter().any(|ports| ports.overlaps(&target.ports))
-                && hosts.iter().any(|host| own_hosts.contains(host))
-        })
     }
 }
 

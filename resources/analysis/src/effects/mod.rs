@@ -28,45 +28,14 @@ use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::rule::overlap::Comparer;
 
 pub use self::conflicts::{loses_all_packets, loses_by_name};
-use self::finding::Finding;
-use self::search::{Judged, find};
+use self::search::find;
 pub use self::statement::Change;
 use self::statement::Statement;
 use self::wording::Wording;
-use crate::access::AccessChange;
 use crate::tracer::Tracer;
 
 /// Compares the policy before and after a change. If `may_continue` returns false, the last warning says so.
 pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool) -> Vec<CommandWarning> {
-    compare(stored, change, may_continue, |judged, wording| {
-        let mut warnings = wording.warnings(&judged.findings);
-        if judged.is_incomplete || !may_continue() {
-            warnings.push(not_checked());
-        }
-        warnings
-    })
-}
-
-/// Sets `is_named` in the rows of the plan for this change. A row with a side effect is not named.
-pub fn mark_named(plan: &mut AccessChange, stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool) {
-    let mut findings = compare(stored, change, may_continue, |judged, _| judged.findings);
-    findings.retain(|finding, _| matches!(finding, Finding::SideEffect { .. }));
-
-    for group in &mut plan.groups {
-        for row in &mut group.rows {
-            row.is_named =
-                !findings.values().any(|connections| connections.concern(&group.hosts, &row.target));
-        }
-    }
-}
-
-/// Judges a change, and calls `read` while its states exist.
-fn compare<T>(
-    stored: &Tracer,
-    change: Change,
-    may_continue: &dyn Fn() -> bool,
-    read: impl FnOnce(Judged, Wording<'_>) -> T,
-) -> T {
     let (statement, changes) = Statement::new(stored, change);
 
     let with_named_sets =
@@ -77,12 +46,17 @@ fn compare<T>(
     let states = Vec::from_iter([before, &after].into_iter().chain(&with_removed));
 
     let judged = find(&states, &statement, may_continue);
-    read(judged, Wording { before, after: &after, statement: &statement, comparer: Comparer::default() })
+    let wording = Wording { before, after: &after, statement: &statement, comparer: Comparer::default() };
+    let mut warnings = wording.warnings(&judged.findings);
+    if judged.is_incomplete || !may_continue() {
+        warnings.push(not_checked());
+    }
+    warnings
 }
 
 /// The warning for a change that is too large for the comparison.
 pub fn not_checked() -> CommandWarning {
     let message = "the effect of this change was not checked, because the comparison took too long. Before you make a change, \
-                   `--impact` checks it for up to 30 seconds";
+                   `--impact` takes more time to check it";
     CommandWarning { is_in_plan: true, ..CommandWarning::new(WarningReason::NotChecked, message) }
 }

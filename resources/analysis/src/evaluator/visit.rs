@@ -207,8 +207,9 @@ impl<'a, 'p> Visit<'a, 'p> {
 
     /// `None` if no tier decides.
     fn tiers(&mut self) -> Option<Decision<'a>> {
+        let port = (self.wanted != Steps::Recorded).then_some(self.seen.destination.port());
         for tier in self.endpoint.tiers.get(&self.stage).into_iter().flatten() {
-            let matched = tier.policies.iter().find_map(|policy| self.rules(Some(&tier.name), policy));
+            let matched = tier.policies_for(port).find_map(|policy| self.rules(Some(&tier.name), policy));
             match matched {
                 Some(Action::Allow) => return Some((Verdict::Allow, Reason::Rule)),
                 Some(Action::Deny) => return Some((Verdict::Deny, Reason::Rule)),

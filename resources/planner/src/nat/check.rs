@@ -71,12 +71,15 @@ pub(super) fn compare(
         let closes_forwarding =
             Scope::of(&host.endpoint).is_some_and(|scope| scope.closes_forwarding) && !host.is_open;
 
+        let search = facts.forwarding_hosts.get(&host.name);
+        let reported = search.map(|search| search.listening.iter().map(|port| (TCP, *port)).collect());
+
         warn_of_other_forwards(compared, host, fleet, plan)?;
         for NatRule { nat, .. } in compared {
             warn_of_policy(nat, host, fleet, plan);
             if let Some(network) = &network {
                 Check { nat, host: &host.name, network, closes_forwarding, plan }
-                    .run(own.map(|own| &own.listening));
+                    .run(own.map(|own| &own.listening).or(reported.as_ref()));
             }
         }
 

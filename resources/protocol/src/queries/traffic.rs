@@ -1,13 +1,13 @@
 //! The responses to a Traffic, which lists the flows that hosts have recorded, and to a Suggestion, which finds rules for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::traffic::HostTraffic;
 pub use appliance_analysis::traffic::Suggestion;
 use serde::{Deserialize, Serialize};
 
 /// The status of a Traffic.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TrafficStatus {
     /// The sum of the hosts.
     #[serde(flatten)]
@@ -16,4 +16,7 @@ pub struct TrafficStatus {
     pub hosts: usize,
     /// The others, with the reason.
     pub unknown: BTreeMap<String, String>,
+    /// The hosts that have more flows than `traffic` lists. Only the responding node knows them.
+    #[serde(skip)]
+    pub incomplete: BTreeSet<String>,
 }

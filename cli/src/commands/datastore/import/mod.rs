@@ -16,6 +16,7 @@ use crate::client::api_path::collection_path;
 use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
 use crate::commands::writer::Written;
+use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
@@ -31,7 +32,7 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     keep_addresses_of_hosts(&client, &mut changes).await?;
     // The summary names these kinds.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
-    login_check::warn(env, &client, changes.iter().cloned()).await;
+    login_check::of_transaction(env, &client, &changes).await?;
     let describe = |why: Message| {
         Message::from("nothing was imported, because ")
             .then(why)
@@ -42,6 +43,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     env.console.out(&format!("Successfully imported {} resource(s){suffix}\n", changes.len()));
     env.console.out(&replaced(&changes, &written));
     env.console.out(&summary(&changes, &hosts(&client).await?));
+
+    if !args.dry_run {
+        tick::check_command(&client).await;
+    }
     Ok(ExitStatus::Success)
 }
 

@@ -13,6 +13,7 @@ mod changes;
 mod closed;
 mod connections;
 mod exposure;
+mod forwarding;
 mod large_sets;
 mod many_rules;
 mod protected_host;
