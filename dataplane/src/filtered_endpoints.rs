@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::nft::command::is_dormant;
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::{Kernel, Nft, NftError};
-use crate::rule_renderer::{blocks, cluster_access, nat, purposes, trial_rules};
+use crate::rule_renderer::{blocks, cluster_access, names, purposes, trial_rules};
 
 /// The label of a rule starts with this and the name of its endpoint.
 const ENDPOINT: &str = "hep/";
@@ -45,7 +45,9 @@ pub(crate) fn in_text(text: &str) -> BTreeSet<String> {
 /// limited to some clients.
 pub(crate) fn closes_anything(text: &str) -> bool {
     lasting_lines(text).any(|line| match chain(line) {
-        Some(name) => [blocks::CHAIN, cluster_access::CHAIN].contains(&name) || name.starts_with(nat::PREFIX),
+        Some(name) => {
+            [blocks::CHAIN, cluster_access::CHAIN].contains(&name) || name.starts_with(names::NAT_PREFIX)
+        }
         None => endpoint(line, ENDPOINT).is_some() || endpoint(line, WORKLOAD).is_some(),
     })
 }

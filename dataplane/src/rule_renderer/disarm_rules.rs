@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::nft::{Chain, Expr, Rule, Ruleset, Set, SetKind};
-use crate::rule_renderer::nat;
+use crate::rule_renderer::names::NAT_PREFIX;
 
 /// The set of the address families whose packets are not filtered.
 pub(crate) const DISARMED: &str = "disarmed";
@@ -23,7 +23,7 @@ pub(super) fn chains(ruleset: &Ruleset, selecting: &BTreeMap<&str, &str>) -> Vec
     let base_chains = ruleset
         .chains
         .iter()
-        .filter(|(name, chain)| chain.hook.is_some() && !name.starts_with(nat::PREFIX))
+        .filter(|(name, chain)| chain.hook.is_some() && !name.starts_with(NAT_PREFIX))
         .map(|(name, _)| name.as_str());
     base_chains.map(|name| selecting.get(name).copied().unwrap_or(name).to_owned()).collect()
 }
@@ -88,7 +88,7 @@ mod tests {
             for ruleset in [stored, trial] {
                 for (name, chain) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
                     // A disarmed host keeps its NAT.
-                    let is_nat = name.trim_start_matches(trial_rules::PREFIX).starts_with(nat::PREFIX);
+                    let is_nat = name.trim_start_matches(trial_rules::PREFIX).starts_with(NAT_PREFIX);
                     assert!(is_nat || !acts_before_rule(&ruleset, chain), "{}: {name}", case.display());
                 }
             }

@@ -16,6 +16,9 @@ use crate::nft::{Family, Rule, SetKind, Side, rule_text};
 use crate::policy::desired::Domains;
 use crate::policy::desired::SetId;
 
+/// The beginning of the names of the chains and sets that only NAT uses.
+pub(crate) const NAT_PREFIX: &str = "nat";
+
 /// The kernel accepts 255 bytes, but shorter names are easier to read.
 const NAME_BYTES: usize = 100;
 /// 80 bits, so that two different texts never have the same hash in practice.

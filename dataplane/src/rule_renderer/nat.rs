@@ -25,11 +25,9 @@ use crate::nft::{
 };
 use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::Group;
+use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
 use crate::rule_renderer::{Table, purposes, samples};
-
-/// The beginning of the names of the chains and sets that only NAT uses.
-pub(crate) const PREFIX: &str = "nat";
 
 const PORTS: &str = "nat/ports";
 const TO_TARGET: &str = "nat/to_target";
@@ -191,7 +189,7 @@ fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>
             continue;
         }
 
-        let set = format!("{PREFIX}_targets{}", family.version());
+        let set = format!("{NAT_PREFIX}_targets{}", family.version());
         let elements = targets.into_iter().map(|address| Element::Net(address.into())).collect();
         table.add_set(set.clone(), Set::new(SetKind::Addresses(family), elements));
 
