@@ -104,6 +104,9 @@ fn add(source: &dyn Source, plan: &mut Plan, rule: &NatRule, comment: Option<&st
         if let Some(other) = source.get(&other)? {
             replaced.extend(NatRule::of(&other));
             plan.delete(&other);
+        } else if source.on_trial().contains_key(&other) {
+            // The rule on trial would override this one. With this dependency, the guard of the trial sees the conflict.
+            plan.depend_on(other, None);
         }
     }
 
