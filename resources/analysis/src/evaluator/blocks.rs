@@ -73,7 +73,11 @@ impl Blocks {
 
     /// The first block with this address.
     pub(super) fn find(&self, address: IpAddr) -> Option<&ResourceKey> {
+        self.with_address(address).next()
+    }
+
+    pub(super) fn with_address(&self, address: IpAddr) -> impl Iterator<Item = &ResourceKey> {
         let candidates = if self.all.contains(address) { &self.each[..] } else { &[] };
-        candidates.iter().find(|(_, set)| set.contains(address)).map(|(key, _)| key)
+        candidates.iter().filter(move |(_, set)| set.contains(address)).map(|(key, _)| key)
     }
 }

@@ -48,6 +48,7 @@ mod trace;
 mod visit;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_resources::address::{Family, Range, Ranges};
@@ -88,6 +89,9 @@ pub use self::{
         Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
     },
 };
+
+#[cfg(test)]
+pub(crate) use self::visit::COMPARED_RULES;
 use appliance_resources::packet::stage::Stage;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use ipnet::IpNet;
@@ -132,6 +136,11 @@ impl Evaluator {
     /// The blocked addresses of one IP version.
     pub(crate) fn blocked(&self, family: Family) -> impl Iterator<Item = Range> {
         self.blocks.all.ranges(family)
+    }
+
+    /// The sets that block an address.
+    pub(crate) fn blocks_of(&self, address: IpAddr) -> impl Iterator<Item = &ResourceKey> {
+        self.blocks.with_address(address)
     }
 
     /// The addresses that reach the ports of the cluster even if they belong to no member.

@@ -23,7 +23,7 @@ use super::trace::{Decision, Reason, RuleResult, Step, Steps};
 #[cfg(test)]
 thread_local! {
     /// How often this thread has compared a packet with all conditions of a rule.
-    pub(super) static COMPARED_RULES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(crate) static COMPARED_RULES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 /// A packet at an endpoint.

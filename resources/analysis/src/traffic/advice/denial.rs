@@ -1,5 +1,6 @@
 //! The place at which a connection is denied first, and what a command would have to change there.
 
+use appliance_planner::block::single_net;
 use appliance_resources::ResourceKey;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::packet::stage::Stage;
@@ -34,7 +35,8 @@ impl<'p> Denial<'p> {
             let connection = state.evaluator(&at.host).connection(&at.packet, Steps::OnlyMatches);
             if connection.verdict() == Verdict::Deny {
                 let stage = connection.request.stages.iter().find(|stage| stage.verdict == Verdict::Deny);
-                return Some(Denial { at, obstacle: stage.map_or(Obstacle::Other, Obstacle::of) });
+                let obstacle = stage.map_or(Obstacle::Other, |stage| Obstacle::of(stage, state, at));
+                return Some(Denial { at, obstacle });
             }
         }
         None
@@ -42,9 +44,9 @@ impl<'p> Denial<'p> {
 }
 
 impl Obstacle {
-    fn of(trace: &StageTrace<'_>) -> Obstacle {
+    fn of(trace: &StageTrace<'_>, state: &Tracer, at: &PacketAt) -> Obstacle {
         match trace.reason {
-            Reason::Blocked(set) => Obstacle::Block(set.clone()),
+            Reason::Blocked(_) => widest_block(state, at).map_or(Obstacle::Other, Obstacle::Block),
             Reason::Rule => {
                 trace.steps.last().map_or(Obstacle::Other, |step| Obstacle::Rule(step.policy.clone()))
             }
@@ -55,4 +57,12 @@ impl Obstacle {
             _ => Obstacle::Other,
         }
     }
+}
+
+/// `unblock` fails for an address that a list or a wider network still blocks, so those must go first. A list has no prefix length.
+fn widest_block(state: &Tracer, at: &PacketAt) -> Option<ResourceKey> {
+    let prefix_length =
+        |set: &&ResourceKey| state.object(set).and_then(single_net).map(|net| net.prefix_len());
+
+    state.evaluator(&at.host).blocks_of(at.packet.source.ip()).min_by_key(prefix_length).cloned()
 }

@@ -98,6 +98,21 @@ fn each_obstacle_gets_a_command() {
 }
 
 #[test]
+fn lists_and_networks_are_unblocked_before_the_address() {
+    let commands = json!([
+        {"allow": {"ports": ["80/tcp"], "to": ["a"]}},
+        {"block": {"addresses": ["10.0.0.9"]}},
+        {"block": {"addresses": ["10.0.0.8/29"]}},
+        {"block": {"addresses": ["10.0.0.9"], "list": "drop"}},
+    ]);
+
+    assert_eq!(
+        advice(&cluster("", commands), "10.0.0.9", "a:80"),
+        "unblock --list drop; unblock 10.0.0.8/29; unblock 10.0.0.9"
+    );
+}
+
+#[test]
 fn obstacle_that_no_command_removes_leaves_no_advice() {
     let from_yaml =
         "GlobalNetworkPolicy | name: no-web | order: 1, selector: all(), ingress: [{action: Deny}]";
