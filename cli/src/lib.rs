@@ -149,6 +149,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
     let status = dispatch(args, env);
     env.console.print_warnings();
     env.console.print_missing();
+    env.console.print_way_back();
     env.console.print_outcome(&status);
     match status {
         Ok(ExitStatus::Success) => 0,

@@ -19,6 +19,7 @@ use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
 use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
+use crate::console::outcome::WayBack;
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::origin::Origin;
@@ -91,6 +92,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         };
         match result {
             Ok(_) => {
+                client.outcome().record().way_back = Some(WayBack::Undo);
                 tick::check_command(&client).await;
                 env.console.out(&format!("Successfully edited 1 '{}' resource\n", target.kind.name()));
                 return Ok(ExitStatus::Success);

@@ -42,6 +42,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 45 
 struct Finding {
     risk: Risk,
     warnings: Vec<CommandWarning>,
+    closed_logins: Vec<Login>,
+    needs_way_back: bool,
 }
 
 /// The addresses that the check evaluates. A long list needs only its entries with these.
@@ -227,7 +229,8 @@ async fn within<T>(
 }
 
 impl Finding {
-    const NONE: Finding = Finding { risk: Risk::None, warnings: Vec::new() };
+    const NONE: Finding =
+        Finding { risk: Risk::None, warnings: Vec::new(), closed_logins: Vec::new(), needs_way_back: false };
 
     /// An older node sends no risk, but warnings or logins.
     fn of(LoginCheck { closed_logins, mut warnings, risk, .. }: LoginCheck) -> Finding {
@@ -235,12 +238,14 @@ impl Finding {
             warnings.extend(warning_of(&closed_logins));
         }
 
+        // The warning of an older node has its own advice.
+        let needs_way_back = matches!(risk, Some(Risk::CutsOffOperator { .. }));
         let risk = match risk {
             Some(risk) => risk,
             None if warnings.iter().any(is_cut_off) => Risk::CutsOffOperator { other_hosts: BTreeSet::new() },
             None => Risk::None,
         };
-        Finding { risk, warnings }
+        Finding { risk, warnings, closed_logins, needs_way_back }
     }
 
     fn unknown(why: impl Into<Message>) -> Finding {
@@ -257,6 +262,11 @@ impl Finding {
 
     fn print(self, env: &mut Environment) -> Risk {
         env.console.warn_of(&self.warnings);
+
+        let outcome = env.console.outcome();
+        let mut record = outcome.record();
+        record.closed_logins = self.closed_logins;
+        record.needs_way_back = self.needs_way_back;
         self.risk
     }
 }

@@ -24,7 +24,7 @@ use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::message::Flag;
 
-use crate::console::outcome::Outcome;
+use crate::console::outcome::{Outcome, WayBack};
 use crate::console::progress::Progress;
 use crate::error::origin::Origins;
 use crate::exit::{CommandError, ExitStatus};
@@ -194,6 +194,16 @@ impl Console {
         } else {
             lines.into_iter().for_each(|line| self.warn(line));
         }
+    }
+
+    /// Says how to take back a stored change that cuts off the operator.
+    pub(crate) fn print_way_back(&mut self) {
+        let command = match self.outcome.needed_way_back() {
+            Some(WayBack::Undo) => Message::default().mention("undo"),
+            Some(WayBack::OppositeCommand) => "the opposite command with --local".into(),
+            None => return,
+        };
+        self.err(Message::from("To take the change back, run ").then(command).then(" before you log out.\n"));
     }
 
     /// Prints the result for `--json`, if the command has that flag.

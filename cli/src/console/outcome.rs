@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use appliance_protocol::queries::impact::ImpactStatus;
+use appliance_protocol::queries::login_check::Login;
 use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::command_result::ResultAction;
@@ -53,6 +54,23 @@ pub(crate) struct Record {
     /// Why the change is not in force, until that is printed.
     #[serde(skip)]
     pub(crate) missing: Option<NotInForce>,
+    /// The logins that a warning about a lock-out has covered.
+    #[serde(skip)]
+    pub(crate) closed_logins: Vec<Login>,
+    /// Whether the operator must learn how to take a stored change back.
+    #[serde(skip)]
+    pub(crate) needs_way_back: bool,
+    /// `None` for a dry run, a trial and a refused write.
+    #[serde(skip)]
+    pub(crate) way_back: Option<WayBack>,
+}
+
+/// What takes a stored change back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum WayBack {
+    Undo,
+    /// The history cannot undo a command with `--local`.
+    OppositeCommand,
 }
 
 impl Outcome {
@@ -77,6 +95,12 @@ impl Outcome {
     pub(crate) fn take_missing(&self) -> Option<(NotInForce, Intent)> {
         let mut record = self.record();
         Some((record.missing.take()?, record.intent))
+    }
+
+    /// The way back, if the command has stored a change that cuts off the operator.
+    pub(crate) fn needed_way_back(&self) -> Option<WayBack> {
+        let record = self.record();
+        if record.needs_way_back && record.changed { record.way_back } else { None }
     }
 
     pub(crate) fn note_preview(&self, text: &str) {

@@ -17,6 +17,7 @@ use appliance_resources::{Kind, ResourceKey};
 use crate::args::WriteFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
+use crate::console::outcome::WayBack;
 use crate::enforcement::node_reports::{NotEnforced, Report, has_endpoint, node_of, not_enforced};
 use crate::enforcement::tick;
 use crate::error::ClientError;
@@ -52,6 +53,8 @@ pub(crate) async fn until_enforced(
     if flags.dry_run.is_some() {
         return Ok(());
     }
+    client.outcome().record().way_back.get_or_insert(WayBack::Undo);
+
     if !flags.wait {
         tick::check_command(client).await;
         return Ok(());
@@ -106,7 +109,7 @@ async fn wait(
             }
             Progress::Waiting(waiting) => {
                 let total = status.members.len();
-                let names = waiting.iter().map(|(name, _)| name);
+                let names = waiting.iter().map(|(name, _)| awaited(name, reports));
                 let done = total.saturating_sub(waiting.len());
                 activity.update(format_args!(
                     "{done} of {total} hosts enforce it; waiting for {}",
@@ -117,6 +120,12 @@ async fn wait(
             }
         }
     }
+}
+
+/// A member in the progress line.
+fn awaited(name: &str, reports: &[Report]) -> String {
+    let is_connected = reports.iter().any(|report| report.node == name && report.disconnected.is_none());
+    if is_connected { name.to_owned() } else { format!("{name} (not answering)") }
 }
 
 /// The members without a connection that lack no change which can affect them. There are none if the node cannot tell.
@@ -264,6 +273,14 @@ mod tests {
 
     fn only(name: &str, reason: &str) -> Vec<Behind> {
         vec![(name.to_owned(), reason.to_owned())]
+    }
+
+    #[test]
+    fn progress_line_marks_a_member_that_is_down() {
+        let mut reports = [report("a", "Enforcing", 9), report("b", "Enforcing", 9)];
+        reports[1].rest.disconnected = Some("2026-01-01T00:00:00Z".to_owned());
+
+        assert_eq!(["a", "b"].map(|name| awaited(name, &reports)), ["a", "b (not answering)"]);
     }
 
     #[test]

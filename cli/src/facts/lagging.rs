@@ -64,7 +64,7 @@ impl NotInForce {
     pub(crate) fn lines(&self, intent: Intent) -> Vec<String> {
         let (hosts, start, stays) = match self {
             NotInForce::Change(enforcement) => (&enforcement.lagging, "What", "stays"),
-            NotInForce::Earlier(hosts) => (hosts, "Changes are missing there, so what", "may stay"),
+            NotInForce::Earlier(hosts) => (hosts, "Changes are missing, so what", "may stay"),
             NotInForce::Untried => return vec!["Not all hosts enforce the whole trial.".to_owned()],
             NotInForce::Unknown => {
                 return vec!["The node has not said in time whether the hosts enforce this.".to_owned()];
@@ -79,10 +79,10 @@ impl NotInForce {
                 _ if cause == LagCause::Disarmed => "All ports stay open there until that ends".to_owned(),
                 _ if cause == LagCause::Disabled => "No command opens or closes anything there".to_owned(),
                 _ if cause == LagCause::Refuses => "`appliance cluster status` says why".to_owned(),
-                Intent::Closes => format!("{start} this closes {stays} open {end}"),
-                Intent::Opens => format!("{start} this opens {stays} closed {end}"),
+                Intent::Closes => format!("{start} is open there {stays} open {end}"),
+                Intent::Opens => format!("{start} is closed there {stays} closed {end}"),
                 Intent::Both => {
-                    format!("{start} this closes {stays} open, and what it opens {stays} closed, {end}")
+                    format!("{start} is open there {stays} open, and what is closed {stays} closed, {end}")
                 }
             };
             format!("{}. {consequence}.", sentence(cause, &hosts))
@@ -158,9 +158,9 @@ mod tests {
         assert_eq!(
             NotInForce::Change(enforcement).lines(Intent::Opens),
             [
-                "a, c have not answered for at least 5 min. What this opens stays closed until they return.",
+                "a, c have not answered for at least 5 min. What is closed there stays closed until they return.",
                 "b is disarmed. All ports stay open there until that ends.",
-                "d has not yet reported which rules it enforces. What this opens may stay closed until then.",
+                "d has not yet reported which rules it enforces. What is closed there may stay closed until then.",
             ]
         );
     }

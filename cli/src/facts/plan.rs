@@ -8,7 +8,8 @@ use appliance_analysis::access::{
 };
 use appliance_protocol::queries::plan::AccessPlan;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
-use appliance_resources::packet::IGMP;
+use appliance_resources::packet::always_open::DHCP;
+use appliance_resources::packet::{IGMP, UDP};
 use serde::{Deserialize, Serialize};
 
 /// Clients in one cell, rows in one table, and services in the line `Unchanged`. The wide form has all.
@@ -91,7 +92,9 @@ impl Wording {
             let mut shares = row.before.passing().chain(row.after.passing());
             let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);
 
-            (row.is_housekeeping() || (is_for_network && row.target.program.is_none()))
+            (row.is_housekeeping()
+                || is_forwarded_dhcp(row)
+                || (is_for_network && row.target.program.is_none()))
                 && row.losers.is_empty()
                 && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
         };
@@ -238,6 +241,17 @@ impl Wording {
 /// Whether this is the row of all other ports.
 fn is_rest(row: &ChangedRow) -> bool {
     matches!(row.target.ports, Ports::AllOthers { .. })
+}
+
+/// Whether the row exists only because a block lets forwarded DHCP pass.
+fn is_forwarded_dhcp(row: &ChangedRow) -> bool {
+    let Ports::Range { protocol: UDP, first, last } = row.target.ports else { return false };
+    let is_dhcp = (first..=last).all(|port| DHCP.iter().any(|dhcp| dhcp.destination == port));
+    let mut shares = row.before.shares.iter().chain(&row.after.shares);
+
+    row.target.way == Way::Forwarded
+        && is_dhcp
+        && shares.all(|share| !matches!(share.decision.cause, Cause::Rule(_) | Cause::ManyRules))
 }
 
 /// `10.0.0.2 (web1, connected)`. `None` without an address.

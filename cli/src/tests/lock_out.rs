@@ -165,3 +165,16 @@ fn trial_does_not_reuse_the_preview_of_a_direct_write() {
     let previews = node.sent().into_iter().filter(|(request, _)| request == preview);
     assert_eq!(Vec::from_iter(previews.map(|(_, body)| body["spec"]["trial"].is_string())), [false, true]);
 }
+
+#[test]
+fn way_back_is_named_only_for_a_stored_change() {
+    const WAY_BACK: &str = "To take the change back, run `appliance undo`";
+    let (node, file) = node();
+    node.api.state().findings = Some(one_object_cuts_off);
+
+    let tried = at_terminal(&node, &format!("apply -f {file}"), "\n");
+    assert!(tried.status == 3 && !tried.err.contains(WAY_BACK), "{tried:?}");
+
+    let stored = in_session(&node, &format!("apply -f {file}"), "");
+    assert_eq!(stored.err.matches(WAY_BACK).count(), 1, "{stored:?}");
+}

@@ -187,7 +187,7 @@ mod tests {
 
         assert_eq!(
             results(Screen::PLAIN, &status, Made::Stored, Some((missing, Intent::Closes)), NOW).finish(),
-            "! Blocked 192.0.2.1, on 1 of 2 hosts\n  db2 has not answered for 3 h. What this closes stays open until it returns.\n"
+            "! Blocked 192.0.2.1, on 1 of 2 hosts\n  db2 has not answered for 3 h. What is open there stays open until it returns.\n"
         );
     }
 

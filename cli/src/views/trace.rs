@@ -96,7 +96,14 @@ fn notes(answer: &Answer) -> Vec<&String> {
     if answer.remarks.is_empty() {
         return answer.notes.iter().collect();
     }
-    let below = answer.remarks.iter().filter(|remark| remark.kind != NoteKind::TrialLeftOut);
+
+    let denial = answer.halves.iter().find(|half| half.verdict == Verdict::Deny).and_then(deciding_step);
+    let is_only_for_nat = denial.is_some_and(|step| matches!(step.check, Some(Check::OnlyForNat)));
+    let below = answer.remarks.iter().filter(|remark| match remark.kind {
+        NoteKind::TrialLeftOut => false,
+        NoteKind::NotForwarded => !is_only_for_nat,
+        NoteKind::Unprotected | NoteKind::Other => true,
+    });
     below.map(|remark| &remark.text).collect()
 }
 

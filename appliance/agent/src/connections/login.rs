@@ -21,7 +21,6 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{Arrival, HostNetwork, is_public};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{CLIENT_PORT, Packet, Path, TCP, UDP};
-use appliance_resources::protection::LOCAL_TIER;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Message, NodeReportStatus, is_visible_to_others};
 
@@ -85,10 +84,7 @@ impl LoginHost {
             Risk::None
         };
 
-        let remedy = way_back(&change);
-        let warning = |finding: Message| {
-            CommandWarning::new(WarningReason::CutsOffOperator, finding.then(". ").then(&remedy))
-        };
+        let warning = |finding: Message| CommandWarning::new(WarningReason::CutsOffOperator, finding);
         let mut warnings = Vec::from_iter(closed.findings.into_iter().map(warning));
         if closed.is_incomplete {
             warnings.extend(LoginCheck::unknown(LIMIT_REACHED).warnings);
@@ -396,17 +392,6 @@ fn describe_logins(closed: &[Login], cause: Message) -> Option<Message> {
 
     let finding = format!("this change closes SSH at {servers}{client}, so it can lock you out: ");
     Some(Message::from(finding).then(cause))
-}
-
-fn way_back(ExpandedChange { changes, local, .. }: &ExpandedChange) -> Message {
-    let start = Message::from("To take the change back, run ");
-
-    // The history cannot undo a command with `--local`.
-    let mut policies = changes.values().flatten().filter_map(|object| object.policy());
-    if policies.any(|policy| policy.tier == LOCAL_TIER) || changes.keys().any(|key| local.contains_key(key)) {
-        return start.then("the opposite command with --local before you log out");
-    }
-    start.mention("undo").then(" before you log out, or ").mention("trial abort").then(" during its trial")
 }
 
 fn client_of(login: &Login) -> IpAddr {

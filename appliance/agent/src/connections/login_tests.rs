@@ -20,8 +20,6 @@ use super::login::LoginHost;
 use super::login_access::Access;
 use super::tunnel::Opening;
 
-const UNDO: &str = "To take the change back, run `appliance ctl undo` before you log out, or `appliance ctl trial abort` during its trial";
-
 fn host() -> LoginHost {
     let addresses = ["10.0.0.1".parse().unwrap()].into();
     let macvlan = Interface { addresses, on_top_of: Some("eth0".to_owned()), ..Interface::default() };
@@ -78,7 +76,7 @@ fn new_endpoint_closes_ssh_at_the_address_of_a_macvlan_above_it() {
     assert_eq!(closed.closed_logins.len(), 1);
     assert_eq!(
         closed.warnings[0].message,
-        format!("this change closes SSH at 10.0.0.1:2222, so it can lock you out: no rule allows it. {UNDO}")
+        "this change closes SSH at 10.0.0.1:2222, so it can lock you out: no rule allows it"
     );
 
     assert!(check(Vec::new(), endpoint("eth1"), &access).warnings.is_empty());

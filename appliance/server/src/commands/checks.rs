@@ -110,7 +110,9 @@ async fn of_narrowed_ssh(
 
     let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);
     let message = format!("fewer clients can reach SSH on {hosts} after this change");
-    Ok((!hosts.is_empty()).then(|| CommandWarning::new(WarningReason::NarrowsSsh, message)))
+    let warning =
+        CommandWarning { is_in_plan: true, ..CommandWarning::new(WarningReason::NarrowsSsh, message) };
+    Ok((!hosts.is_empty()).then_some(warning))
 }
 
 fn with_reason(reason: WarningReason, messages: Vec<impl Into<Message>>) -> Vec<CommandWarning> {

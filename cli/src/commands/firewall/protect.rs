@@ -5,6 +5,7 @@ use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, Unpr
 use appliance_resources::{Kind, Message};
 use serde_json::json;
 
+use super::post::is_import;
 use super::send::{self, Command, if_given};
 use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
@@ -103,7 +104,12 @@ pub(super) async fn show_preview(
     let view = PlanView { hosts: &hosts, ..PlanView::default() };
     match (plan, env.console.screen()) {
         _ if prints_objects => env.console.err(text(Message::for_people)),
-        (Some(plan), _) => plan.show_as_paragraph(env, view),
+        (Some(shown), _) => {
+            if is_import(&command.spec) && !shown.plan.is_empty() {
+                env.console.say("The column NOW leaves out the rules of the other firewall.\n");
+            }
+            shown.show_as_paragraph(env, view);
+        }
         (None, Some(screen)) if planned.changed == Some(false) => env.console.show(view.without_plan(screen)),
         (None, Some(_)) => env.console.out(&text(Message::for_people)),
         (None, None) => env.console.out(&text(Message::to_string)),

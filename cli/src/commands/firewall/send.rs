@@ -20,6 +20,7 @@ use crate::commands::plan::{PlanRequest, Planned};
 use crate::commands::transaction::Change;
 use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
+use crate::console::outcome::WayBack;
 use crate::enforcement::{tick, wait};
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -272,6 +273,10 @@ impl Command {
 
         let status = post(&self.client, &self.spec, is_dry_run).await?;
         self.client.outcome().of_command(&status);
+        if !is_dry_run {
+            let way_back = if self.spec.local { WayBack::OppositeCommand } else { WayBack::Undo };
+            self.client.outcome().record().way_back = Some(way_back);
+        }
         warn(env, &status);
         Ok(self.without_listed_rules(env, status))
     }

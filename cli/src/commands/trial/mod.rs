@@ -48,13 +48,13 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 check_own(&client, &trial).await?;
             }
             if trial.phase == TrialPhase::Open {
-                let flows = stopped_flows::find(&client, &trial).await;
-                let stops_flows = stopped_flows::warn(env, flows.as_ref());
                 // A login through a tunnel that is older than the trial works although the trial closes that tunnel.
                 let mut risk = Risk::None;
                 if client.is_ssh_session() {
                     risk = login_check::of_trial(env, &client, &trial.spec).await;
                 }
+                let flows = stopped_flows::find(&client, &trial).await;
+                let stops_flows = stopped_flows::warn(env, flows.as_ref());
 
                 if !args.force && automatic::is_needed(env, &client, &risk, None) {
                     ask_to_keep(env, &format!("it {}", danger(&risk)))?;
@@ -256,7 +256,12 @@ fn count(count: usize) -> String {
 }
 
 /// Prints how a trial has ended.
-async fn report(env: &mut Environment, client: &Client, trial: &RunningTrial<'_>, ended: Ended) -> ExitStatus {
+async fn report(
+    env: &mut Environment,
+    client: &Client,
+    trial: &RunningTrial<'_>,
+    ended: Ended,
+) -> ExitStatus {
     match ended {
         Ended::Confirmed { revision } => {
             if let Ok(revision) = revision.parse() {

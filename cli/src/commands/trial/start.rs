@@ -163,7 +163,8 @@ pub(crate) async fn follow(
     if flags.detach {
         return Ok(ExitStatus::Success);
     }
-    if flags.probe.is_empty() {
+    // A plan has named the clients that lose access.
+    if flags.probe.is_empty() && !env.console.omits_plan_warnings {
         stopped_flows::warn(env, stopped_flows::find(client, &created).await.as_ref());
     }
     let ended = match flags.probe.as_slice() {

@@ -1,9 +1,12 @@
 //! The flows that worked before the open trial, and that it denies.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use appliance_protocol::queries::impact::TrialImpact;
+use appliance_protocol::queries::login_check::Login;
 use appliance_protocol::queries::traffic::TrafficStatus;
+use appliance_resources::packet::TCP;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -25,9 +28,15 @@ pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus
     Some(decode::<TrialImpact>(&response["status"]).ok()?.flows)
 }
 
-/// Prints a warning for each of the first flows, and returns whether there are any.
+/// Prints a warning for each of the first flows, unless a terminal already shows them. Returns whether there are any.
 pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool {
     let Some(flows) = flows.filter(|flows| flow_count(flows) > 0) else { return false };
+    if env.console.screen().is_some()
+        && are_closed_logins(flows, &env.console.outcome().record().closed_logins)
+    {
+        return true;
+    }
+
     let count = match flow_count(flows) {
         1 => "1 flow that worked before the trial is".to_owned(),
         count => format!("{count} flows that worked before the trial are"),
@@ -37,4 +46,13 @@ pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool
         env.console.warn(format!("  {line}"));
     }
     true
+}
+
+/// Whether each flow is one of the logins in the warning about a lock-out.
+fn are_closed_logins(status: &TrafficStatus, logins: &[Login]) -> bool {
+    let are_all_logins = status.traffic.flows.iter().map(|flow| &flow.key).all(|key| {
+        let login = Login { from: Some(key.source), to: SocketAddr::new(key.destination, key.port) };
+        key.protocol == TCP && logins.contains(&login)
+    });
+    are_all_logins && status.traffic.more_flows == 0
 }

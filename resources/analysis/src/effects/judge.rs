@@ -339,7 +339,9 @@ impl<'a> Judge<'a> {
         let is_local = self.tier_of(new.policy) == Some(LOCAL_TIER);
         let verdict = if new.action() == Action::Allow { Verdict::Allow } else { Verdict::Deny };
         let is_lost = |earlier: &MatchingRule<'_>| match (new.action(), earlier.action()) {
-            (Action::Deny, Action::Allow) => self.is_exception(earlier, new),
+            (Action::Deny, Action::Allow) => {
+                self.is_exception(earlier, new) || self.catches_host(earlier, new, packet)
+            }
             // A local rule exists to correct the rules of the cluster.
             (Action::Allow, Action::Deny) => !is_local,
             _ => false,
@@ -355,6 +357,16 @@ impl<'a> Judge<'a> {
             earlier: earlier.policy.clone(),
         })
         .collect()
+    }
+
+    /// Whether a Deny for other clients also has a host that an Allow names. That Allow is not narrower than a Deny for a network if
+    /// one of its hosts has an address in another network.
+    fn catches_host(&self, allow: &MatchingRule<'_>, deny: &MatchingRule<'_>, packet: &Packet) -> bool {
+        let is_from_host = matches!(packet.path, Path::In { .. })
+            && self.cluster.hosts_with(packet.source.ip()).next().is_some();
+        let is_part_of_allow = deny.is_within(allow) || deny.is_narrower_than(allow);
+
+        is_from_host && allow.names_peers() && allow.has_ports_within(deny) && !is_part_of_allow
     }
 
     /// Whether the author of an Allow probably expects it to win over a Deny.

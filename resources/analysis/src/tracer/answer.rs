@@ -52,6 +52,8 @@ pub enum NoteKind {
     Unprotected,
     /// The hosts enforce a trial that the answer leaves out.
     TrialLeftOut,
+    /// A host on the way does not forward the packet.
+    NotForwarded,
     /// Any other note.
     #[serde(other)]
     Other,

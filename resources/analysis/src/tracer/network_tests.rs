@@ -169,3 +169,15 @@ fn policy_test_tries_each_interface_and_only_the_guests_that_it_names() {
     assert!(!is_closed(with("eth1=10.7.0.1/24"), "0.0.0.0/0", server));
     assert!(!is_closed(with("wan2=10.7.0.1/24"), "198.51.100.0/24", server));
 }
+
+#[test]
+fn denial_names_the_gateway_that_would_masquerade_the_client() {
+    let members = vec![host("a", "eth0=10.0.0.1/24 lan0=10.1.0.1/24"), host("b", "eth0=10.0.0.2/24")];
+    let nat = "\nNatPolicy | name: out | selector: all(), 'on': [lan0], masquerade: {outOn: [eth0]}";
+    let tracer = cluster(members, nat);
+    let names_gateway =
+        |client| ask(&tracer, client, "b:80").remarks.iter().any(|remark| remark.text.ends_with("--via a"));
+
+    assert!(names_gateway("10.1.0.5"));
+    assert!(!names_gateway("10.0.0.9"));
+}

@@ -10,14 +10,19 @@ use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{LOOPBACK, Packet, Path, UDP};
 use appliance_resources::rule::verdict::Verdict;
 
+use super::answer::{Answer, NoteKind};
 use super::route::Hop;
 use crate::evaluator::Evaluator;
 
-/// What the answer assumes about the way through a host, and why the packet may not take it.
-pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evaluator) -> Vec<Message> {
+/// Notes what the answer assumes about the way through a host, and why the packet may not take it.
+pub(super) fn add_way_notes(
+    answer: &mut Answer,
+    hop: &Hop<'_>,
+    network: &HostNetwork,
+    evaluator: &Evaluator,
+) {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
     let (source, destination) = (packet.source.ip(), packet.final_destination().ip());
-    let mut notes = Vec::new();
     if let Some(arriving) = hop.path.interface(InterfaceSide::Arriving)
         && hop.assumes_arrival
         && network.links().any(|(name, _)| name != arriving && name != LOOPBACK)
@@ -25,9 +30,9 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evalua
         let mut others = network.possible_arrivals(source, packet.destination.ip());
         others.retain(|name| *name != arriving);
         let other = if others.is_empty() { "another one".to_owned() } else { others.join(" or ") };
-        notes.push(
-            format!("assumed: the packet arrives at {node} on {arriving}; for {other}, use --interface")
-                .into(),
+        answer.note(
+            NoteKind::Other,
+            format!("assumed: the packet arrives at {node} on {arriving}; for {other}, use --interface"),
         );
     }
     if let Path::Through { from, to } = &packet.path {
@@ -37,19 +42,20 @@ pub(super) fn way_notes(hop: &Hop<'_>, network: &HostNetwork, evaluator: &Evalua
                 if source.is_ipv4() && !network.own_nat.is_empty() { " except for its NAT" } else { "" };
             let lost =
                 format!("{node} does not forward {family}{exception}, so the packet is lost whatever ");
-            notes.push(Message::from(lost).either("the policy says", "the rules say"));
+            answer
+                .note(NoteKind::NotForwarded, Message::from(lost).either("the policy says", "the rules say"));
         } else if !network.omits_interfaces && network.leaving(Some(from), source, destination).is_empty() {
-            notes.push(format!("{node} has no route to {destination}").into());
+            answer.note(NoteKind::Other, format!("{node} has no route to {destination}"));
         } else {
-            notes.push(format!("{node} routes the packet from {from} to {to}").into());
+            answer.note(NoteKind::Other, format!("{node} routes the packet from {from} to {to}"));
         }
     }
     if let Some(own) = network.translated_source(packet) {
-        notes.push(
-            format!("{node} masquerades the connection, so {destination} sees {own} as the client").into(),
+        answer.note(
+            NoteKind::Other,
+            format!("{node} masquerades the connection, so {destination} sees {own} as the client"),
         );
     }
-    notes
 }
 
 /// Says so if a host accepts a DHCP request to a group, but denies the reply. Connection tracking does not relate the two.

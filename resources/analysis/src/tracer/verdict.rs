@@ -2,15 +2,16 @@
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, Message};
 
 use super::Tracer;
-use super::answer::{Answer, Choice, NoteKind};
+use super::answer::{Answer, Choice, NoteKind, Remark};
 use super::ends::unknown_host;
 use super::halves::halves;
-use super::notes::{dhcp_note, nat_notes, way_notes};
+use super::notes::{add_way_notes, dhcp_note, nat_notes};
 use super::question::{Question, QuestionError};
 use super::route::{Route, Search, TooMany};
 use crate::evaluator::Steps;
@@ -142,13 +143,30 @@ impl Tracer {
                 answer.note(NoteKind::Other, note);
             }
             if let Some(network) = self.network(hop.node) {
-                answer.add_notes(way_notes(hop, network, self.evaluator(hop.node)));
+                add_way_notes(answer, hop, network, self.evaluator(hop.node));
                 answer.add_notes(dhcp_note(hop, network, self.evaluator(hop.node)));
             }
         }
         if question.assumptions.follows_links {
             answer.add_notes(self.vpn_note(route));
         }
+        answer.remarks.extend(self.gateway_remark(route));
+    }
+
+    /// Names a host that would masquerade a denied client. It is not known whether the client uses that host as its gateway.
+    fn gateway_remark(&self, route: &Route<'_>) -> Option<Remark> {
+        if route.via.is_some() || route.verdict() == Verdict::Allow {
+            return None;
+        }
+
+        let (gateway, _) = self.topology.trusted_networks().find(|(node, network)| {
+            route.hops.iter().all(|hop| hop.node != *node) && masquerades(network, route)
+        })?;
+        let text = format!(
+            "if {} connects through {gateway}, it is masqueraded, and the answer can differ; add --via {gateway}",
+            route.from
+        );
+        Some(Remark { kind: NoteKind::Other, text })
     }
 
     /// Names the hosts that may forward an allowed packet inside a VPN. No host tells whether its VPN has a server or is a mesh.
@@ -194,4 +212,14 @@ impl Tracer {
         }
         answer.add_notes(notes);
     }
+}
+
+/// Whether a host between the ends of the route would masquerade its client.
+fn masquerades(network: &HostNetwork, route: &Route<'_>) -> bool {
+    network.own_nat.iter().any(|nat| {
+        network.arriving(route.from, route.to).into_iter().any(|arriving| {
+            let mut exits = network.leaving(Some(arriving), route.from, route.to).into_iter();
+            exits.any(|leaving| leaving != arriving && nat.masquerades(arriving, leaving, route.from))
+        })
+    })
 }

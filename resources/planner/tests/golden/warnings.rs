@@ -72,6 +72,13 @@ fn commands_that_do_what_they_say_get_no_warning() {
 }
 
 #[test]
+fn deny_for_other_clients_names_the_allowed_host_that_it_catches() {
+    let setup = "members web1 db1 bastion; protect --all; allow 83/tcp --from db1,web1";
+
+    check(setup, "deny 83/tcp --from db1,bastion", "this also closes 83/tcp from db1");
+}
+
+#[test]
 fn narrower_rule_says_that_the_wider_one_stays() {
     for (wider, restriction) in [
         ("allow 5432/tcp", "--from 192.0.2.7"),

@@ -43,7 +43,7 @@ pub enum Risk {
 }
 
 /// A new SSH connection.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Login {
     /// `None` for a client anywhere.
     pub from: Option<IpAddr>,

@@ -155,7 +155,7 @@ impl Advice {
         let arriving = hop.arriving.unwrap_or_default();
 
         // For these goals, only the command says which paths or clients are meant.
-        if has("forwarding") || has("access") {
+        if has("forwarding") || has("access") || has("users") {
             let is_named = reason::fits(round.site, &self.commands[0], probe, hop, true) == Ok(true);
             return is_named && has("forwarding") == (hop.direction == Direction::Forwarded);
         }

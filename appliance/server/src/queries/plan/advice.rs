@@ -169,11 +169,11 @@ impl Need {
             return None;
         }
 
-        let what = if peers.len() == row.losers.len() { "that access" } else { "some of that access" };
+        let whom = if peers.len() == row.losers.len() { "its users" } else { "some of its users" };
         Some(Need {
             hosts: hosts.iter().cloned().collect(),
             peers,
-            ..Need::new(*way, ports, what.to_owned())
+            ..Need::new(*way, ports, format!("{ports} for {whom}"))
         })
     }
 
