@@ -127,7 +127,7 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
     let shown = &status.blocks[..blocks_max.min(status.blocks.len())];
 
     let mut blocks =
-        Vec::from_iter(shown.iter().map(|one| block(one, age(&one.name).filter(|_| one.list), now)));
+        Vec::from_iter(shown.iter().map(|one| block(one, if one.list { age(&one.name) } else { None }, now)));
     let more = status.blocks.len() - shown.len() + status.more_blocks;
     if more > 0 {
         blocks.push(format!("and {}", many(more, "more", "more")));
@@ -233,12 +233,13 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
 /// The rules that have no row in the table.
 fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize) {
     let endpoints = || host.exposure.endpoints.iter();
-    let incoming = incoming_rules(&host.exposure).filter(|_| host.state().is_unprotected());
+    let incoming = incoming_rules(&host.exposure);
+    let not_enforced = if host.state().is_unprotected() { incoming.collect() } else { Vec::new() };
     let forwarded = endpoints().flat_map(|endpoint| &endpoint.rules).filter(|listed| is_forwarded(listed));
     let outgoing = endpoints().flat_map(|endpoint| &endpoint.outgoing);
 
     let sections: [(&str, Vec<&RuleExposure>); 3] = [
-        ("INCOMING RULES THAT ARE NOT ENFORCED NOW", incoming.collect()),
+        ("INCOMING RULES THAT ARE NOT ENFORCED NOW", not_enforced),
         ("OUTGOING RULES", outgoing.collect()),
         ("RULES FOR FORWARDING", forwarded.collect()),
     ];
@@ -290,8 +291,8 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     let lacks_default = !outgoing_rules().any(is_default);
     let has_own_rules = !outgoing_rules().all(is_default);
 
-    if let Some(exemptions) =
-        exposure.without_rule.as_ref().filter(|_| lacks_default || has_own_rules || is_wide)
+    if let Some(exemptions) = &exposure.without_rule
+        && (lacks_default || has_own_rules || is_wide)
     {
         facts.push(Fact::new(FactKind::AlwaysOut, texts(&exemptions.outgoing).join("; ")));
     }

@@ -19,7 +19,7 @@ pub(super) struct PortCells<T> {
     pub(super) places: Vec<Place<T>>,
 }
 
-/// Those of the connections that have some addresses of the host, or that are forwarded to some servers at one link.
+/// The part of a [`PortCells`] for some addresses of the host or, if it forwards, for some servers at one link.
 pub(super) struct Place<T> {
     /// The classes of these addresses, which have one IP version.
     pub(super) at: Ranges,
@@ -27,7 +27,7 @@ pub(super) struct Place<T> {
     pub(super) cells: Vec<Cell<T>>,
 }
 
-/// Those of the connections that have some peers at one link.
+/// The part of a [`Place`] for some peers at one link.
 pub(super) struct Cell<T> {
     /// The classes of the peers. Only some of them may occur at the link.
     pub(super) peers: Ranges,
@@ -71,6 +71,13 @@ impl<T: Ord> PortCells<T> {
 
     /// Joins the places that can share a row.
     pub(super) fn groups(&self) -> Vec<Vec<&Place<T>>> {
+        // Most ports have just one place for each IP version.
+        if let [one, other] = &self.places[..]
+            && one.agrees_with(other)
+        {
+            return vec![vec![one, other]];
+        }
+
         let mut by_results: BTreeMap<BTreeSet<&T>, Vec<Vec<&Place<T>>>> = BTreeMap::new();
         for place in &self.places {
             let groups = by_results.entry(results([place])).or_default();

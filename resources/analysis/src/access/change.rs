@@ -15,7 +15,7 @@ use super::inventory::Inventory;
 use super::naming::Namer;
 use super::peers::Peers;
 use super::ports::{PING, port_number, split};
-use super::row::{Access, AccessRow, ChangedRow, Unknown, Way};
+use super::row::{Access, AccessRow, ChangedRow, Target, Unknown, Way};
 use super::search::HostSearch;
 use super::state::State;
 use crate::evaluator::Changes;
@@ -75,10 +75,9 @@ impl AccessChange {
         let mut hosts = Vec::from_iter(Comparison::new(before, after).hosts());
         hosts.retain(|host| scope.hosts.as_ref().is_none_or(|only| only.contains(*host)));
 
+        let has_local_rules = |host: &str| scope.local_rules.get(host).is_some_and(|local| !local.is_empty());
         let mut found = Vec::new();
-        for host in
-            hosts.extract_if(.., |host| scope.local_rules.get(*host).is_some_and(|local| !local.is_empty()))
-        {
+        for host in hosts.extract_if(.., |host| has_local_rules(host)) {
             let states = [before, after].map(|state| state.with_changes(scope.local_rules[host].clone()));
             found.extend(scope.compare(states.each_ref(), &[host], may_continue));
         }
@@ -131,12 +130,7 @@ impl ChangeScope {
             for inventory in hosts.iter().skip(1).filter_map(|host| self.inventories.get(host)) {
                 let programs = inventory.programs();
                 group.unchanged.retain(|AccessRow { target, .. }| {
-                    let mut numbers = programs
-                        .iter()
-                        .filter(|(_, name)| Some(*name) == target.program.as_ref())
-                        .map(|(number, _)| split(*number));
-                    target.program.is_none()
-                        || numbers.any(|(protocol, port)| target.ports.contains(protocol, port))
+                    target.program.is_none() || has_program(&programs, target)
                 });
             }
             groups.push(HostGroup { hosts, ..group });
@@ -162,8 +156,7 @@ impl HostGroup {
     fn of(search: &HostSearch<'_>, ways: &[Way]) -> HostGroup {
         let mut group = HostGroup::default();
         for way in ways {
-            let cells =
-                search.cells(*way, &|packets, _| [0, 1].map(|state| search.decision(state, &packets[state])));
+            let cells = search.decisions(*way);
             for (target, content) in search.rows(&cells, |cells, places| Content::of(search, cells, places)) {
                 match content {
                     Content::Changed { before, after, lost, gained } => {
@@ -229,7 +222,15 @@ pub(crate) fn narrowed_interfaces(
     narrowed
 }
 
-/// Joins the groups with equal rows, and omits those without rows unless their hosts may have some.
+/// Whether a host with these programs has the program of a row at one of the row's ports.
+fn has_program(programs: &BTreeMap<u128, String>, target: &Target) -> bool {
+    programs.iter().any(|(number, name)| {
+        let (protocol, port) = split(*number);
+        target.program.as_ref() == Some(name) && target.ports.contains(protocol, port)
+    })
+}
+
+/// Joins the groups with equal rows. A group without rows stays only if rows may be missing.
 fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
     let mut by_rows: BTreeMap<_, (Vec<String>, Vec<AccessRow>)> = BTreeMap::new();
     for HostGroup { hosts, rows, unchanged, unknown } in found {

@@ -20,10 +20,10 @@ use super::sets::SetList;
 use super::state::State;
 use crate::evaluator::{AddressSet, Addresses, Dimension, PlacedRule, Region};
 
-/// If more rules of a series differ only in their addresses, they count as one. A thousand denied clients then need one packet.
+/// If more rules than this differ only in their addresses, they count as one. A thousand denied clients then need one packet.
 const SIMILAR_RULES_MAX: usize = 64;
 
-/// A rule for all ports divides the row of each other rule. So the limit for such rules is lower if they would have more shares than this.
+/// A rule for all ports adds a share to the row of each other rule. Similar rules that would add more shares than this also count as one.
 const SHARES_MAX: usize = 4_096;
 
 /// The positions in [`Condition::ends`].
@@ -55,6 +55,8 @@ pub(super) struct Collector<'a> {
     pub(super) names: &'a DnsNames,
     pub(super) sets: SetList,
     pub(super) similar: SimilarRules,
+    /// The results of [`Collector::of_filters`], which NAT needs again.
+    pub(super) filters: BTreeMap<(Way, Ranges), Vec<Condition>>,
 }
 
 impl Condition {
@@ -83,41 +85,61 @@ impl Collector<'_> {
 
     /// The conditions for a packet that is not translated.
     pub(super) fn of_filters(&mut self, way: Way, ports: &Ranges) -> Vec<Condition> {
+        if let Some(known) = self.filters.get(&(way, ports.clone())) {
+            return known.clone();
+        }
+
         let filters_replies = self.states.iter().any(|state| state.evaluator.filters_replies());
         let stages = if filters_replies { &Stage::ALL } else { stages(way) };
 
         let mut conditions = Vec::new();
         for (position, state) in self.states.iter().enumerate() {
-            let mut regions = Vec::new();
-            let lists =
-                Vec::from_iter(stages.iter().flat_map(|stage| state.evaluator.rule_lists(*stage, ports)));
-            let rule_count = lists.iter().map(Vec::len).sum();
-            for list in lists {
-                list.iter().for_each(|placed| self.name_selectors(position, placed));
-                for series in list.chunk_by(|one, next| one.rule.has_effect_of(next.rule)) {
-                    regions.extend(self.rule_regions(series, rule_count));
-                }
-            }
-            let of_rules = regions.len();
-            regions.extend(self.built_in_regions(position, way).into_iter().map(|region| (region, false)));
-
-            for (index, (region, is_in_focus)) in regions.into_iter().enumerate() {
-                conditions.push(Condition {
-                    is_of_rule: index < of_rules,
-                    is_in_focus,
-                    ..self.condition(&region)
-                });
+            for (region, is_in_focus) in self.regions_of_stages(position, stages, ports) {
+                conditions.push(Condition { is_of_rule: true, is_in_focus, ..self.condition(&region) });
                 if filters_replies {
-                    conditions.extend(
-                        region.requests().map(|region| Condition { is_in_focus, ..self.condition(&region) }),
-                    );
+                    conditions.extend(self.of_requests(&region, is_in_focus));
                 }
             }
+
+            for region in self.built_in_regions(position, way) {
+                conditions.push(self.condition(&region));
+                if filters_replies {
+                    conditions.extend(self.of_requests(&region, false));
+                }
+            }
+
             if way == Way::Forwarded {
                 conditions.extend(self.of_forwarding(state));
             }
         }
+
+        conditions.sort_unstable();
+        conditions.dedup();
+        self.filters.insert((way, ports.clone()), conditions.clone());
         conditions
+    }
+
+    /// The conditions for the packets whose replies are in a region.
+    fn of_requests(&mut self, region: &Region, is_in_focus: bool) -> [Condition; 2] {
+        region.requests().map(|region| Condition { is_in_focus, ..self.condition(&region) })
+    }
+
+    /// The regions of the rules for some ports, and whether each is in the focus.
+    fn regions_of_stages(&mut self, state: usize, stages: &[Stage], ports: &Ranges) -> Vec<(Region, bool)> {
+        let evaluator = &self.states[state].evaluator;
+        let lists = Vec::from_iter(stages.iter().flat_map(|stage| evaluator.rule_lists(*stage, ports)));
+        let rule_count = lists.iter().map(Vec::len).sum();
+
+        let mut regions = Vec::new();
+        for list in lists {
+            for placed in &list {
+                self.name_selectors(state, placed);
+            }
+            for series in list.chunk_by(|one, next| one.rule.has_effect_of(next.rule)) {
+                regions.extend(self.rule_regions(series, rule_count));
+            }
+        }
+        regions
     }
 
     /// The regions of neighbouring rules with the same effect, and whether each is in the focus.

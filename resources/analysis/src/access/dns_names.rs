@@ -1,6 +1,6 @@
 //! The addresses of the DNS names in the rules of a host.
 //!
-//! A host tells only the addresses of its clients' names, and none for a rule that it does not have yet. Any other name or pattern gets
+//! A host reports addresses only for the names of clients in the rules that it already has. Any other name or pattern gets
 //! the address of a stranger as its stand-in.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -77,7 +77,7 @@ impl Focus {
         forwards.any(|forward| nat_ports(rule).has(*forward.ports.start()))
     }
 
-    /// The ports, whatever their protocol, whose rules can decide about the packets.
+    /// The ports of the rules that can decide about a packet in the focus. They are plain ports, without a protocol.
     pub(super) fn rule_ports(&self, way: Way, states: &[State<'_>]) -> Ranges {
         if self.has_all(way) || states.iter().any(|state| state.evaluator.filters_replies()) {
             return Ranges::all();

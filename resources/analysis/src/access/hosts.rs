@@ -139,6 +139,7 @@ impl<'a> ClusterSearch<'a> {
                 omits_ports: inventory.is_some_and(|inventory| inventory.omits_ports),
                 followed: inventory.map(|inventory| &inventory.followed),
             };
+
             let addresses = network
                 .into_iter()
                 .flat_map(HostNetwork::links)

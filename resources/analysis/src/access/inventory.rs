@@ -79,6 +79,7 @@ impl Inventory {
     #[must_use]
     pub fn bounded(mut self) -> Inventory {
         self.network = self.network.summary();
+
         let ports =
             self.listeners.chunk_by(|one, next| (one.port, one.protocol) == (next.port, next.protocol));
         let last_port = |listeners: &[Listener]| listeners.last().map(|last| (last.port, last.protocol));
@@ -89,12 +90,14 @@ impl Inventory {
 
         self.link_local.retain(|name, _| self.network.interfaces.contains_key(name));
         self.groups.retain(|name, _| self.network.interfaces.contains_key(name));
+
         // A name that is left out counts as one that can have any address.
         let mut count = 0;
         self.followed.retain(|name, addresses| {
             count += addresses.len().max(1);
             count <= FOLLOWED_MAX && domain::is_name(name)
         });
+
         for groups in self.groups.values_mut() {
             *groups = groups.iter().copied().take(GROUPS_MAX).collect();
         }

@@ -4,8 +4,9 @@
 //! rows become a range.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 
-use appliance_resources::address::{Family, Ranges};
+use appliance_resources::address::{Family, Range, Ranges};
 use appliance_resources::packet::CLIENT_PORT;
 
 use super::cells::{Place, PortCells, results};
@@ -26,18 +27,21 @@ impl HostSearch<'_> {
         all: &[PortCells<T>],
         content: impl Fn(&PortCells<T>, &[&Place<T>]) -> Option<C>,
     ) -> Vec<(Target, C)> {
-        let is_incoming = all.iter().all(|cells| cells.way == Way::Incoming);
-        let programs = if is_incoming { self.inventory.programs() } else { BTreeMap::new() };
-        let listed =
-            if is_incoming { Ranges::of(programs.keys().copied().chain([PING])) } else { Ranges::default() };
+        let mut programs = BTreeMap::new();
+        let mut listed = Ranges::default();
+        if all.iter().all(|cells| cells.way == Way::Incoming) {
+            programs = self.inventory.programs();
+            listed = Ranges::of(programs.keys().copied().chain([PING]));
+        }
+        let unlisted = listed.complement();
         let usual = all.iter().find(|cells| has_most_protocols(&cells.ports));
 
         let mut others = Vec::new();
-        let mut ports_of: BTreeMap<(Target, C), Vec<Ranges>> = BTreeMap::new();
+        let mut ports_of: BTreeMap<(Target, C), Vec<Range>> = BTreeMap::new();
         for cells in all {
             let mut ports = cells.ports.clone();
             if usual.is_some_and(|usual| cells.is_described_by(usual)) {
-                others.push(ports.without(&listed));
+                others.push(ports.and(&unlisted));
                 ports = ports.and(&listed);
             }
             if ports.is_empty() || !(self.space.may_continue)() {
@@ -48,31 +52,36 @@ impl HostSearch<'_> {
                 for number in ports.and(&listed).values() {
                     let program = programs.get(&number).cloned();
                     let row = (Target { program, ..target.clone() }, content.clone());
-                    ports_of.entry(row).or_default().push(Ranges::of([number]));
+                    ports_of.entry(row).or_default().push((number, number));
                 }
-                ports_of.entry((target, content)).or_default().push(ports.without(&listed));
+                ports_of.entry((target, content)).or_default().extend(ports.and(&unlisted).iter());
             }
         }
 
-        let with_ports =
-            |(target, content): &(Target, C), ports| (Target { ports, ..target.clone() }, content.clone());
-        let of_usual = usual.into_iter().flat_map(|usual| self.rows_without_ports(usual, &content));
-        let mut rows =
-            Vec::from_iter(of_usual.map(|row| with_ports(&row, Ports::all_others(&Ranges::union(&others)))));
-        for (row, ports) in ports_of {
-            let room = ROWS_MAX.saturating_sub(rows.len());
-            rows.extend(
-                Ports::list(&Ranges::union(&ports))
-                    .into_iter()
-                    .take(room)
-                    .map(|ports| with_ports(&row, ports)),
-            );
+        let mut rows = usual.map(|usual| self.rows_without_ports(usual, &content)).unwrap_or_default();
+        for (target, _) in &mut rows {
+            target.ports = Ports::all_others(&Ranges::union(&others));
         }
+        self.add_rows(&mut rows, ports_of);
+
+        rows.sort();
+        rows
+    }
+
+    /// Adds each row once for each range of its port numbers, up to [`ROWS_MAX`].
+    fn add_rows<C: Clone>(&self, rows: &mut Vec<(Target, C)>, ports_of: BTreeMap<(Target, C), Vec<Range>>) {
+        for (row, numbers) in ports_of {
+            let mut list = Ports::list(&Ranges::new(numbers));
+            list.truncate(ROWS_MAX.saturating_sub(rows.len()));
+
+            for ((target, content), ports) in repeat_n(row, list.len()).zip(list) {
+                rows.push((Target { ports, ..target }, content));
+            }
+        }
+
         if rows.len() >= ROWS_MAX || !(self.space.may_continue)() {
             self.space.mark_incomplete();
         }
-        rows.sort();
-        rows
     }
 
     fn rows_without_ports<T: Ord, C: Clone>(
@@ -86,16 +95,15 @@ impl HostSearch<'_> {
         let mut rows = Vec::new();
         for places in &groups {
             let Some(content) = content(cells, places) else { continue };
-            for (at, out_on) in namer
-                .as_ref()
-                .map_or_else(|| vec![Default::default()], |namer| namer.places(places, &cells.places))
-            {
+            let names = match &namer {
+                Some(namer) => namer.places(places, &cells.places),
+                None => vec![Default::default()],
+            };
+
+            for (content, (at, out_on)) in repeat_n(content, names.len()).zip(names) {
                 let only_link = self.links.all.iter().find(|link| out_on == [link.name.as_str()]);
                 let program = only_link.and_then(|link| link.workload.clone());
-                rows.push((
-                    Target { way: cells.way, ports: Ports::Other, at, out_on, program },
-                    content.clone(),
-                ));
+                rows.push((Target { way: cells.way, ports: Ports::Other, at, out_on, program }, content));
             }
         }
         rows

@@ -42,7 +42,7 @@ impl Links {
         own.retain(|net| !net.addr().is_loopback());
         let own = ByFamily::from_fn(|family| Vec::from_iter(own.iter().filter_map(|net| family.range(net))));
 
-        // Every interface has link-local neighbours, but they are no reason to name an IP version while the host filters them.
+        // Link-local neighbours count only if IPv6 is not filtered. Otherwise they would add IPv6 to the rows of every host.
         let ignores_ipv6 = states.iter().any(|state| !state.evaluator.filters_ipv6());
         let mut sides = Side::all(inventory, &states[states.len() - 1].evaluator);
         for side in &mut sides {

@@ -1,6 +1,6 @@
 //! Describes some cells as briefly as possible, with the address sets that the rules name.
 //!
-//! A description must have all wanted cells and none of the others. It is free about the packets that cannot occur, so it names an IP
+//! A description must have all wanted cells and none of the others. Packets that cannot occur do not matter, so it names an IP
 //! version, an interface or a source port only if that makes a difference.
 
 use std::cmp::Reverse;
@@ -85,12 +85,8 @@ impl<'a> Namer<'a> {
             .map(|cell| (is_wanted(&cell.result), cell.link, cell.peers.clone(), cell.source_ports.clone()));
         let id = (groups.collect(), marks.collect());
 
-        self.search
-            .described
-            .borrow_mut()
-            .entry(id)
-            .or_insert_with(|| self.peers_of_cells(&cells, is_wanted))
-            .clone()
+        let mut described = self.search.described.borrow_mut();
+        described.entry(id).or_insert_with(|| self.peers_of_cells(&cells, is_wanted)).clone()
     }
 
     fn peers_of_cells<T>(&self, cells: &[&Cell<T>], is_wanted: impl Fn(&T) -> bool) -> Peers {
@@ -162,7 +158,7 @@ impl<'a> Namer<'a> {
         self.with_exceptions(wanted, unwanted)
     }
 
-    /// The same if no sets have just the wanted classes. The smallest sets around them leave the fewest exceptions.
+    /// A description for classes that the sets cannot cover exactly. The smallest sets around them leave the fewest exceptions.
     fn with_exceptions(&self, wanted: &Ranges, unwanted: &Ranges) -> (Addresses, Ranges) {
         let all = &self.search.space.sets;
         let versions = Family::ALL.map(|family| (all.of_family(family), version_group(family)));
@@ -181,7 +177,8 @@ impl<'a> Namer<'a> {
         let exceptions = unwanted.and(&outer);
         let (except, excluded) = self.exactly(&[&self.sets[..], &versions].concat(), &exceptions, wanted);
         let with_exceptions = Addresses { only, except };
-        // The rest of the internet is no list that a person wants to read.
+
+        // Without exceptions, the rest of the internet would be a long list of networks.
         let unnamed = wanted.without(&cover(&largest_first, wanted, unwanted).1);
         let has_stranger = |family: Family| unnamed.has(all.class_of(family.address(stranger(family))));
         if has_version && Family::ALL.into_iter().any(has_stranger) {

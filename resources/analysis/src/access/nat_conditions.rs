@@ -24,12 +24,9 @@ impl Collector<'_> {
 
         let routing = &state.network.routing;
         if !routing.rules.is_empty() {
-            sets.extend(
-                routing
-                    .rules
-                    .iter()
-                    .flat_map(|rule| [(SOURCE, vec![rule.from]), (DESTINATION, vec![rule.to])]),
-            );
+            for rule in &routing.rules {
+                sets.extend([(SOURCE, vec![rule.from]), (DESTINATION, vec![rule.to])]);
+            }
             sets.extend(routing.routes.iter().map(|route| (DESTINATION, vec![route.to])));
         }
         sets.into_iter()
@@ -48,7 +45,7 @@ impl Collector<'_> {
 
         let mut later = [Way::Incoming, Way::Forwarded].map(|way| self.of_filters(way, ports));
         for conditions in &mut later {
-            // Each rule has one target. A rule for that target gives no reason to show clients that cannot reach the host.
+            // NAT gives all packets the same destination. Without `is_of_rule`, the search skips clients that cannot reach the host.
             for condition in &mut *conditions {
                 condition.ends[DESTINATION] = None;
                 condition.is_of_rule = false;
@@ -68,12 +65,13 @@ impl Collector<'_> {
                 conditions.extend(self.of_nat_condition(condition, &dialled));
             }
 
-            // A connection to a foreign address can meet the rules of the host too, and one to the host those for forwarding.
+            // The address after NAT decides whether a packet meets the rules for the host or those for forwarding.
             let address = rule.target.as_ref().and_then(|target| target.address);
             let stays = address.is_none_or(|address| self.states[0].network.is_own(address));
-            conditions.extend(before_nat(&later[usize::from(!stays)], rule, &dialled));
+            let [incoming, forwarded] = &later;
+            conditions.extend(before_nat(if stays { incoming } else { forwarded }, rule, &dialled));
 
-            // A host that has the target's address is not like the others.
+            // With a set for the target, the host that has this address gets a search of its own.
             self.sets.add(&address.into_iter().map(IpNet::from).collect());
         }
         conditions
@@ -90,7 +88,7 @@ impl Collector<'_> {
     }
 }
 
-/// The conditions for translated packets as conditions for the packets that the clients send.
+/// Turns the conditions for translated packets into conditions for the packets that the clients send.
 fn before_nat(later: &[Condition], rule: &NatRule, dialled: &Ranges) -> Vec<Condition> {
     let with_ports = |condition: &Condition, ports| Condition { ports, ..condition.clone() };
     let Some(new_port) = rule.target.as_ref().and_then(|target| target.port) else {
@@ -108,7 +106,7 @@ fn before_nat(later: &[Condition], rule: &NatRule, dialled: &Ranges) -> Vec<Cond
         let met = later.iter().filter(|condition| condition.ports.has(number));
         conditions.extend(met.map(|condition| with_ports(condition, ports.clone())));
 
-        // This port alone keeps its number.
+        // The rule does not change this port, so its translation differs from that of the other ports.
         conditions.push(Condition::of_ports(Ranges::of([number]).and(&ports)));
     }
     conditions

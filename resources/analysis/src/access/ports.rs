@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 /// The port number of ping, in both IP versions.
 pub(super) const PING: u128 = (ICMP as u128) << 16 | ECHO_REQUEST as u128;
 
+/// The protocol and the type for which [`PING`] stands in IPv6.
+const PING_V6: u128 = (ICMP_V6 as u128) << 16 | ECHO_REQUEST_V6 as u128;
+
 /// The ICMP messages that begin a connection. No rule decides about the others.
 const ICMP_REQUESTS: [(u8, u8); 6] =
     [(ICMP, ECHO_REQUEST), (ICMP, 13), (ICMP, 15), (ICMP, 17), (ICMP_V6, ECHO_REQUEST_V6), (ICMP_V6, 139)];
@@ -69,10 +72,9 @@ impl Ports {
         }
     }
 
-    /// Whether a connection can have both values.
+    /// Whether the two have a port or a protocol in common.
     pub fn overlaps(&self, other: &Ports) -> bool {
-        let own = self.numbers();
-        other.numbers().iter().any(|range| own.within(range).next().is_some())
+        self.numbers().overlaps(&other.numbers())
     }
 
     fn numbers(&self) -> Ranges {
@@ -84,7 +86,8 @@ impl Ports {
             Ports::Icmp { protocol, message } => Ranges::of([port_number(protocol, message.into())]),
             Ports::Protocol { protocol } => Ranges::of([port_number(protocol, 0)]),
             Ports::AllOthers { ref except } => {
-                except.iter().fold(all_port_numbers(), |rest, ports| rest.without(&ports.numbers()))
+                let excepted = Vec::from_iter(except.iter().map(Ports::numbers));
+                all_port_numbers().without(&Ranges::union(&excepted))
             }
             Ports::Other => Ranges::default(),
         }
@@ -141,8 +144,8 @@ pub(super) fn port_number(protocol: u8, port: u16) -> u128 {
 pub(super) fn all_port_numbers() -> Ranges {
     let mut ranges = Vec::new();
     for protocol in (1..=u8::MAX).filter(|protocol| !matches!(*protocol, ICMP | ICMP_V6)) {
-        let (first, last) = if WITH_PORTS.contains(&protocol) { (1, u16::MAX) } else { (0, 0) };
-        ranges.push((port_number(protocol, first), port_number(protocol, last)));
+        let ports = if WITH_PORTS.contains(&protocol) { 1..=u16::MAX } else { 0..=0 };
+        ranges.push((port_number(protocol, *ports.start()), port_number(protocol, *ports.end())));
     }
 
     let requests = ICMP_REQUESTS.map(|(protocol, message)| port_number(protocol, message.into()));
@@ -178,10 +181,7 @@ pub(super) fn port_numbers(family: Family, protocols: Option<&[Range]>, ports: O
 
 /// The message with a port number. `source_port` is the code of an ICMP message. `None` if the IP version has no such message.
 pub(super) fn message(number: u128, source_port: u16, family: Family) -> Option<Message> {
-    let (protocol, port) = match family {
-        Family::V6 if number == PING => (ICMP_V6, ECHO_REQUEST_V6.into()),
-        _ => split(number),
-    };
+    let (protocol, port) = split(if number == PING { family.select(PING, PING_V6) } else { number });
     if !matches!(protocol, ICMP | ICMP_V6) {
         return Some(Message { protocol, source_port, port, icmp: None });
     }

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 
 use appliance_resources::address::{Family, Ranges};
@@ -26,6 +27,9 @@ use super::space::{PACKET_WORK, Part, Space};
 use super::state::{PortNat, State};
 use crate::evaluator::Evaluator;
 
+/// Upper limit for the conditions of a cell whose result is kept for other ports. It bounds the memory.
+const SHARED_CONDITIONS_MAX: usize = 16;
+
 /// The search for one host.
 pub(crate) struct HostSearch<'a> {
     host: &'a str,
@@ -43,6 +47,20 @@ type PeersId = (Vec<*const Group>, Vec<(bool, usize, Ranges, Ranges)>);
 /// Gets the first packet of a cell as each state translates and routes it, and whether the cell is in the focus.
 pub(super) type Judge<'j, T> = &'j dyn Fn(&[Packet], bool) -> T;
 
+/// The results of the cells that several ports have in common.
+type SharedResults<T> = RefCell<BTreeMap<CellId, T>>;
+
+/// The conditions that are true in a cell, and its first packet without the destination port.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CellId {
+    conditions: Vec<*const Condition>,
+    peer: IpAddr,
+    link: usize,
+    place: End,
+    protocol: u8,
+    source_port: u16,
+}
+
 /// The search for one way, one port number and one IP version.
 struct PortSearch<'a, T> {
     host: &'a HostSearch<'a>,
@@ -52,9 +70,10 @@ struct PortSearch<'a, T> {
     /// The DNAT rules of each state.
     nat: Vec<PortNat>,
     judge: Judge<'a, T>,
+    shared: Option<&'a SharedResults<T>>,
 }
 
-/// An address, and the position of the link that leads to it. An address of the host has none.
+/// An address, and the position of the link that leads to it. An address of the host has no link.
 type End = (IpAddr, Option<usize>);
 
 impl<'a> HostSearch<'a> {
@@ -92,19 +111,45 @@ impl<'a> HostSearch<'a> {
     }
 
     /// The cells of all ports in the focus. If the search reaches a limit, some ports are missing.
-    pub(super) fn cells<T: Ord>(&self, way: Way, judge: Judge<'_, T>) -> Vec<PortCells<T>> {
+    pub(super) fn cells<T: Clone + Ord>(&self, way: Way, judge: Judge<'_, T>) -> Vec<PortCells<T>> {
+        self.search(way, judge, None)
+    }
+
+    /// The cells with the decision of each state.
+    ///
+    /// A decision depends only on the conditions. So the peers that the rule for a port does not name are judged once for all such
+    /// ports. Other judges can look at the port itself, and cannot share their results.
+    pub(super) fn decisions<const N: usize>(&self, way: Way) -> Vec<PortCells<[Decision; N]>> {
+        let judge =
+            |packets: &[Packet], _| std::array::from_fn(|state| self.decision(state, &packets[state]));
+
+        self.search(way, &judge, Some(&RefCell::default()))
+    }
+
+    fn search<T: Clone + Ord>(
+        &self,
+        way: Way,
+        judge: Judge<'_, T>,
+        shared: Option<&SharedResults<T>>,
+    ) -> Vec<PortCells<T>> {
+        let mut families = Family::ALL.to_vec();
+        families.retain(|family| way != Way::Forwarded || self.forwards(*family));
+
         let mut found = Vec::new();
         for (ports, conditions) in self.space.by_port(way) {
             let mut places = Vec::new();
-            for family in
-                Family::ALL.into_iter().filter(|family| way != Way::Forwarded || self.forwards(*family))
-            {
+            for &family in &families {
                 let first = ports.iter().find_map(|(number, _)| Some((number, message(number, 0, family)?)));
                 let Some((number, message)) = first else { continue };
 
-                let nat =
+                let nat: Vec<PortNat> =
                     self.states.iter().map(|state| state.nat_for(message.protocol, message.port)).collect();
-                places.extend(PortSearch { host: self, way, number, family, nat, judge }.places(&conditions));
+                // A cell's id has neither the port after NAT nor the type and the code of an ICMP message.
+                let is_plain = message.icmp.is_none() && nat.iter().all(PortNat::is_empty);
+                let shared = if is_plain { shared } else { None };
+
+                let search = PortSearch { host: self, way, number, family, nat, judge, shared };
+                places.extend(search.places(&conditions));
             }
             if !self.space.is_complete() {
                 break;
@@ -124,7 +169,7 @@ impl<'a> HostSearch<'a> {
     }
 }
 
-impl<T: Ord> PortSearch<'_, T> {
+impl<T: Clone + Ord> PortSearch<'_, T> {
     fn places(&self, conditions: &[&Condition]) -> Vec<Place<T>> {
         let end = if self.way == Way::Outgoing { SOURCE } else { DESTINATION };
 
@@ -165,26 +210,48 @@ impl<T: Ord> PortSearch<'_, T> {
             space.by_source_port(self.number, self.family, conditions)
         {
             for part in space.by_address(end, self.family, &conditions) {
-                let is_in_focus = part.1.iter().any(|condition| condition.is_in_focus);
                 for (peer, link) in self.peers(&part, end) {
                     if !space.spend(PACKET_WORK) {
                         return Vec::new();
                     }
-                    let packets =
-                        (0..self.nat.len()).map(|state| self.packet(state, message, peer, link, place));
-                    let Some(packets) = packets.collect::<Option<Vec<Packet>>>() else { continue };
-
-                    let result = (self.judge)(&packets, is_in_focus);
-                    cells.push(Cell {
-                        peers: part.0.clone(),
-                        link,
-                        source_ports: source_ports.clone(),
-                        result,
-                    });
+                    if let Some(result) = self.result(&part.1, message, peer, link, place) {
+                        let source_ports = source_ports.clone();
+                        cells.push(Cell { peers: part.0.clone(), link, source_ports, result });
+                    }
                 }
             }
         }
         Cell::joined(cells)
+    }
+
+    /// The result for a cell in which these conditions are true. `None` if the cell has no packet.
+    fn result(
+        &self,
+        conditions: &[&Condition],
+        message: Message,
+        peer: IpAddr,
+        link: usize,
+        place: End,
+    ) -> Option<T> {
+        let judge = || {
+            let packets = (0..self.nat.len()).map(|state| self.packet(state, message, peer, link, place));
+            let packets = packets.collect::<Option<Vec<Packet>>>()?;
+            Some((self.judge)(&packets, conditions.iter().any(|condition| condition.is_in_focus)))
+        };
+        let Some(shared) = self.shared else { return judge() };
+
+        // No other port has a cell that meets a condition for this port alone.
+        let is_unique = |condition: &&Condition| condition.ports.as_slice() == [(self.number, self.number)];
+        if conditions.len() > SHARED_CONDITIONS_MAX || conditions.iter().any(is_unique) {
+            return judge();
+        }
+
+        let Message { protocol, source_port, .. } = message;
+        let conditions = conditions.iter().copied().map(std::ptr::from_ref).collect();
+        match shared.borrow_mut().entry(CellId { conditions, peer, link, place, protocol, source_port }) {
+            Entry::Occupied(known) => Some(known.get().clone()),
+            Entry::Vacant(new) => Some(new.insert(judge()?).clone()),
+        }
     }
 
     /// One peer for each link that has some in this part.
@@ -204,7 +271,7 @@ impl<T: Ord> PortSearch<'_, T> {
             .collect()
     }
 
-    fn named_by_rule(&self, (classes, conditions): &(Ranges, Vec<&Condition>), end: usize) -> Option<IpAddr> {
+    fn named_by_rule(&self, (classes, conditions): &Part<'_>, end: usize) -> Option<IpAddr> {
         let is_named =
             conditions.iter().any(|condition| condition.is_of_rule && condition.ends[end].is_some());
 

@@ -44,7 +44,7 @@ pub(super) struct Set {
     pub(super) classes: Ranges,
     /// The group without its networks. If it `has_more`, the addresses are only stand-ins.
     pub(super) label: Group,
-    /// The states in which the name has these addresses. Without any, it has them in all.
+    /// The states in which the name stands for these addresses. An empty list means all states.
     pub(super) states: Vec<usize>,
     group: OnceCell<Group>,
 }
@@ -53,9 +53,8 @@ impl SetList {
     /// The position of a set, which is added if it is new.
     pub(super) fn add(&mut self, addresses: &Addresses) -> usize {
         let content = Family::ALL.map(|family| Vec::from_iter(addresses.ranges(family).take(FEW_RANGES)));
-        if self.positions.contains_key(&addresses.0.as_ptr())
-            || content.iter().any(|ranges| ranges.len() == FEW_RANGES)
-        {
+        let is_long = content.iter().any(|ranges| ranges.len() == FEW_RANGES);
+        if is_long || self.positions.contains_key(&addresses.0.as_ptr()) {
             return self.add_by_identity(addresses);
         }
         if let Some(position) = self.by_content.get(&content) {

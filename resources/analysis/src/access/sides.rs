@@ -57,6 +57,7 @@ impl<'a> Side<'a> {
                     routed: Vec::new(),
                     unrouted: Vec::new(),
                 };
+
                 side.add_clients(network, &ranges);
                 if family == Family::V6
                     && interface.port_of.is_none()
@@ -85,6 +86,7 @@ impl<'a> Side<'a> {
             routes.filter(|route| route.interfaces.iter().any(|name| name == self.interface)).collect();
         let takes_unrouted =
             !self.has_guests && !routes.is_empty() && network.routing.uplinks(self.family).is_empty();
+
         for range in ranges {
             let client = self.family.address(range.0);
             let is_routed = routes.iter().any(|route| route.to.contains(&client));
@@ -113,8 +115,8 @@ pub(super) fn client_ranges(network: &HostNetwork, family: Family) -> Vec<Range>
     nets.extend(network.routing.routes.iter().map(|route| route.to));
     nets.extend(network.routing.rules.iter().map(|rule| rule.to));
     nets.extend(network.links().map(|(_, own)| IpNet::from(own.addr())));
-    let mut parts = partition((0, family.highest()), nets.iter().filter_map(|net| family.range(net)));
 
+    let mut parts = partition((0, family.highest()), nets.iter().filter_map(|net| family.range(net)));
     parts.retain(|range| {
         let first = family.address(range.0);
         !network.is_own(first) && !excluded.iter().any(|net| net.contains(&first))

@@ -53,7 +53,14 @@ impl<'a> Space<'a> {
             sets.name(addresses, None, || Group { has_more: !are_real, ..Group::named(name) });
         }
 
-        let mut collector = Collector { states, focus, names: &names, sets, similar: SimilarRules::new() };
+        let mut collector = Collector {
+            states,
+            focus,
+            names: &names,
+            sets,
+            similar: SimilarRules::new(),
+            filters: BTreeMap::new(),
+        };
         let conditions = Way::ALL.map(|way| (way, collector.collect(way))).into();
         let Collector { sets, similar, .. } = collector;
 

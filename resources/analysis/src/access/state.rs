@@ -35,6 +35,12 @@ pub(crate) struct PortNat {
     widened: Vec<NatRule>,
 }
 
+impl PortNat {
+    pub(super) fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+}
+
 impl<'a> State<'a> {
     pub(crate) fn new(tracer: &'a Tracer, host: &str, network: &'a HostNetwork) -> State<'a> {
         State {

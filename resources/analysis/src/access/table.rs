@@ -68,7 +68,7 @@ impl AccessTable {
 
         let mut rows = Vec::new();
         for way in Way::ALL {
-            let cells = search.cells(way, &|packets, _| [search.decision(0, &packets[0])]);
+            let cells = search.decisions::<1>(way);
             let found = search.rows(&cells, |cells, places| Some(search.access(cells, places, 0)));
             rows.extend(found.into_iter().map(|(target, access)| AccessRow { target, access }));
         }

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use appliance_resources::{AnyResource, GlobalNetworkSet};
 
 use super::*;
+use crate::evaluator::COMPARED_RULES;
 
 fn with_steps<R>(calculate: impl FnOnce(&dyn Fn() -> bool) -> R) -> (R, usize) {
     let steps = Cell::new(0);
@@ -98,6 +99,21 @@ fn denied_clients_and_open_ports_do_not_multiply() {
     };
 
     assert!(steps(200) < 2 * steps(100));
+}
+
+#[test]
+fn clients_that_no_rule_names_are_judged_once_for_all_ports() {
+    let compared_rules = |count: u16| {
+        let rules =
+            (0..count).map(|at| rule(&format!("p{at}"), "Allow", 10_000 + at, "nets: [192.0.2.0/24]"));
+        let policy = cluster(&(protected(1, "") + &rules.collect::<String>()), [network(1)]);
+
+        COMPARED_RULES.set(0);
+        AccessTable::new(&policy, "h1", None, &|| true);
+        COMPARED_RULES.get()
+    };
+
+    assert_eq!(compared_rules(20) - compared_rules(10), 10);
 }
 
 #[test]
