@@ -33,6 +33,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -138,6 +139,15 @@ impl Client {
 
     /// POSTs a new object to its collection.
     pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
+        self.request(Method::POST, path, Some(object)).await
+    }
+
+    /// The same for a long response, which is read much faster without a [`Value`].
+    pub(crate) async fn create_as<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        object: &Value,
+    ) -> Result<T, ClientError> {
         self.request(Method::POST, path, Some(object)).await
     }
 
@@ -291,7 +301,7 @@ impl Client {
                 Err(error) => return Err(error),
             };
             let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
-            let (_, result) = read_response(response).await?;
+            let (_, result) = read_response::<Value>(response).await?;
             last_error =
                 result.err().unwrap_or(ClientError::InvalidResponse("the stream was not opened".to_string()));
             if !is_unavailable {
@@ -303,7 +313,12 @@ impl Client {
     }
 
     /// Sends a request, with the retries that are safe for it.
-    async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ClientError> {
+    async fn request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, ClientError> {
         let repeatable = method == Method::GET || path.starts_with("/apis/");
         let retry = Retry::new(self.transport.servers(), repeatable);
         // This future is large, and would be a part of the future of every caller.
@@ -316,13 +331,13 @@ impl Client {
         Ok(response)
     }
 
-    async fn attempt(
+    async fn attempt<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
         mut retry: Retry,
-    ) -> Result<Value, ClientError> {
+    ) -> Result<T, ClientError> {
         let id = (method != Method::GET).then(request_id).transpose()?;
         let outgoing = OutgoingRequest { method, path, body, id };
         let activity = self.progress.begin("");
@@ -527,7 +542,10 @@ fn connection_error(method: &Method, reason: String) -> ClientError {
     }
 }
 
-async fn read_response_in_time(response: Response<Incoming>, method: &Method) -> Attempt {
+async fn read_response_in_time<T: DeserializeOwned>(
+    response: Response<Incoming>,
+    method: &Method,
+) -> Attempt<T> {
     let outcome = tokio::time::timeout(RESPONSE_TIMEOUT, read_response(response)).await;
     match outcome.unwrap_or(Err(ClientError::ConnectionLost("the response did not end in time".to_string())))
     {
@@ -538,20 +556,20 @@ async fn read_response_in_time(response: Response<Incoming>, method: &Method) ->
 }
 
 /// Reads the body of a response: the object, or the error and the pause that the node asks for.
-async fn read_response(
+async fn read_response<T: DeserializeOwned>(
     response: Response<Incoming>,
-) -> Result<(Option<Duration>, Result<Value, ClientError>), ClientError> {
+) -> Result<(Option<Duration>, Result<T, ClientError>), ClientError> {
     let status = response.status();
     let retry_after = retry_after(&response);
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
     let bytes =
         body.collect().await.map_err(|error| ClientError::ConnectionLost(error.to_string()))?.to_bytes();
-    let parsed = serde_json::from_slice::<Value>(&bytes);
+
     if status.is_success() {
-        let result = parsed.map_err(|error| ClientError::InvalidResponse(error.to_string()));
-        return Ok((None, result));
+        let parsed = serde_json::from_slice(&bytes);
+        return Ok((None, parsed.map_err(|error| ClientError::InvalidResponse(error.to_string()))));
     }
-    let api = ApiError::from_status(status.as_u16(), &parsed.unwrap_or_default());
+    let api = ApiError::from_status(status.as_u16(), &serde_json::from_slice(&bytes).unwrap_or_default());
     Ok((retry_after, Err(ClientError::Api(Box::new(api)))))
 }
 

@@ -25,9 +25,9 @@ const UNKNOWN_OUTCOME_PAUSE: Duration = Duration::from_millis(500);
 
 /// The result of one attempt.
 #[derive(Debug)]
-pub(super) enum Attempt {
+pub(super) enum Attempt<T = Value> {
     /// A response, or an error that another attempt would only repeat.
-    Final(Result<Value, ClientError>),
+    Final(Result<T, ClientError>),
     /// The server changed nothing and asks for a pause.
     Unavailable(Duration, ClientError),
     /// A write that may have taken effect, or a read without a response.
@@ -36,21 +36,21 @@ pub(super) enum Attempt {
 
 /// What to do next.
 #[derive(Debug)]
-pub(super) enum Decision {
-    Done(Result<Value, ClientError>),
+pub(super) enum Decision<T> {
+    Done(Result<T, ClientError>),
     /// Send the request to the next server after a pause.
     NextServer(Duration),
     /// Send the request to the same server after a pause.
     SameServer(Duration),
 }
 
-impl Attempt {
+impl<T> Attempt<T> {
     /// Classifies a complete response.
     pub(super) fn answered(
         retry_after: Option<Duration>,
-        result: Result<Value, ClientError>,
+        result: Result<T, ClientError>,
         is_write: bool,
-    ) -> Attempt {
+    ) -> Attempt<T> {
         match (result, retry_after) {
             (Err(error), Some(pause)) => Attempt::Unavailable(pause.min(RETRY_AFTER_MAX), error),
             (Err(ClientError::Api(api)), None) if is_write && api.code == 504 => {
@@ -61,7 +61,7 @@ impl Attempt {
     }
 
     /// Classifies a request without a complete response.
-    pub(super) fn failed(error: ClientError) -> Attempt {
+    pub(super) fn failed(error: ClientError) -> Attempt<T> {
         match error {
             ClientError::OutcomeUnknown(_) | ClientError::ConnectionLost(_) => Attempt::OutcomeUnknown(error),
             // These errors come after all servers were tried.
@@ -102,7 +102,7 @@ impl Retry {
     }
 
     /// Decides what follows an attempt that took `duration`.
-    pub(super) fn next(&mut self, attempt: Attempt, duration: Duration) -> Decision {
+    pub(super) fn next<T>(&mut self, attempt: Attempt<T>, duration: Duration) -> Decision<T> {
         self.waited += duration;
         let decision = self.decide(attempt, duration);
         if let Decision::NextServer(pause) | Decision::SameServer(pause) = &decision {
@@ -111,7 +111,7 @@ impl Retry {
         decision
     }
 
-    fn decide(&mut self, attempt: Attempt, duration: Duration) -> Decision {
+    fn decide<T>(&mut self, attempt: Attempt<T>, duration: Duration) -> Decision<T> {
         // Another server would begin the tests again.
         if let Attempt::Unavailable(pause, ClientError::Api(api)) = &attempt
             && api.cause == FailureCause::PolicyTestsRunning
@@ -232,7 +232,7 @@ mod tests {
         retry.next(lost(), Duration::ZERO);
         let gone = ClientError::SocketMissing("/x".into());
         assert!(matches!(
-            retry.next(Attempt::Final(Err(gone)), Duration::ZERO),
+            retry.next::<Value>(Attempt::Final(Err(gone)), Duration::ZERO),
             Decision::Done(Err(ClientError::OutcomeUnknown(_)))
         ));
     }

@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
     let now = env.now.into();
     let is_wide = args.format.output == OutputFormat::Wide;
     let limit = |limit| if is_wide { usize::MAX } else { limit };
-    let one_host = status.hosts.first().filter(|_| status.hosts.len() == 1 && !args.all);
+    let one_host = if status.hosts.len() == 1 && !args.all { status.hosts.first() } else { None };
 
     // An older node sends no tables, so a terminal gets the text of a pipe.
     let screen =
@@ -136,7 +136,7 @@ pub(super) async fn ask_with(
         Extra::Words => "exposures?view=true",
         Extra::Tables => "exposures?view=true&access=true",
     };
-    let mut status: ExposureStatus = decode(&stored::query(client, path, spec).await?)?;
+    let mut status: ExposureStatus = stored::query_as(client, path, spec).await?;
 
     // An older node sends no state, and its list of ports ignores the gaps.
     for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {

@@ -1,6 +1,8 @@
 //! Reads the stored objects that the commands build on.
 
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -29,13 +31,28 @@ pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, Com
 
 /// Creates an object of a kind that is not stored, and returns its status.
 pub(super) async fn query(client: &Client, plural: &str, spec: Value) -> Result<Value, CommandError> {
-    let _activity = client.progress().begin("asking the hosts");
+    query_as(client, plural, spec).await
+}
 
-    match client.create(&format!("/apis/appliance/v1/{plural}"), &json!({"spec": spec})).await {
+/// The same with the type of the status.
+pub(super) async fn query_as<T: DeserializeOwned>(
+    client: &Client,
+    plural: &str,
+    spec: Value,
+) -> Result<T, CommandError> {
+    #[derive(Deserialize)]
+    struct Created<T> {
+        status: T,
+    }
+
+    let _activity = client.progress().begin("asking the hosts");
+    let path = format!("/apis/appliance/v1/{plural}");
+
+    match client.create_as::<Created<T>>(&path, &json!({"spec": spec})).await {
         Err(ClientError::Api(error)) if error.code == 404 => {
             Err("the node is too old for this command; upgrade it".into())
         }
-        answer => Ok(answer?.get_mut("status").map(Value::take).unwrap_or_default()),
+        answer => Ok(answer?.status),
     }
 }
 
