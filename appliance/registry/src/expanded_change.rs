@@ -15,10 +15,11 @@ use serde_json::Value;
 use crate::error::ApiError;
 use crate::policy_cache::changes;
 use crate::registry::Registry;
+use crate::write::{assumed_addresses, site_sets};
 
 #[derive(Clone, Default)]
 pub struct ExpandedChange {
-    /// The written and the deleted objects, and those whose labels follow them.
+    /// The written and the deleted objects, and those whose labels or addresses follow them.
     pub changes: Changes,
     /// The other objects of the open trial.
     pub on_trial: Changes,
@@ -39,6 +40,8 @@ impl Registry {
     /// Expanding the `changes` of the result again adds nothing.
     pub fn expand(&self, mut changes: Changes) -> Result<ExpandedChange, ApiError> {
         self.add_followers(&mut changes);
+        assumed_addresses::add(self.reader(), &mut changes, None)?;
+        site_sets::add_following(self, &mut changes)?;
 
         let mut on_trial = match self.open_trial_name()? {
             Some(name) => self.trial_changes(&name)?,

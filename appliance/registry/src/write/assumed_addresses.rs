@@ -1,4 +1,4 @@
-//! The addresses with which the PolicyTests judge a new protection. Its host reports them only when it has the endpoint.
+//! The addresses with which PolicyTests and previews judge a new protection. Its host reports them only when it has the endpoint.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use appliance_storage::{Fatal, Key, Reader};
 use crate::planner_source::member_by_name;
 
 /// Sets `expectedIPs` of each such endpoint to the addresses that the cluster uses for its host.
-pub(super) fn add(
+pub(crate) fn add(
     reader: &Reader,
     changes: &mut Changes,
     joining: Option<&MemberRecord>,

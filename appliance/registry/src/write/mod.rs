@@ -13,7 +13,7 @@
 //! only causes another attempt. A refusal, or the result that nothing changes, counts only if the state was up to date.
 
 pub mod admission;
-mod assumed_addresses;
+pub(crate) mod assumed_addresses;
 pub mod block_audit;
 pub(crate) mod change_cause;
 pub mod command;

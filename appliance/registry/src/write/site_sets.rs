@@ -59,8 +59,8 @@ pub async fn update(registry: &Registry, node_name: &str) -> Result<(), ApiError
     Ok(())
 }
 
-/// Adds the sets whose addresses will follow a change of endpoints, so that the PolicyTests judge the final state.
-pub(super) fn add_following(registry: &Registry, changes: &mut Changes) -> Result<(), ApiError> {
+/// Adds the sets whose addresses will follow a change of endpoints, so that PolicyTests and previews judge the final state.
+pub(crate) fn add_following(registry: &Registry, changes: &mut Changes) -> Result<(), ApiError> {
     let mut endpoints = changes.iter().filter(|(key, _)| key.kind == Kind::HostEndpoint).peekable();
     if endpoints.peek().is_none() {
         return Ok(());

@@ -76,6 +76,6 @@ fn operator(call: &Call<'_>) -> Operator {
         name: call.caller.name().to_owned(),
         session: sessions.next(),
         other_sessions: sessions.collect(),
-        address: call.caller.address.parse().ok().filter(|_| !call.caller.is_local),
+        address: if call.caller.is_local { None } else { call.caller.address.parse().ok() },
     }
 }
