@@ -5,10 +5,11 @@ use serde_json::Value;
 use super::reason;
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;
+use crate::facts::Subject;
 use crate::model::Model;
 use crate::names::{AT_HOST, GAME, HOSTS, OUTSIDERS};
 use crate::observed;
-use crate::step::Way;
+use crate::step::{Rule, Way};
 use crate::verdicts::{NO_RULE, Probe, Verdict};
 
 /// Traces the closed connection that `choice` selects, and runs the advised commands. Returns these.
@@ -39,7 +40,8 @@ pub(crate) async fn follow(
     let advice = [&half["advice"]].into_iter().chain(items(&half["advice"]["further"]));
     let commands = Vec::from_iter(advice.filter_map(|one| Some(one["command"].as_str()?.replace('\'', ""))));
     if commands.is_empty() {
-        return if cause == NO_RULE { Err(fault("a trace has no advice")) } else { Ok(commands) };
+        let needs_advice = cause == NO_RULE && !is_port_of_forward(model, probe);
+        return if needs_advice { Err(fault("a trace has no advice")) } else { Ok(commands) };
     }
 
     cluster.remove_guards().await;
@@ -85,4 +87,16 @@ fn trace_line(probe: Probe) -> String {
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+/// An `allow` would not lead a further client to the target of a forward.
+fn is_port_of_forward(model: &Model, probe: Probe) -> bool {
+    let facts = model.in_force();
+
+    facts.keys().any(|subject| match subject {
+        Subject::Nat { rule, .. } if rule.way == Way::In => {
+            model.names(&Rule { other: &[], on: &[], ip_version: None, ..*rule }, probe, &facts)
+        }
+        _ => false,
+    })
 }

@@ -137,7 +137,7 @@ impl<'a> State<'a> {
             }
             _ => Outcome::Denied,
         };
-        let cause = match (explanation.reason, explanation.last_match) {
+        let cause = match (explanation.reason, explanation.published_by.or(explanation.last_match)) {
             _ if explanation.verdict == Verdict::Allow && !has_route => Cause::NoRoute,
             (Reason::Rule, Some((policy, rule))) if is_one_of_many(policy, rule.index) => Cause::ManyRules,
             (Reason::Rule, Some((policy, rule))) => Cause::Rule(self.deciding_rule(policy, rule)),

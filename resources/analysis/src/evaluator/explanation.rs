@@ -18,6 +18,8 @@ pub(crate) struct Explanation<'a> {
     /// The last rule that has matched in the deciding stage. Unless the reason is `Rule`, that is a Pass, or the limit of a
     /// failsafe port.
     pub(crate) last_match: Option<(&'a ResourceKey, RuleResult)>,
+    /// The rule that has admitted the packet to a published or forwarded port.
+    pub(crate) published_by: Option<(&'a ResourceKey, RuleResult)>,
     /// Whether the packet belongs to the DHCP client of the host, which has the reason `Failsafe` too.
     pub(crate) is_dhcp: bool,
     /// The first rate limit in any stage.
@@ -52,6 +54,7 @@ impl Evaluator {
                 verdict: evaluation.verdict,
                 reason,
                 last_match: None,
+                published_by: None,
                 is_dhcp: false,
                 limit,
                 is_tracked,
@@ -61,6 +64,7 @@ impl Evaluator {
             verdict: evaluation.verdict,
             reason: stage.reason,
             last_match: last_match(stage),
+            published_by: evaluation.published_by().and_then(last_match),
             limit,
             is_tracked,
             is_dhcp: is_dhcp(

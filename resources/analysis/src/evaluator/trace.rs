@@ -212,6 +212,15 @@ impl<'a> Evaluation<'a> {
     pub fn decided_by(&self) -> Option<&StageTrace<'a>> {
         self.stages.iter().rfind(|stage| stage.has_decided())
     }
+
+    /// The stage whose rule has admitted a packet to a published or forwarded port. A rule for forwarding can match later, but the
+    /// packet does not need it.
+    pub(crate) fn published_by(&self) -> Option<&StageTrace<'a>> {
+        if self.verdict == Verdict::Deny {
+            return None;
+        }
+        self.stages.iter().find(|trace| trace.stage == Stage::Published && trace.reason == Reason::Rule)
+    }
 }
 
 impl StageTrace<'_> {

@@ -44,12 +44,14 @@ fn halves_of(
     let mut halves = Vec::new();
     for stages in evaluation.stages.chunk_by(same) {
         let Some(last) = stages.last() else { continue };
+        let published_by = evaluation.published_by().filter(|published| stages.contains(published));
+
         let mut steps = Vec::new();
         let mut decided_by =
             if is_forwarded_freely { DecidedBy::OpenForwarding } else { DecidedBy::NoDenial };
         for stage in stages {
             steps.extend(answer::steps(stage, each_rule));
-            if stage.has_decided() {
+            if published_by.map_or(stage.has_decided(), |published| published.stage == stage.stage) {
                 decided_by = DecidedBy::Step { index: steps.len().saturating_sub(1) };
             }
         }

@@ -91,7 +91,8 @@ impl Tracer {
         if verdicts.iter().any(|verdict| *verdict != verdicts[0]) {
             let choice = |(route, verdict): (&Route<'_>, &Verdict)| {
                 let (interface, out_interface) = route.interfaces();
-                let (from, to) = (question.message.client(route.from), question.message.server(route.to));
+                let from = question.message.client(route.from);
+                let to = question.message.server(route.to);
                 Choice {
                     from,
                     to,
