@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::error::ApiError;
 use crate::policy_cache::changes;
 use crate::registry::Registry;
+use crate::stored;
 use crate::write::{assumed_addresses, site_sets};
 
 #[derive(Clone, Default)]
@@ -25,6 +26,8 @@ pub struct ExpandedChange {
     pub on_trial: Changes,
     /// The local rules of this host.
     pub local: Changes,
+    /// The stored bans that the change deletes. The prepared policy has no bans.
+    pub ended_bans: Changes,
     /// For a change that is stored already: its objects as they were before it.
     pub undone: Changes,
 }
@@ -50,7 +53,19 @@ impl Registry {
         // A question about the objects of the trial itself compares them with the stored ones.
         on_trial.retain(|key, _| !changes.contains_key(key));
 
-        Ok(ExpandedChange { changes, on_trial, local: self.local_rules().changes(), undone: Changes::new() })
+        let ended_bans = self.ended_bans(&changes)?;
+        let local = self.local_rules().changes();
+        Ok(ExpandedChange { changes, on_trial, local, ended_bans, undone: Changes::new() })
+    }
+
+    fn ended_bans(&self, changes: &Changes) -> Result<Changes, ApiError> {
+        let mut bans = Changes::new();
+        for (key, _) in changes.iter().filter(|(key, object)| object.is_none() && key.names_ban()) {
+            if let Some(record) = self.reader().get(&key.path().into())? {
+                bans.insert(key.clone(), stored::decode(key, &record.value).ok());
+            }
+        }
+        Ok(bans)
     }
 
     /// What the join of a host has changed. `None` if the history does not have it.
@@ -81,6 +96,7 @@ impl ExpandedChange {
     pub fn states_with(&self, stored: &Arc<Tracer>, local: Changes) -> States {
         let mut unstored = self.on_trial.clone();
         unstored.extend(self.undone.clone());
+        unstored.extend(self.ended_bans.clone());
         unstored.extend(local);
 
         let before =

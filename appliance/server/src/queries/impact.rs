@@ -155,7 +155,10 @@ impl PreparedChange {
     async fn new(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<PreparedChange, ApiError> {
         let stored = api.registry.policy().await?;
         for (key, object) in &change.changes {
-            if object.is_none() && !stored.records.contains_key(key) && !change.undone.contains_key(key) {
+            let exists = stored.records.contains_key(key)
+                || change.ended_bans.contains_key(key)
+                || change.undone.contains_key(key);
+            if object.is_none() && !exists {
                 return Err(Status::not_found(key.kind, &key.name).into());
             }
         }
