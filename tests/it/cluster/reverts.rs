@@ -75,6 +75,10 @@ fn device_that_joined_after_the_image_of_its_server_stays_closed() {
             assert_has(&ctl(&cluster, 0, "block 192.0.2.1 --wait --timeout 1s").failure(), &["h2", RESUME]);
             cluster.nodes[device].kill();
             cluster.nodes[device].run();
+
+            // At first, the server still has the report of the killed process.
+            let status = || ctl(&cluster, device, "status").out;
+            cluster.eventually("the new process to keep the rules", status, |status| status.contains(RESUME));
             wait_for_hold(&cluster, 0);
             assert_eq!(reaches(81), !is_repetition, "the last rules stay");
 
