@@ -175,7 +175,7 @@ impl<'a> Relevance<'a> {
             (Some(AnyResource::HostEndpoint(old)), Some(AnyResource::HostEndpoint(new))) if old.spec == new.spec
         );
         self.with_peer_selector(|selector| {
-            let matching = labels.iter().flatten().filter(|labels| selector.matches(*labels)).count();
+            let matching = labels.iter().flatten().filter(|labels| selector.matches(labels)).count();
             matching == 1 || (matching == 2 && !has_same_addresses)
         })
     }

@@ -193,10 +193,15 @@ pub(super) fn has_interface(names: &[String], name: Option<&str>) -> Option<bool
 
 /// Whether one value is true. `None` if that depends on an unknown one.
 fn any(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
-    values.into_iter().fold(Some(false), |known, value| match (known, value) {
-        (Some(true), _) | (_, Some(false)) => known,
-        _ => value,
-    })
+    let mut result = Some(false);
+    for value in values {
+        match value {
+            Some(true) => return value,
+            Some(false) => {}
+            None => result = None,
+        }
+    }
+    result
 }
 
 fn all(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
