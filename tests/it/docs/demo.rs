@@ -19,6 +19,7 @@ const TIME_LIMIT: &str = "400";
 const SCENES: &[&str] = &[
     "1. Protect the hosts",
     "client# connect db1 5432\nConnected",
+    "Unchanged: 22/tcp (SSH), 80/tcp",
     "✓ Protected web1",
     "✓ Protected web2",
     "✓ Protected db1",

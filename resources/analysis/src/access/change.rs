@@ -240,7 +240,7 @@ fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
         }
         let (all, common) = by_rows.entry((rows, unknown)).or_insert_with(|| (Vec::new(), unchanged.clone()));
         all.extend(hosts);
-        common.retain(|row| unchanged.binary_search(row).is_ok());
+        keep_common(common, &unchanged);
     }
 
     let mut groups = Vec::new();
@@ -250,4 +250,20 @@ fn joined(found: Vec<HostGroup>) -> Vec<HostGroup> {
     }
     groups.sort();
     groups
+}
+
+/// Keeps the rows whose ports are open to the same clients at another host too, even if it has another rule or program for them.
+/// Without such a row, "all other ports" would seem to include its ports.
+fn keep_common(rows: &mut Vec<AccessRow>, of_other_host: &[AccessRow]) {
+    let programs = BTreeMap::from_iter(
+        of_other_host.iter().map(|row| ((&row.target.ports, &row.access.admitted), &row.target.program)),
+    );
+
+    rows.retain_mut(|row| {
+        let Some(program) = programs.get(&(&row.target.ports, &row.access.admitted)) else { return false };
+        if **program != row.target.program {
+            row.target.program = None;
+        }
+        true
+    });
 }
