@@ -104,6 +104,9 @@ fn links_lose_duplicate_delay_and_reorder_packets_as_configured() {
     let (a, b) = (network.host(2), network.host(3));
     let delay = Duration::from_millis(60);
     let meter = Meter::new(&network, delay);
+
+    // The kernel holds datagrams back until ARP has answered, and later ones can overtake them.
+    assert_eq!(meter.transmit(&a, &b, 1), [0]);
     assert_eq!(meter.transmit(&a, &b, 300), (0..300).collect::<Vec<_>>(), "an unchanged link loses nothing");
     network.set(2, 3, Link { loss: 30, ..Link::default() });
     let received = meter.transmit(&a, &b, 300).len();
