@@ -6,7 +6,7 @@ use appliance_resources::blocks::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::command_result::{DifferenceLine, ResultAction, ResultLine};
 use appliance_resources::expiry::Time;
-use appliance_resources::{AnyResource, Message, ObjectMeta, ResourceKey};
+use appliance_resources::{AnyResource, GlobalNetworkSet, Message, ObjectMeta, ResourceKey};
 
 /// The result of planning. It holds only while each of its objects has the version that was read.
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl Plan {
     fn add(&mut self, key: ResourceKey, stored: Option<&AnyResource>, operation: Operation) {
         let version = stored.and_then(|stored| stored.meta().resource_version.as_ref()?.parse().ok());
         let earlier = match operation {
-            Operation::Put(_) | Operation::Delete => stored.cloned().map(without_list_content),
+            Operation::Put(_) | Operation::Delete => stored.map(without_list_content),
             Operation::Keep(_) | Operation::Read => None,
         };
         self.merge(Step { key, version: version.unwrap_or(0), operation, earlier });
@@ -244,11 +244,12 @@ pub(crate) fn lasts(stored: Option<Time>, wanted: Option<Time>) -> bool {
     stored.is_none() || (wanted.is_some() && stored >= wanted)
 }
 
-fn without_list_content(mut object: AnyResource) -> AnyResource {
-    if let AnyResource::GlobalNetworkSet(set) = &mut object
-        && set.metadata.labels.contains_key(LIST)
-    {
-        set.spec.nets = Vec::new();
+/// A copy of an object, without the addresses if it is a part of a list. A list can be too large to copy.
+pub fn without_list_content(object: &AnyResource) -> AnyResource {
+    match object {
+        AnyResource::GlobalNetworkSet(set) if set.metadata.labels.contains_key(LIST) => {
+            GlobalNetworkSet { metadata: set.metadata.clone(), ..GlobalNetworkSet::default() }.into()
+        }
+        _ => object.clone(),
     }
-    object
 }

@@ -3,14 +3,13 @@
 use std::net::IpAddr;
 
 use appliance_planner::facts::Facts;
-use appliance_planner::plan::Operation;
+use appliance_planner::plan::{Operation, without_list_content};
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::source::{PlanError, Source};
-use appliance_resources::blocks::LIST;
 use appliance_resources::command::CommandSpec;
 use appliance_resources::expiry::EARLIEST;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, GlobalNetworkSet, Kind, Labels, ResourceKey};
+use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 use ipnet::IpNet;
 
 use crate::evaluator::Changes;
@@ -85,14 +84,4 @@ fn is_selected(labels: &Labels, selector: &str) -> bool {
         (None, Some(key)) => !labels.contains_key(key),
         (None, None) => labels.contains_key(term),
     })
-}
-
-/// A list can be too large to copy for each test.
-fn without_list_content(object: &AnyResource) -> AnyResource {
-    match object {
-        AnyResource::GlobalNetworkSet(set) if set.metadata.labels.contains_key(LIST) => {
-            GlobalNetworkSet { metadata: set.metadata.clone(), ..GlobalNetworkSet::default() }.into()
-        }
-        _ => object.clone(),
-    }
 }
