@@ -60,14 +60,6 @@ impl HostNetwork {
         self.leaving(None, target, target).first().copied()
     }
 
-    /// Whether the kernel forwards this packet. If the host does not forward IPv4 by itself, it does so only for our NAT.
-    pub fn forwards_packet(&self, packet: &Packet) -> bool {
-        let source = packet.source.ip();
-
-        self.forwards(source)
-            || (source.is_ipv4() && (self.forward_of(packet).is_some() || self.is_masqueraded(packet)))
-    }
-
     /// The source that our NAT gives to a packet. `None` if the source stays.
     ///
     /// A forwarded port keeps the address of its client, unless the reply would not return through this host. That is the case if the

@@ -20,6 +20,7 @@ use appliance_cluster::status::node_reports::lost_changes_alarm;
 use appliance_lists::ages;
 use appliance_protocol::queries::exposure::{ExposureStatus, OpenTrial};
 use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
 use appliance_resources::host::sites::Visibility;
@@ -85,7 +86,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         let status = blocks::of_address(registry, address.to_canonical(), changes, is_current).await?;
         return queries::created("Exposure", &json!({}), &status);
     }
-    let preview = registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?.changes;
+    let ExpandedChange { changes: preview, on_trial, .. } =
+        registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?;
     changes.extend(preview.clone());
     registry.check_preview(&changes).await?;
 
@@ -132,8 +134,11 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
         let tracer = changed.as_ref().unwrap_or(&stored.tracer);
+        let with_trial =
+            (!preview.is_empty() && !on_trial.is_empty()).then(|| stored.tracer.with_changes(on_trial));
         let policy = Policy {
             stored: &stored.tracer,
+            before_preview: with_trial.as_ref().unwrap_or(&stored.tracer),
             changed: tracer,
             trial: trial.as_ref(),
             preview,
@@ -235,6 +240,8 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
 /// The policy that a request is about.
 struct Policy<'a> {
     stored: &'a Tracer,
+    /// The policy with which a preview is compared. It has the open trial, as the first state of a plan has.
+    before_preview: &'a Tracer,
     /// The stored policy with the open trial and the preview.
     changed: &'a Tracer,
     trial: Option<&'a OpenTrial>,
@@ -283,18 +290,16 @@ impl Policy<'_> {
             host.addresses.retain(|name, addresses| name != LOOPBACK && !addresses.is_empty());
         }
         host.exposure = match &inventory {
-            Some(inventory) => Exposure::new(tracer, &host.name, inventory, self.detail),
+            Some(inventory) if self.preview.is_empty() => {
+                Exposure::new(tracer, &host.name, inventory, self.detail)
+            }
+            Some(inventory) => {
+                let before = (!local.is_empty()).then(|| self.before_preview.with_changes(local));
+                let before = before.as_ref().unwrap_or(self.before_preview);
+                Exposure::of_change(Some(before), tracer, &host.name, inventory, self.detail)
+            }
             None => Exposure::of_ports(tracer, &host.name, &services, self.detail),
         };
-        if let Some(inventory) = &inventory
-            && !self.preview.is_empty()
-        {
-            let before = (!local.is_empty()).then(|| self.stored.with_changes(local));
-            let before = before.as_ref().unwrap_or(self.stored);
-
-            host.exposure.compare(Exposure::new(before, &host.name, inventory, Detail::WithPaths));
-            host.exposure.compare_clients([before, tracer], &host.name, inventory);
-        }
 
         // An older node does not say whether it enforces the trial.
         let mut state = state.unwrap_or_else(|| HostState {

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Ranges;
-use appliance_resources::packet::Packet;
-use appliance_resources::rule::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
 use super::cells::{Place, PortCells, results};
@@ -199,27 +197,6 @@ impl Content {
             gained: namer.peers(places, |[before, after]| !before.passes() && after.passes()),
         })
     }
-}
-
-/// For each of these ports: the interfaces at which some client passes before a change, and is denied after it.
-pub(crate) fn narrowed_interfaces(
-    states: [&Tracer; 2],
-    host: &str,
-    inventory: &Inventory,
-    ports: &[(u8, u16)],
-) -> BTreeMap<(u8, u16), BTreeSet<String>> {
-    let states = states.map(|tracer| State::new(tracer, host, &inventory.network).without_blocks());
-    let search = HostSearch::new(host, inventory, &states, &Focus::on_ports(ports.iter().copied()), &|| true);
-    let passes =
-        |state: usize, packets: &[Packet]| search.evaluator(state).verdict(&packets[state]) == Verdict::Allow;
-
-    let mut narrowed = BTreeMap::new();
-    for cells in search.cells(Way::Incoming, &|packets, _| passes(0, packets) && !passes(1, packets)) {
-        let lost = cells.places.iter().flat_map(|place| &place.cells).filter(|cell| cell.result);
-        let interfaces = BTreeSet::from_iter(lost.map(|cell| search.links.all[cell.link].name.clone()));
-        narrowed.extend(cells.ports.values().map(|number| (split(number), interfaces.clone())));
-    }
-    narrowed
 }
 
 /// Whether a host with these programs has the program of a row at one of the row's ports.

@@ -4,12 +4,13 @@
 //! the address of a stranger as its stand-in.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use appliance_resources::address::Family;
 use appliance_resources::rule::domain::{self, AddressNames};
 use ipnet::IpNet;
 
+use super::inventory::is_link_local;
 use super::sides::stranger;
 use crate::evaluator::Addresses;
 
@@ -19,6 +20,8 @@ pub(super) struct DnsNames {
     /// The addresses of each name, and whether they are real.
     pub(super) addresses: BTreeMap<String, (Addresses, bool)>,
     by_address: BTreeMap<IpAddr, Vec<String>>,
+    /// The names that the host has not looked up.
+    unresolved: Vec<String>,
 }
 
 impl DnsNames {
@@ -37,6 +40,10 @@ impl DnsNames {
             }
             let set = addresses.iter().copied().map(IpNet::from).collect();
             names.addresses.insert(pattern.clone(), (set, known.is_some()));
+
+            if !followed.contains_key(pattern) {
+                names.unresolved.push(pattern.clone());
+            }
         }
         names
     }
@@ -49,6 +56,18 @@ impl DnsNames {
 
         let matching = self.addresses.iter().filter(|(name, _)| domain::matches(pattern, name));
         matching.map(|(_, (addresses, _))| addresses).collect()
+    }
+
+    /// The lists of names that a real peer can have. It may have those that the host has not looked up, as in a preview.
+    pub(super) fn possible_for(&self, peer: IpAddr) -> Vec<Vec<String>> {
+        let mut known = self.by_address.get(&peer).cloned().unwrap_or_default();
+        known.retain(|name| self.addresses.get(name).is_some_and(|(_, are_real)| *are_real));
+
+        let is_group = peer.is_multicast() || peer == Ipv4Addr::BROADCAST;
+        if self.unresolved.is_empty() || is_group || peer.is_unspecified() || is_link_local(peer) {
+            return vec![known];
+        }
+        vec![[&known[..], &self.unresolved].concat(), known]
     }
 
     pub(super) fn of(&self, source: IpAddr, destination: IpAddr) -> AddressNames {

@@ -179,6 +179,6 @@ fn has_routes(network: &HostNetwork) -> bool {
     network.routing.routes.iter().flat_map(|route| &route.interfaces).any(|name| name != LOOPBACK)
 }
 
-pub(crate) fn is_link_local(address: IpAddr) -> bool {
+pub(super) fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }

@@ -8,8 +8,10 @@
 //!
 //! The search divides the first packets of a host into *cells*, within which no condition differs, and evaluates one packet of each. So
 //! the peers of a row come from verdicts, and labels and lists only name them. `focus` limits the search to the ports that a change
-//! concerns, `hosts` runs it once for all hosts that are alike, and `layout` arranges the rows. `sampler` gives the same division
-//! to `exposure`, which asks about single sockets.
+//! concerns, `hosts` runs it once for all hosts that are alike, and `layout` arranges the rows.
+//!
+//! `walk` goes through the cells of one port, for `search` and for `excerpt`. An excerpt sums up the cells of one socket or one forwarded
+//! path, which is the form that the released formats of `exposure` need.
 //!
 //! `row`, `ports`, `peers` and `decision` have the types of the API, each with its words for people.
 
@@ -18,6 +20,7 @@ mod change;
 mod conditions;
 mod decision;
 mod dns_names;
+mod excerpt;
 mod findings;
 mod focus;
 mod hosts;
@@ -29,7 +32,6 @@ mod nat_conditions;
 mod peers;
 mod ports;
 mod row;
-mod sampler;
 mod search;
 mod selector_names;
 mod sets;
@@ -39,6 +41,7 @@ mod state;
 mod table;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 pub use self::change::{AccessChange, ChangeScope, HostGroup};
 pub use self::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
@@ -48,11 +51,10 @@ pub use self::ports::Ports;
 pub use self::row::{Access, AccessRow, ChangedRow, Connection, LostClient, Share, Target, Unknown, Way};
 pub use self::table::AccessTable;
 pub(crate) use self::{
-    change::narrowed_interfaces,
+    excerpt::{Excerpts, PortExcerpts, Summary},
     findings::{Found, search_hosts},
-    inventory::{SERVICES_MAX, assumed_network, is_link_local},
-    sampler::{PortDivision, Sampler},
+    inventory::{SERVICES_MAX, assumed_network},
     search::HostSearch,
     sides::{LINK_LOCAL, Side, stranger},
-    state::{PortNat, State},
+    state::State,
 };

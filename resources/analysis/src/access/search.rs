@@ -14,8 +14,8 @@ use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 
-use super::cells::{Cell, Place, PortCells};
-use super::conditions::{Condition, DESTINATION, SOURCE};
+use super::cells::PortCells;
+use super::conditions::{Condition, DESTINATION};
 use super::decision::Decision;
 use super::focus::Focus;
 use super::inventory::Inventory;
@@ -23,8 +23,9 @@ use super::links::Links;
 use super::peers::{Group, Peers};
 use super::ports::message;
 use super::row::Way;
-use super::space::{PACKET_WORK, Part, Space};
+use super::space::{Part, Space};
 use super::state::{PortNat, State};
+use super::walk::{End, Example, Visitor, Walk};
 use crate::evaluator::Evaluator;
 
 /// Upper limit for the conditions of a cell whose result is kept for other ports. It bounds the memory.
@@ -64,20 +65,15 @@ struct CellId {
 /// The search for one way, one port number and one IP version.
 struct PortSearch<'a, T> {
     host: &'a HostSearch<'a>,
-    way: Way,
-    number: u128,
-    family: Family,
+    walk: Walk<'a>,
     /// The DNAT rules of each state.
     nat: Vec<PortNat>,
     judge: Judge<'a, T>,
     shared: Option<&'a SharedResults<T>>,
 }
 
-/// An address, and the position of the link that leads to it. An address of the host has no link.
-type End = (IpAddr, Option<usize>);
-
 impl<'a> HostSearch<'a> {
-    pub(crate) fn new(
+    pub(super) fn new(
         host: &'a str,
         inventory: &'a Inventory,
         states: &'a [State<'a>],
@@ -148,8 +144,9 @@ impl<'a> HostSearch<'a> {
                 let is_plain = message.icmp.is_none() && nat.iter().all(PortNat::is_empty);
                 let shared = if is_plain { shared } else { None };
 
-                let search = PortSearch { host: self, way, number, family, nat, judge, shared };
-                places.extend(search.places(&conditions));
+                let walk = Walk { space: &self.space, way, number, family };
+                let search = PortSearch { host: self, walk, nat, judge, shared };
+                places.extend(walk.run(&walk.divide(&conditions), &search));
             }
             if !self.space.is_complete() {
                 break;
@@ -169,131 +166,86 @@ impl<'a> HostSearch<'a> {
     }
 }
 
-impl<T: Clone + Ord> PortSearch<'_, T> {
-    fn places(&self, conditions: &[&Condition]) -> Vec<Place<T>> {
-        let end = if self.way == Way::Outgoing { SOURCE } else { DESTINATION };
+impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
+    type Result = T;
 
-        let mut places = Vec::new();
-        for part in self.host.space.by_address(end, self.family, conditions) {
-            for place in self.addresses_of_place(&part) {
-                let cells = self.cells(place, &part.1);
-                if !cells.is_empty() {
-                    places.push(Place { at: part.0.clone(), out_on: place.1, cells });
-                }
-            }
-        }
-        places
-    }
-
-    fn addresses_of_place(&self, part: &Part<'_>) -> Vec<End> {
+    fn places(&self, part: &Part<'_>) -> Vec<End> {
         let links = &self.host.links;
-        let own = links.own.get(self.family).among(&part.0);
+        let own = links.own.get(self.walk.family).among(&part.0);
         let is_group = |address: &IpAddr| self.host.network(0).is_group(*address);
 
-        let address = match self.way {
+        let address = match self.walk.way {
             Way::Incoming => own.or_else(|| self.named_by_rule(part, DESTINATION).filter(is_group)),
             Way::Outgoing => own,
             Way::Forwarded => {
-                let servers = links.all.iter().map(|link| link.routed.get(self.family).among(&part.0));
+                let servers = links.all.iter().map(|link| link.routed.get(self.walk.family).among(&part.0));
                 return servers.zip(0..).filter_map(|(server, link)| Some((server?, Some(link)))).collect();
             }
         };
         Vec::from_iter(address.map(|address| (address, None)))
     }
 
-    fn cells(&self, place: End, conditions: &[&Condition]) -> Vec<Cell<T>> {
-        let space = &self.host.space;
-        let end = if self.way == Way::Outgoing { DESTINATION } else { SOURCE };
-
-        let mut cells = Vec::new();
-        for (message, (source_ports, conditions)) in
-            space.by_source_port(self.number, self.family, conditions)
-        {
-            for part in space.by_address(end, self.family, &conditions) {
-                for (peer, link) in self.peers(&part, end) {
-                    if !space.spend(PACKET_WORK) {
-                        return Vec::new();
-                    }
-                    if let Some(result) = self.result(&part.1, message, peer, link, place) {
-                        let source_ports = source_ports.clone();
-                        cells.push(Cell { peers: part.0.clone(), link, source_ports, result });
-                    }
-                }
-            }
-        }
-        Cell::joined(cells)
-    }
-
-    /// The result for a cell in which these conditions are true. `None` if the cell has no packet.
-    fn result(
-        &self,
-        conditions: &[&Condition],
-        message: Message,
-        peer: IpAddr,
-        link: usize,
-        place: End,
-    ) -> Option<T> {
-        let judge = || {
-            let packets = (0..self.nat.len()).map(|state| self.packet(state, message, peer, link, place));
-            let packets = packets.collect::<Option<Vec<Packet>>>()?;
-            Some((self.judge)(&packets, conditions.iter().any(|condition| condition.is_in_focus)))
-        };
-        let Some(shared) = self.shared else { return judge() };
-
-        // No other port has a cell that meets a condition for this port alone.
-        let is_unique = |condition: &&Condition| condition.ports.as_slice() == [(self.number, self.number)];
-        if conditions.len() > SHARED_CONDITIONS_MAX || conditions.iter().any(is_unique) {
-            return judge();
-        }
-
-        let Message { protocol, source_port, .. } = message;
-        let conditions = conditions.iter().copied().map(std::ptr::from_ref).collect();
-        match shared.borrow_mut().entry(CellId { conditions, peer, link, place, protocol, source_port }) {
-            Entry::Occupied(known) => Some(known.get().clone()),
-            Entry::Vacant(new) => Some(new.insert(judge()?).clone()),
-        }
-    }
-
     /// One peer for each link that has some in this part.
-    fn peers(&self, part: &Part<'_>, end: usize) -> Vec<(IpAddr, usize)> {
+    fn peers(&self, part: &Part<'_>) -> Vec<(IpAddr, usize)> {
         let links = || self.host.links.all.iter().zip(0..);
-        let possible = links()
-            .filter_map(|(link, position)| Some((link.peers.get(self.family).among(&part.0)?, position)));
+        let possible = links().filter_map(|(link, position)| {
+            Some((link.peers.get(self.walk.family).among(&part.0)?, position))
+        });
         let possible = Vec::from_iter(possible);
-        if !possible.is_empty() || self.way == Way::Forwarded {
+        if !possible.is_empty() || self.walk.way == Way::Forwarded {
             return possible;
         }
 
-        let named = self.named_by_rule(part, end).filter(|peer| !self.host.network(0).is_own(*peer));
+        let named =
+            self.named_by_rule(part, self.walk.peer_end()).filter(|peer| !self.host.network(0).is_own(*peer));
         links()
             .filter(|(link, _)| link.workload.is_none())
             .filter_map(|(_, position)| Some((named?, position)))
             .collect()
     }
 
+    fn result(&self, conditions: &[&Condition], example: Example) -> Option<T> {
+        let judge = || {
+            let packets = (0..self.nat.len()).map(|state| self.packet(state, example));
+            let packets = packets.collect::<Option<Vec<Packet>>>()?;
+            Some((self.judge)(&packets, conditions.iter().any(|condition| condition.is_in_focus)))
+        };
+        let Some(shared) = self.shared else { return judge() };
+
+        // No other port has a cell that meets a condition for this port alone.
+        let is_unique =
+            |condition: &&Condition| condition.ports.as_slice() == [(self.walk.number, self.walk.number)];
+        if conditions.len() > SHARED_CONDITIONS_MAX || conditions.iter().any(is_unique) {
+            return judge();
+        }
+
+        let Example { message: Message { protocol, source_port, .. }, peer, link, place } = example;
+        let conditions = conditions.iter().copied().map(std::ptr::from_ref).collect();
+        match shared.borrow_mut().entry(CellId { conditions, peer, link, place, protocol, source_port }) {
+            Entry::Occupied(known) => Some(known.get().clone()),
+            Entry::Vacant(new) => Some(new.insert(judge()?).clone()),
+        }
+    }
+}
+
+impl<T> PortSearch<'_, T> {
     fn named_by_rule(&self, (classes, conditions): &Part<'_>, end: usize) -> Option<IpAddr> {
         let is_named =
             conditions.iter().any(|condition| condition.is_of_rule && condition.ends[end].is_some());
 
-        if is_named { self.host.space.sets.first_address(classes, self.family) } else { None }
+        if is_named { self.host.space.sets.first_address(classes, self.walk.family) } else { None }
     }
 
     /// `None` if the routes lead the packet to another link than that of the place.
-    fn packet(
-        &self,
-        state: usize,
-        message: Message,
-        peer: IpAddr,
-        link: usize,
-        (at, out_on): End,
-    ) -> Option<Packet> {
+    fn packet(&self, state: usize, example: Example) -> Option<Packet> {
+        let Example { message, peer, link, place: (at, out_on) } = example;
         let links = &self.host.links.all;
         let interface = links[link].name.as_str();
         let with_names = |packet: Packet| Packet {
             names: self.host.space.names.of(packet.source.ip(), packet.final_destination().ip()),
             ..packet
         };
-        if self.way == Way::Outgoing {
+        if self.walk.way == Way::Outgoing {
             let path = Path::between(None, Some(interface));
             return Some(with_names(message.first_packet(path, at, (peer, message.port).into())));
         }

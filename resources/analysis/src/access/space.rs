@@ -17,11 +17,14 @@ use super::sets::{SetList, Sets};
 use super::state::State;
 use crate::evaluator::divide;
 
-/// Upper limit for the work on one host, in comparisons with a condition. It is reached after some seconds.
-const WORK_MAX: usize = 100_000_000;
+/// Upper limit for the packets of one host. It also limits the memory for the cells.
+const PACKETS_MAX: usize = 500_000;
 
-/// The work for one packet. With [`WORK_MAX`], this also limits the memory for the cells.
+/// The work for one packet, in comparisons with a condition.
 pub(super) const PACKET_WORK: usize = 200;
+
+/// Upper limit for all work on one host. It is reached after some seconds.
+const WORK_MAX: usize = PACKETS_MAX * PACKET_WORK;
 
 /// Some values of one field, and the conditions that can be true for them.
 pub(super) type Part<'c> = (Ranges, Vec<&'c Condition>);
@@ -87,9 +90,9 @@ impl<'a> Space<'a> {
         Ranges::union(changed.skip(1).map(|condition| &condition.ports))
     }
 
-    /// The conditions of all ways for one port number.
-    pub(super) fn conditions_for(&self, number: u128) -> Vec<&Condition> {
-        self.conditions.values().flatten().filter(|condition| condition.ports.has(number)).collect()
+    /// The conditions of one way for one port number.
+    pub(super) fn conditions_for(&self, way: Way, number: u128) -> Vec<&Condition> {
+        self.conditions[&way].iter().filter(|condition| condition.ports.has(number)).collect()
     }
 
     /// Divides the classes of the source or of the destination.

@@ -28,8 +28,7 @@ pub(crate) struct State<'a> {
 }
 
 /// The DNAT rules for one port. The host can have thousands of others.
-#[derive(Clone)]
-pub(crate) struct PortNat {
+pub(super) struct PortNat {
     rules: Vec<NatRule>,
     /// The rules without the conditions that the host cannot read.
     widened: Vec<NatRule>,
@@ -67,7 +66,7 @@ impl<'a> State<'a> {
         State { evaluator: self.evaluator.without_nat(), network, ..self }
     }
 
-    pub(crate) fn nat_for(&self, protocol: u8, port: u16) -> PortNat {
+    pub(super) fn nat_for(&self, protocol: u8, port: u16) -> PortNat {
         let excludes_port = |condition: &NatCondition| match condition {
             NatCondition::Protocols(numbers) => !numbers.contains(&protocol),
             NatCondition::Ports(ranges) => {
@@ -88,7 +87,7 @@ impl<'a> State<'a> {
 
     /// Each way that an arriving packet can take through the host. If NAT sends it to an address without a route, it leaves at
     /// [`UNPOLICED`].
-    pub(crate) fn receive(
+    pub(super) fn receive(
         &self,
         nat: &PortNat,
         interface: &str,
@@ -128,7 +127,7 @@ impl<'a> State<'a> {
         let explanation = self.evaluator.explain(packet);
         let translation = if explanation.is_tracked { self.translation(packet) } else { None };
         let rule = explanation.last_match.map(|(_, rule)| rule);
-        let has_route = packet.path.interface(InterfaceSide::Leaving) != Some(UNPOLICED);
+        let has_route = self.has_route(packet);
 
         let outcome = match explanation.verdict {
             Verdict::Allow if has_route => Outcome::Allowed,
@@ -146,6 +145,12 @@ impl<'a> State<'a> {
         let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
 
         Decision { outcome, limit: limit.map(|limit| limit.to_string()), translation, cause }
+    }
+
+    /// Whether the packet is for the host itself, or a route leads to its destination.
+    pub(super) fn has_route(&self, packet: &Packet) -> bool {
+        packet.path.interface(InterfaceSide::Leaving) != Some(UNPOLICED)
+            || self.network.interface_to(packet.final_destination().ip()).is_some()
     }
 
     fn translation(&self, packet: &Packet) -> Option<Translation> {

@@ -1,6 +1,6 @@
 //! What an exposure needs to know: the settings, the rules of each endpoint, and what decides about some packets of each rule.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::identity;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -143,20 +143,6 @@ impl Evaluator {
 
     pub(crate) fn always_open(&self) -> &AlwaysOpen {
         &self.host.always_open
-    }
-
-    /// The DNS names of the clients that rules admit.
-    pub(crate) fn client_names(&self) -> Vec<String> {
-        let policies = self.endpoints.values().flat_map(|endpoint| endpoint.rules(Stage::Input));
-        let names = policies.flat_map(|policy| &policy.ingress).flat_map(Rule::client_names);
-        Vec::from_iter(names.cloned().collect::<BTreeSet<String>>())
-    }
-
-    /// The DNS names and patterns of the servers that rules admit.
-    pub(crate) fn server_names(&self) -> Vec<String> {
-        let policies = self.endpoints.values().flat_map(|endpoint| endpoint.rules(Stage::Output));
-        let names = policies.flat_map(|policy| &policy.egress).flat_map(Rule::server_names);
-        Vec::from_iter(names.cloned().collect::<BTreeSet<String>>())
     }
 
     pub(crate) fn has_cluster_access(&self) -> bool {

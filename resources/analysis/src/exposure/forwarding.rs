@@ -4,11 +4,14 @@ use std::fmt;
 use std::ops::Not;
 
 use appliance_resources::address::Family;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path};
 use serde::{Deserialize, Serialize};
 
-use super::probe::{Probe, UNNAMED_PROTOCOL};
-use crate::access::Side;
+use crate::access::{Excerpts, Side, State, Way};
+
+/// A protocol for experiments (RFC 3692), which stands for all that no rule names.
+pub(super) const UNNAMED_PROTOCOL: u8 = 253;
 
 /// The kinds of interfaces whose clients reach each other through the host: tunnels with several peers, and bridges, whose frames
 /// meet the rules with `br_netfilter`.
@@ -71,8 +74,7 @@ pub struct ForwardedPath {
 
 impl Forwarding {
     /// The state without the paths.
-    pub(super) fn new(probe: &Probe<'_>) -> Forwarding {
-        let network = &probe.inventory.network;
+    pub(super) fn new(State { network, evaluator, .. }: &State<'_>) -> Forwarding {
         let versions = [(4, network.forwards_ipv4), (6, network.forwards_ipv6)];
         Forwarding {
             ip_versions: versions
@@ -80,58 +82,49 @@ impl Forwarding {
                 .filter(|(_, forwards)| *forwards)
                 .map(|(version, _)| version)
                 .collect(),
-            is_closed: probe.evaluator.closes_forwarding(),
+            is_closed: evaluator.closes_forwarding(),
             guest_bridges: network
                 .interfaces
                 .keys()
-                .filter(|name| probe.evaluator.leads_to_guests(name))
+                .filter(|name| evaluator.leads_to_guests(name))
                 .cloned()
                 .collect(),
             paths: Vec::new(),
         }
     }
 
-    pub(super) fn add_paths(&mut self, probe: &Probe<'_>) {
+    pub(super) fn add_paths(&mut self, excerpts: &Excerpts<'_>, network: &HostNetwork, sides: &[Side<'_>]) {
+        let cells = excerpts.of_port(Way::Forwarded, UNNAMED_PROTOCOL, 0);
+
         for family in Family::ALL.into_iter().filter(|family| self.ip_versions.contains(&family.version())) {
-            let samples = probe.samples(UNNAMED_PROTOCOL, 0);
-            let mut sides: Vec<&Side<'_>> =
-                probe.sides.iter().filter(|side| side.family == family && !side.routed.is_empty()).collect();
-            let uplinks = probe.inventory.network.routing.uplinks(family);
+            let uplinks = network.routing.uplinks(family);
+            let mut sides =
+                Vec::from_iter(sides.iter().filter(|side| side.family == family && !side.routed.is_empty()));
             sides.sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
             sides.truncate(INTERFACES_MAX);
+
             for (from, to) in sides.iter().flat_map(|from| sides.iter().map(move |to| (from, to))) {
-                if from.interface == to.interface && !connects_its_clients(probe, from) {
+                if from.interface == to.interface && !connects_its_clients(network, from) {
                     continue;
                 }
+
                 // Routes of other tables can lead elsewhere, so each range needs its own packets.
-                let destinations: Vec<_> =
-                    to.routed.iter().flat_map(|range| probe.addresses(&samples, &[*range], family)).collect();
+                let servers = Vec::from_iter(to.routed.iter().map(|range| vec![*range]));
                 let path = Path::Through { from: from.interface.to_owned(), to: to.interface.to_owned() };
                 let takes_path = |packet: &Packet| packet.translated_to.is_none() && packet.path == path;
-                let outcome = probe.arrive(from, &samples, &from.routed, &destinations, takes_path);
-                if !outcome.is_empty() {
+
+                let summary = cells.between(from, &from.routed, &servers, takes_path);
+                if !summary.is_empty() {
                     self.paths.push(ForwardedPath {
                         from: from.interface.to_owned(),
                         from_uplink: uplinks.contains(&from.interface),
                         to: to.interface.to_owned(),
                         ip_version: family.version(),
-                        is_open: outcome.some_pass,
-                        partly: outcome.is_partial(),
-                        closes: false,
+                        is_open: summary.some_pass,
+                        partly: summary.is_partial(),
+                        closes: summary.some_close,
                     });
                 }
-            }
-        }
-    }
-
-    /// Marks the paths that were open to more clients `before`.
-    pub(super) fn compare(&mut self, before: &Forwarding) {
-        for path in &mut self.paths {
-            let is_same = |one: &&ForwardedPath| {
-                (&one.from, &one.to, one.ip_version) == (&path.from, &path.to, path.ip_version)
-            };
-            if let Some(earlier) = before.paths.iter().find(is_same) {
-                path.closes = earlier.is_open && (!path.is_open || (path.partly && !earlier.partly));
             }
         }
     }
@@ -144,7 +137,7 @@ impl fmt::Display for ForwardedPath {
     }
 }
 
-fn connects_its_clients(probe: &Probe<'_>, side: &Side<'_>) -> bool {
-    let interface = probe.inventory.network.interfaces.get(side.interface);
+fn connects_its_clients(network: &HostNetwork, side: &Side<'_>) -> bool {
+    let interface = network.interfaces.get(side.interface);
     interface.is_some_and(|interface| HUBS.contains(&interface.kind.as_str()))
 }

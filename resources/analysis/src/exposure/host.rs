@@ -15,13 +15,12 @@ use appliance_resources::{EnforcementState, Kind, Message, ResourceKey};
 use serde::{Deserialize, Serialize};
 
 use super::exemptions::Exemptions;
-use super::forwarding::Forwarding;
+use super::forwarding::{Forwarding, UNNAMED_PROTOCOL};
 use super::ineffective::Search;
-use super::probe::Probe;
 use super::reach;
 use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing};
 use super::service::{Opening, Service};
-use crate::access::{AccessTable, Inventory, State, narrowed_interfaces};
+use crate::access::{AccessTable, Excerpts, Inventory, Side, State};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
 use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
 use crate::tracer::Tracer;
@@ -180,12 +179,24 @@ impl ListedNat {
 impl Exposure {
     /// The exposure of a host that has described itself.
     pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
-        let inventory = &*inventory.with_own_nat(tracer, node);
-        let state = State::new(tracer, node, &inventory.network).without_blocks();
+        Exposure::of_change(None, tracer, node, inventory, detail)
+    }
+
+    /// The same for a preview. With the policy `before` the change, it also says what closes.
+    pub fn of_change(
+        before: Option<&Tracer>,
+        tracer: &Tracer,
+        node: &str,
+        sent: &Inventory,
+        detail: Detail,
+    ) -> Exposure {
+        let state_of = |policy| State::new(policy, node, &sent.network).without_blocks();
+        let state = state_of(tracer);
+        let inventory = &*sent.with_own_nat(tracer, node);
         let search = Search { tracer, node, network: &inventory.network };
 
         let mut exposure = Exposure::of_policy(&search, &state.evaluator, Some(&inventory.network), detail);
-        exposure.examine(&state, inventory, detail);
+        exposure.examine(before.map(state_of), state, inventory, detail);
         exposure.nat = ListedNat::all(tracer, &inventory.network);
         exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
 
@@ -206,10 +217,13 @@ impl Exposure {
         let mut exposure = Exposure::of_policy(&search, &state.evaluator, described, detail);
 
         let services = inventory.services();
-        let probe = Probe::new(&state, &inventory, &services);
+        let sides = Side::all(&inventory, &state.evaluator);
+        let states = [state];
+        let excerpts = Excerpts::new(&states, &inventory, reach::ports(&services));
+
         for service in services {
             let Service { protocol, port, process, published_as, redirected_to, open_on, .. } =
-                reach::examine(&probe, service);
+                reach::examine(&excerpts, &inventory, &sides, service);
             // Unfiltered IPv6 is a gap, which the state of the host adds.
             let is_open = open_on.iter().any(|open| open.ip_version == 4 || !exposure.ignores_ipv6);
             exposure.services.push(Service {
@@ -230,43 +244,9 @@ impl Exposure {
         let inventory = &*inventory.with_own_nat(tracer, node);
         let were_open: Vec<bool> = self.all_services().map(|service| service.is_open).collect();
         let state = State::new(tracer, node, &inventory.network).without_blocks().without_enforcement();
-        self.examine(&state, inventory, detail);
+        self.examine(None, state, inventory, detail);
         for (service, was_open) in self.all_services().zip(were_open) {
             service.is_open_by_gap = service.is_open && !was_open;
-        }
-    }
-
-    /// Notes what closes. `before` is the exposure for the same inventory before a change.
-    pub fn compare(&mut self, mut before: Exposure) {
-        // A change of NAT adds or removes ports, so the two lists can differ.
-        let id = |service: &Service| (service.protocol, service.port, service.forwarded_at.clone());
-        let earlier = BTreeMap::from_iter(before.all_services().map(|service| (id(service), service)));
-        for service in self.all_services() {
-            earlier.get(&id(service)).into_iter().for_each(|earlier| service.compare(earlier));
-        }
-
-        if let (Some(forwarding), Some(earlier)) = (&mut self.forwarding, &before.forwarding) {
-            forwarding.compare(earlier);
-        }
-    }
-
-    /// Notes where a service that is open to only some clients loses one of them. The states are those before and after a change.
-    pub fn compare_clients(&mut self, states: [&Tracer; 2], node: &str, inventory: &Inventory) {
-        let is_partly_open = |service: &&mut Service| {
-            service.forwarded_at.is_none() && service.open_on.iter().any(|open| open.partly)
-        };
-        let services = Vec::from_iter(self.all_services().filter(is_partly_open));
-        if services.is_empty() {
-            return;
-        }
-
-        let ports = Vec::from_iter(services.iter().map(|service| (service.protocol, service.port)));
-        let mut narrowed = narrowed_interfaces(states, node, inventory, &ports);
-        for service in services {
-            let mut interfaces = narrowed.remove(&(service.protocol, service.port)).unwrap_or_default();
-            interfaces
-                .retain(|name| service.open_on.iter().any(|open| open.partly && open.interface == *name));
-            service.closes_on.extend(interfaces);
         }
     }
 
@@ -318,14 +298,26 @@ impl Exposure {
         }
     }
 
-    fn examine(&mut self, state: &State<'_>, inventory: &Inventory, detail: Detail) {
+    fn examine(
+        &mut self,
+        before: Option<State<'_>>,
+        state: State<'_>,
+        inventory: &Inventory,
+        detail: Detail,
+    ) {
+        let sides = Side::all(inventory, &state.evaluator);
+        let forwarding = self.forwarding.insert(Forwarding::new(&state));
+
         let services = inventory.services();
-        let probe = Probe::new(state, inventory, &services);
-        let services = services.into_iter().map(|service| reach::examine(&probe, service));
+        let states = Vec::from_iter(before.into_iter().chain([state]));
+        let excerpts =
+            Excerpts::new(&states, inventory, reach::ports(&services).chain([(UNNAMED_PROTOCOL, 0)]));
+
+        let services =
+            services.into_iter().map(|service| reach::examine(&excerpts, inventory, &sides, service));
         (self.protocols, self.services) = services.partition(|service| service.port == 0);
-        let forwarding = self.forwarding.insert(Forwarding::new(&probe));
         if detail != Detail::WithoutRules {
-            forwarding.add_paths(&probe);
+            forwarding.add_paths(&excerpts, &inventory.network, &sides);
         }
     }
 

@@ -1,15 +1,14 @@
 //! What one host offers to the network: its rules, who reaches its services, and what it forwards.
 //!
-//! These are the released fields, which describe each socket. `probe` asks the evaluator about one packet of each cell that
-//! [`crate::access`] tells apart, and `reach` and `forwarding` choose the cells. `rules` lists the rules, `ineffective` finds those
-//! without an effect, and `exemptions` the connections that need none. `host` puts the results together.
+//! These are the released fields, which describe each socket. `reach` and `forwarding` read them from the cells of [`crate::access`].
+//! `rules` lists the rules, `ineffective` finds those without an effect, and `exemptions` the connections that need none. `host` puts
+//! the results together.
 
 mod exemptions;
 mod forwarding;
 mod host;
 mod ineffective;
 mod inventory;
-mod probe;
 mod reach;
 mod rules;
 mod service;

@@ -1,19 +1,18 @@
-//! Finds out who reaches a service, and whether a tunnel, a routing protocol or a DHCP server can send.
+//! Chooses the cells that belong to a service. They say who reaches it, and whether a tunnel, a routing protocol or a DHCP server can send.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::address::{Family, Range, Ranges, range_of};
 use appliance_resources::host::listener::Listener;
 use appliance_resources::network::RouteKind;
 use appliance_resources::packet::always_open::DHCP;
-use appliance_resources::packet::{Packet, Path, UDP};
+use appliance_resources::packet::{Packet, UDP};
 use appliance_resources::parse_net;
 use ipnet::IpNet;
 
-use super::probe::{Outcome, Probe, Samples};
 use super::service::{Audience, Opening, Service};
-use crate::access::{LINK_LOCAL, Side, stranger};
+use crate::access::{Excerpts, Inventory, LINK_LOCAL, PortExcerpts, Side, Summary, Way, stranger};
 
 /// The multicast group of all DHCPv6 servers and relays on a link.
 const DHCP_SERVERS_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2));
@@ -22,33 +21,58 @@ const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 
 /// One service under examination.
 struct Reach<'a> {
-    probe: &'a Probe<'a>,
+    excerpts: &'a Excerpts<'a>,
+    inventory: &'a Inventory,
+    sides: &'a [Side<'a>],
     service: &'a Service,
     listeners: Vec<&'a Listener>,
-    samples: Samples,
+    /// The cells of the connections to its port.
+    arriving: PortExcerpts<'a>,
+}
+
+/// The protocols and ports whose cells [`examine`] reads for these services.
+pub(super) fn ports(services: &[Service]) -> impl Iterator<Item = (u8, u16)> {
+    let of_dhcp_clients = services.iter().filter_map(|service| Some((UDP, service.dhcp_client_port()?)));
+
+    services.iter().map(|service| (service.protocol, service.port)).chain(of_dhcp_clients)
 }
 
 /// Adds to a service what the policy means for it.
-pub(super) fn examine(probe: &Probe<'_>, service: Service) -> Service {
+pub(super) fn examine(
+    excerpts: &Excerpts<'_>,
+    inventory: &Inventory,
+    sides: &[Side<'_>],
+    service: Service,
+) -> Service {
+    let way = if service.forwarded_at.is_some() { Way::Forwarded } else { Way::Incoming };
     let is_own = |listener: &&Listener| {
-        service.forwarded_at.is_none()
-            && (listener.protocol, listener.port) == (service.protocol, service.port)
+        way == Way::Incoming && (listener.protocol, listener.port) == (service.protocol, service.port)
     };
     let reach = Reach {
-        probe,
+        excerpts,
+        inventory,
+        sides,
         service: &service,
-        listeners: probe.inventory.listeners.iter().filter(is_own).collect(),
-        samples: probe.samples(service.protocol, service.port),
+        listeners: inventory.listeners.iter().filter(is_own).collect(),
+        arriving: excerpts.of_port(way, service.protocol, service.port),
     };
 
-    let open_on: Vec<Opening> = probe.sides.iter().filter_map(|side| reach.opening_at(side)).collect();
-    let cannot_send = reach.cannot_send() || reach.cannot_answer_dhcp();
+    let mut open_on = Vec::new();
+    let mut closes_on = BTreeSet::new();
+    for side in sides {
+        let (summary, opening) = reach.clients_at(side);
+        open_on.extend(opening);
+        if summary.some_close {
+            closes_on.insert(side.interface.to_owned());
+        }
+    }
 
     Service {
         is_open: !open_on.is_empty(),
-        audience: audience(&probe.sides, &open_on),
+        audience: audience(sides, &open_on),
         open_on,
-        cannot_send,
+        closes_on,
+        cannot_send: reach.cannot_send() || reach.cannot_answer_dhcp(),
         ..service
     }
 }
@@ -71,8 +95,8 @@ fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
 }
 
 impl Reach<'_> {
-    /// `None` if no client on this side reaches the service.
-    fn opening_at(&self, side: &Side<'_>) -> Option<Opening> {
+    /// What happens to all clients on this side. There is no opening if none of them reaches the service.
+    fn clients_at(&self, side: &Side<'_>) -> (Summary, Option<Opening>) {
         let direct = if self.service.port == 0 { self.protocol_at(side) } else { self.port_at(side) };
         let new_clients = self.new_dhcp_clients_at(side);
 
@@ -80,7 +104,7 @@ impl Reach<'_> {
         total.add(new_clients);
         total.add(self.broadcasts_at(side));
 
-        total.some_pass.then(|| Opening {
+        let opening = total.some_pass.then(|| Opening {
             interface: side.interface.to_owned(),
             ip_version: side.family.version(),
             guests: side.has_guests,
@@ -88,22 +112,23 @@ impl Reach<'_> {
             admits_strangers: total.some_fail && self.admits_stranger_at(side),
             only_broadcasts: !direct.some_pass,
             closed_for_new_clients: new_clients.is_closed(),
-        })
+        });
+        (total, opening)
     }
 
-    fn port_at(&self, side: &Side<'_>) -> Outcome {
+    fn port_at(&self, side: &Side<'_>) -> Summary {
         let is_served = |packet: &Packet| packet.translated_to.is_some() || self.is_received(side, packet);
         let mut destinations = self.destinations(side);
-        let mut outcome = self.probe.arrive(side, &self.samples, &side.routed, &destinations, is_served);
+        let mut summary = self.arriving.between(side, &side.routed, &destinations, is_served);
 
         // These clients can make a port open, but a rule for all others leaves it completely open.
-        if !outcome.some_pass {
+        if !summary.some_pass {
             if side.family == Family::V6 {
-                destinations.extend(self.probe.inventory.link_local.get(side.interface));
+                destinations.extend(self.inventory.link_local.get(side.interface).copied().map(only));
             }
-            outcome.add(self.probe.arrive(side, &self.samples, &side.unrouted, &destinations, is_served));
+            summary.add(self.arriving.between(side, &side.unrouted, &destinations, is_served));
         }
-        outcome
+        summary
     }
 
     fn admits_stranger_at(&self, side: &Side<'_>) -> bool {
@@ -115,58 +140,54 @@ impl Reach<'_> {
         }
 
         let is_served = |packet: &Packet| packet.translated_to.is_some() || self.is_received(side, packet);
-        self.probe
-            .arrive(side, &self.samples, &[(stranger, stranger)], &self.destinations(side), is_served)
-            .some_pass
+        self.arriving.between(side, &[(stranger, stranger)], &self.destinations(side), is_served).some_pass
     }
 
     /// A UDP socket for all addresses also gets the broadcasts of its neighbours, which a rule for an address of the host does not match.
-    fn broadcasts_at(&self, side: &Side<'_>) -> Outcome {
-        let network = &self.probe.inventory.network;
+    fn broadcasts_at(&self, side: &Side<'_>) -> Summary {
+        let network = &self.inventory.network;
         let links = network.links().filter(|(name, _)| *name == side.interface);
         let mut destinations: Vec<IpAddr> = links.map(|(_, net)| net.broadcast()).collect();
         destinations.retain(|address| address.is_ipv4() && network.is_group(*address));
         if self.service.protocol != UDP || side.family != Family::V4 || destinations.is_empty() {
-            return Outcome::default();
+            return Summary::default();
         }
-        destinations.push(BROADCAST);
 
+        let destinations = Vec::from_iter(destinations.into_iter().chain([BROADCAST]).map(only));
         let is_received = |packet: &Packet| self.is_received(side, packet);
-        self.probe.arrive(side, &self.samples, &self.neighbours(side), &destinations, is_received)
+        self.arriving.between(side, &self.neighbours(side), &destinations, is_received)
     }
 
     /// A DHCP client without an address sends from 0.0.0.0 or from a link-local address, and to all servers on its link.
-    fn new_dhcp_clients_at(&self, side: &Side<'_>) -> Outcome {
-        let Some(client_port) = self.dhcp_client_port(side) else { return Outcome::default() };
-        let joined = self.probe.inventory.groups.get(side.interface);
+    fn new_dhcp_clients_at(&self, side: &Side<'_>) -> Summary {
+        let Some(client_port) = self.dhcp_client_port(side) else { return Summary::default() };
+        let joined = self.inventory.groups.get(side.interface);
         if side.family == Family::V6 && !joined.is_some_and(|groups| groups.contains(&DHCP_SERVERS_V6)) {
-            return Outcome::default();
+            return Summary::default();
         }
 
-        let samples = self.samples.with_source_port(client_port);
+        let requests =
+            self.excerpts.of_port(Way::Incoming, UDP, self.service.port).with_source_port(client_port);
         let clients = side.family.select((0, 0), LINK_LOCAL);
         let servers = side.family.select(BROADCAST, DHCP_SERVERS_V6);
 
-        self.probe.arrive(side, &samples, &[clients], &[servers], |packet| self.is_received(side, packet))
+        requests.between(side, &[clients], &[only(servers)], |packet| self.is_received(side, packet))
     }
 
     /// Whether a DHCP server gets requests from new clients, but can answer none of them. Connection tracking does not relate a
     /// response to a broadcast, so the response needs an outgoing rule. The responses to guests always pass.
     fn cannot_answer_dhcp(&self) -> bool {
-        let mut total = Outcome::default();
-        for side in self.probe.sides.iter().filter(|side| !side.has_guests) {
+        let mut total = Summary::default();
+        for side in self.sides.iter().filter(|side| !side.has_guests) {
             let Some(client_port) = self.dhcp_client_port(side) else { continue };
             if !self.new_dhcp_clients_at(side).some_pass {
                 continue;
             }
 
             let client = side.family.select(BROADCAST, Family::V6.address(LINK_LOCAL.0));
-            let source = SocketAddr::new(side.own, self.service.port);
-            let path = Path::Out { to: side.interface.to_owned() };
-            let response = Packet::new(path, UDP, source, SocketAddr::new(client, client_port));
-
-            let passes = self.probe.evaluator.passes(response);
-            total.add(Outcome { some_pass: passes, some_fail: !passes });
+            let responses =
+                self.excerpts.of_port(Way::Outgoing, UDP, client_port).with_source_port(self.service.port);
+            total.add(responses.between(side, &only(client), &[only(side.own)], |_| true));
         }
         total.is_closed()
     }
@@ -178,27 +199,27 @@ impl Reach<'_> {
     }
 
     /// A member of a group depends on its packets, but peers can also send to the host's own addresses.
-    fn protocol_at(&self, side: &Side<'_>) -> Outcome {
-        let groups = self.groups(side);
+    fn protocol_at(&self, side: &Side<'_>) -> Summary {
+        let groups = Vec::from_iter(self.groups(side).into_iter().map(only));
         let own = self.destinations(side);
 
-        let mut outcome = Outcome::default();
+        let mut summary = Summary::default();
         for listener in &self.listeners {
             let is_served = |packet: &Packet| self.receives(listener, side, packet);
             for (peers, destinations) in
                 [(self.peers(listener, side), &groups), (unicast_peers(listener, side), &own)]
             {
-                outcome.add(self.probe.arrive(side, &self.samples, &peers, destinations, is_served));
+                summary.add(self.arriving.between(side, &peers, destinations, is_served));
             }
         }
-        outcome
+        summary
     }
 
     /// Whether the policy denies all packets of a sender to one of its peers or links.
     fn cannot_send(&self) -> bool {
         let is_denied = |listener: &&Listener| {
-            let mut total = Outcome::default();
-            for side in self.probe.sides.iter().filter(|side| !side.has_guests) {
+            let mut total = Summary::default();
+            for side in self.sides.iter().filter(|side| !side.has_guests) {
                 total.add(self.send(listener, side));
             }
             total.is_closed()
@@ -207,40 +228,26 @@ impl Reach<'_> {
     }
 
     /// The peers of a tunnel over UDP are assumed to have the same port.
-    fn send(&self, listener: &Listener, side: &Side<'_>) -> Outcome {
-        let mut destinations = self.probe.addresses(&self.samples, &self.peers(listener, side), side.family);
+    fn send(&self, listener: &Listener, side: &Side<'_>) -> Summary {
+        let mut peers = self.peers(listener, side);
+        if peers.is_empty() {
+            return Summary::default();
+        }
         let groups = self.groups(side);
-        if !destinations.is_empty() && !groups.is_empty() {
-            destinations = groups;
+        if !groups.is_empty() {
+            peers = groups.into_iter().flat_map(only).collect();
         }
 
         let is_bound = !listener.address.is_unspecified() && !listener.address.is_multicast();
-        let source = SocketAddr::new(if is_bound { listener.address } else { side.own }, listener.port);
-        let names = self.probe.evaluator.server_names();
+        let source = if is_bound { listener.address } else { side.own };
 
-        let mut outcome = Outcome::default();
-        for destination in destinations {
-            let path = Path::Out { to: side.interface.to_owned() };
-            let mut packet =
-                Packet::new(path, listener.protocol, source, SocketAddr::new(destination, listener.port));
-            // A peer can have any of the names in the rules, but a group has none.
-            if !destination.is_multicast() {
-                packet.names.destination.clone_from(&names);
-            }
-
-            if self.probe.is_at_limit() || self.probe.evaluator.passes(packet) {
-                outcome.some_pass = true;
-                break;
-            }
-            self.probe.count_packet();
-            outcome.some_fail = true;
-        }
-        outcome
+        let leaving = self.excerpts.of_port(Way::Outgoing, listener.protocol, listener.port);
+        leaving.with_source_port(listener.port).between(side, &peers, &[only(source)], |_| true)
     }
 
     /// The addresses at which clients may find the service. Linux accepts each address of the host at each interface.
-    fn destinations(&self, side: &Side<'_>) -> Vec<IpAddr> {
-        let inventory = self.probe.inventory;
+    fn destinations(&self, side: &Side<'_>) -> Vec<Vec<Range>> {
+        let inventory = self.inventory;
         let mut nets: Vec<IpNet> = Vec::new();
         if let Some(at) = &self.service.forwarded_at {
             nets.extend(parse_net(at));
@@ -264,15 +271,15 @@ impl Reach<'_> {
         let others = all.without(&bound);
         let others = Vec::from_iter(nets.iter().flat_map(|net| others.within(range_of(net))));
 
-        let mut destinations = self.probe.addresses(&self.samples, &others, side.family);
-        destinations.extend(bound.values().map(|number| side.family.address(number)));
+        let mut destinations = vec![others];
+        destinations.extend(bound.values().map(|number| vec![(number, number)]));
         destinations
     }
 
     /// The groups of a protocol without ports that the host has joined on this side.
     fn groups(&self, side: &Side<'_>) -> Vec<IpAddr> {
         let none = BTreeSet::new();
-        let joined = self.probe.inventory.groups.get(side.interface).unwrap_or(&none);
+        let joined = self.inventory.groups.get(side.interface).unwrap_or(&none);
         joined
             .intersection(&self.service.groups)
             .copied()
@@ -298,7 +305,7 @@ impl Reach<'_> {
 
     /// The clients on this side that share a network with the host.
     fn neighbours(&self, side: &Side<'_>) -> Vec<Range> {
-        let links = self.probe.inventory.network.links().filter(|(name, _)| *name == side.interface);
+        let links = self.inventory.network.links().filter(|(name, _)| *name == side.interface);
         let on_link = Ranges::new(links.filter_map(|(_, net)| side.family.range(&net)));
 
         side.routed.iter().flat_map(|range| on_link.within(*range)).collect()
@@ -314,12 +321,16 @@ impl Reach<'_> {
         let has_address = listener.address == destination
             || (listener.address.is_unspecified() && Family::of_address(listener.address) == side.family);
         // A socket that is bound to a VRF gets the packets of its ports.
-        let vrf =
-            self.probe.inventory.network.interfaces.get(side.interface).and_then(|one| one.port_of.as_ref());
+        let vrf = self.inventory.network.interfaces.get(side.interface).and_then(|one| one.port_of.as_ref());
         let has_interface =
             listener.interface.as_ref().is_none_or(|name| name == side.interface || Some(name) == vrf);
         has_address && has_interface
     }
+}
+
+/// The ranges for one address.
+fn only(address: IpAddr) -> Vec<Range> {
+    vec![range_of(&address.into())]
 }
 
 /// The addresses on one side with which a listener may exchange unicast packets.

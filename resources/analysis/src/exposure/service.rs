@@ -105,17 +105,4 @@ impl Service {
         let request = DHCP.into_iter().find(|dhcp| !dhcp.is_ingress && dhcp.destination == self.port)?;
         if self.protocol == UDP { request.source } else { None }
     }
-
-    /// Notes where the service was open to more clients `before`.
-    pub(super) fn compare(&mut self, before: &Service) {
-        for earlier in &before.open_on {
-            let stays = self.open_on.iter().any(|now| {
-                (&now.interface, now.ip_version) == (&earlier.interface, earlier.ip_version)
-                    && (earlier.partly || !now.partly)
-            });
-            if !stays {
-                self.closes_on.insert(earlier.interface.clone());
-            }
-        }
-    }
 }

@@ -21,6 +21,23 @@ fn exposure(rules: &str, listener: Listener) -> Exposure {
 }
 
 fn exposure_with(policy: &str, listener: Listener) -> Exposure {
+    Exposure::new(&tracer(policy), "h1", &inventory(listener), Detail::WithRules)
+}
+
+/// The preview for other rules in a policy that also applies to forwarded packets.
+fn preview(rules: [&str; 2], listener: Listener) -> Exposure {
+    let policy = "HostEndpoint | name: e | node: h1, interfaceName: '*'
+                  GlobalNetworkPolicy | name: p | applyOnForward: true";
+    let [before, after] = rules.map(|rules| tracer(&format!("{policy}, ingress: [{rules}]")));
+
+    Exposure::of_change(Some(&before), &after, "h1", &inventory(listener), Detail::WithPaths)
+}
+
+fn tracer(policy: &str) -> Tracer {
+    Tracer::new(objects(policy), &ReportedAddresses::default(), Vec::new())
+}
+
+fn inventory(listener: Listener) -> Inventory {
     let route = |to, interface| json!({"table": 254, "to": to, "interfaces": [interface]});
     let network = json!({
         "interfaces": {
@@ -40,13 +57,7 @@ fn exposure_with(policy: &str, listener: Listener) -> Exposure {
         }],
     });
     let groups = Groups::from([("eth1".to_owned(), [[224, 0, 0, 18].into()].into())]);
-    let inventory = Inventory::new(serde_json::from_value(network).unwrap(), [listener].into(), groups);
-    Exposure::new(
-        &Tracer::new(objects(policy), &ReportedAddresses::default(), Vec::new()),
-        "h1",
-        &inventory,
-        Detail::WithRules,
-    )
+    Inventory::new(serde_json::from_value(network).unwrap(), [listener].into(), groups)
 }
 
 /// Where the listener is open. A question mark stands for some clients.
@@ -241,4 +252,31 @@ fn peers_of_a_tunnel_reach_each_other_while_closed_forwarding_is_only_observed()
 
     assert_eq!(between_peers("appliance/forward: closed"), (true, false));
     assert_eq!(between_peers("appliance/forward: closed, appliance/observe: 'true'"), (false, true));
+}
+
+#[test]
+fn preview_finds_a_lost_client_of_a_port_or_a_path_that_stays_partly_open() {
+    let from = |net| format!("{{action: Allow, source: {{nets: [{net}]}}}}");
+    let closing = |before, after| {
+        let exposure = preview([&from(before), &from(after)], listener(TCP, "0.0.0.0", 80));
+        let services = exposure.services.iter().filter(|service| service.closes_on.contains("eth1"));
+        let paths = exposure.forwarding.iter().flat_map(|all| &all.paths).filter(|path| path.closes);
+
+        let ports = services.map(|service| service.port.to_string());
+        Vec::from_iter(ports.chain(paths.map(|path| path.to.clone()))).join(" ")
+    };
+
+    assert_eq!(closing("10.0.1.0/25", "10.0.1.0/26"), "80 9000 eth0 docker0 eth1");
+    assert_eq!(closing("10.0.1.0/26", "10.0.1.0/25"), "");
+}
+
+#[test]
+fn preview_ignores_an_address_at_which_the_service_does_not_listen() {
+    let rules = [
+        "{action: Allow, source: {nets: [10.0.1.0/25]}}",
+        "{action: Allow, source: {nets: [10.0.1.0/25]}, destination: {nets: [10.0.1.1/32]}}",
+    ];
+    let closes = |bound| !preview(rules, listener(TCP, bound, 80)).services[0].closes_on.is_empty();
+
+    assert_eq!(["10.0.1.1", "0.0.0.0"].map(closes), [false, true]);
 }

@@ -155,7 +155,7 @@ const PROTECTION: &[Limit] = &[
     limit("rows of a table or a preview, for one host and direction", "resources/analysis/src/access/layout.rs ROWS_MAX", Count, "a note says that rows are missing"),
     limit("neighbouring rules that differ only in their addresses, and that a row names singly", "resources/analysis/src/access/conditions.rs SIMILAR_RULES_MAX", Count, "the row counts them"),
     limit("time for the tables of one `status`", "appliance/server/src/queries/exposure.rs TABLES_TIME_MAX", Seconds, "the remaining hosts are shown as not known; ask for them by name"),
-    limit("packets that `status` evaluates for one host", "resources/analysis/src/exposure/probe.rs PACKETS_MAX", Count, "the remaining ports count as open"),
+    limit("packets that `status` evaluates for one host; fewer with many rules for one port", "resources/analysis/src/access/space.rs PACKETS_MAX", Count, "the table says that rows are missing, and in a pipe the remaining ports count as open"),
     limit("policies of one write in YAML that `ctl` compares with the others", "resources/analysis/src/effects/statement.rs WRITTEN_POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
     limit("policies in the cluster, for warnings to `kubectl` and other clients", "appliance/registry/src/warnings/policy_order.rs POLICIES_MAX", Count, "no warning says that a rule loses to another policy"),
     limit("total size of the policies of one kind, for these warnings", "appliance/registry/src/warnings/policy_order.rs POLICY_BYTES_MAX", Bytes, "no warning says that a rule loses to another policy"),

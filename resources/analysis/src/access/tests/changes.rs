@@ -58,17 +58,6 @@ fn label_of_a_client_changes_the_row_of_its_server() {
 }
 
 #[test]
-fn port_that_loses_one_of_its_clients_closes_on_the_interface_of_that_client() {
-    let clients = |nets: &str| rule("db", "Allow", 5432, &format!("nets: [{nets}]"));
-    let before =
-        cluster(&(protected(1, "") + &clients("10.1.0.7/32, 10.1.0.9/32, 192.0.2.9/32")), [network(1)]);
-    let after = with(&before, &clients("10.1.0.7/32, 192.0.2.9/32"));
-
-    let narrowed = narrowed_interfaces([&before, &after], "h1", &inventory(network(1)), &[(TCP, 5432)]);
-    assert_eq!(Vec::from_iter(&narrowed[&(TCP, 5432)]), ["lan0"]);
-}
-
-#[test]
 fn narrower_rule_changes_nothing_but_a_limit_does() {
     let before = cluster(&(protected(1, "") + &rule("wide", "Allow", 80, "")), [network(1)]);
     let limited = "Allow, metadata: {annotations: {appliance/limit: 6/30s}}";

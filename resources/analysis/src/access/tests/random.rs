@@ -1,13 +1,16 @@
 //! Compares tables and changes with the evaluator's verdict for each packet, for random policies with NAT.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use appliance_resources::address::Family;
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, Packet, Path, UDP};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::*;
 use crate::evaluator::Evaluator;
 use crate::evaluator::tests::random::RandomPolicy;
+use crate::exposure::{Detail, Exposure};
 
 /// Each seed takes about a second. After a change of the search, try some hundreds.
 const SEEDS: u32 = 6;
@@ -103,6 +106,52 @@ fn rows_have_exactly_the_packets_that_pass() {
         }
     }
     assert!(changed > 100, "only {changed} verdicts have changed, so the test has compared too little");
+}
+
+#[test]
+fn released_fields_say_what_the_rows_say() {
+    let mut packets = packets();
+    packets.retain(|packet| packet.protocol == TCP && Connection::of(packet).way == Way::Incoming);
+    let on_all_addresses = |port| Family::ALL.map(|family| Listener::new(TCP, family.unspecified(), port));
+    let mut compared = BTreeSet::new();
+
+    for seed in 0..4 * SEEDS {
+        let [before, after] = states(seed);
+        let network = before.network("h1").unwrap().with_own_nat(Vec::new(), &[]);
+        let inventory =
+            Inventory::new(network, (80..=84).flat_map(on_all_addresses).collect(), Default::default());
+
+        let exposure = Exposure::of_change(Some(&before), &after, "h1", &inventory, Detail::WithoutRules);
+        let tables = [&before, &after].map(|state| AccessTable::new(state, "h1", Some(&inventory), &|| true));
+        let oracle = Oracle::new(&after);
+
+        for packet in &packets {
+            let connection = Connection::of(packet);
+            let interface = connection.arriving.unwrap();
+            let [passed, passes] =
+                tables.each_ref().map(|table| table.decision_for(&connection).unwrap().1.decision.passes());
+
+            // A port counts as open in the released fields if only the reply is denied.
+            if oracle.evaluator.evaluate_connection(&oracle.receive(packet)).reply.is_some() && !passes {
+                continue;
+            }
+
+            let service = exposure
+                .services
+                .iter()
+                .find(|service| (service.protocol, service.port) == (TCP, packet.destination.port()))
+                .unwrap();
+            let opening = service.open_on.iter().find(|open| {
+                open.interface == interface && (open.ip_version == 4) == packet.source.is_ipv4()
+            });
+            let is_right = opening.map_or(!passes, |open| passes || open.partly);
+            let hides_loss = passed && !passes && !service.closes_on.contains(interface);
+
+            assert!(is_right && !hides_loss, "seed {seed}: {packet:?}\n{service:?}");
+            compared.insert([passed, passes]);
+        }
+    }
+    assert_eq!(compared.len(), 4, "some connections open, some close, and some stay open or closed");
 }
 
 fn states(seed: u32) -> [Tracer; 2] {

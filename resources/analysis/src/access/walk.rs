@@ -1,0 +1,94 @@
+//! Goes through the cells of one port: by the address of the host or server, then by the source port, and then by the peer.
+
+use std::net::IpAddr;
+
+use appliance_resources::address::Family;
+use appliance_resources::packet::Message;
+
+use super::cells::{Cell, Place};
+use super::conditions::{Condition, DESTINATION, SOURCE};
+use super::row::Way;
+use super::space::{PACKET_WORK, Part, Space};
+
+/// An address, and the position of the link that leads to it. An address of the host has no link.
+pub(super) type End = (IpAddr, Option<usize>);
+
+/// The cells of one way, one port number and one IP version.
+#[derive(Clone, Copy)]
+pub(super) struct Walk<'a> {
+    pub(super) space: &'a Space<'a>,
+    pub(super) way: Way,
+    pub(super) number: u128,
+    pub(super) family: Family,
+}
+
+/// The connection that stands for a cell.
+#[derive(Clone, Copy)]
+pub(super) struct Example {
+    pub(super) message: Message,
+    pub(super) peer: IpAddr,
+    pub(super) link: usize,
+    pub(super) place: End,
+}
+
+/// Chooses the cells that it wants to see, and judges them.
+pub(super) trait Visitor {
+    type Result: Ord;
+
+    /// The addresses of the host or of servers that stand for a part. Without any, the part is skipped.
+    fn places(&self, part: &Part<'_>) -> Vec<End>;
+
+    /// The peers that stand for a part, each with its link.
+    fn peers(&self, part: &Part<'_>) -> Vec<(IpAddr, usize)>;
+
+    /// The result for a cell in which these conditions are true. `None` if the cell has no packet.
+    fn result(&self, conditions: &[&Condition], example: Example) -> Option<Self::Result>;
+}
+
+impl<'a> Walk<'a> {
+    /// Divides the addresses of the host or of the servers. Several runs can share the result.
+    pub(super) fn divide(&self, conditions: &[&'a Condition]) -> Vec<Part<'a>> {
+        let end = if self.way == Way::Outgoing { SOURCE } else { DESTINATION };
+
+        self.space.by_address(end, self.family, conditions)
+    }
+
+    /// The results of a visitor in these parts. Some are missing if the space has reached its limit.
+    pub(super) fn run<V: Visitor>(&self, parts: &[Part<'_>], visitor: &V) -> Vec<Place<V::Result>> {
+        let mut places = Vec::new();
+        for part in parts {
+            for place in visitor.places(part) {
+                let cells = self.cells(place, &part.1, visitor);
+                if !cells.is_empty() {
+                    places.push(Place { at: part.0.clone(), out_on: place.1, cells });
+                }
+            }
+        }
+        places
+    }
+
+    /// The position of the peer in [`Condition::ends`].
+    pub(super) fn peer_end(&self) -> usize {
+        if self.way == Way::Outgoing { DESTINATION } else { SOURCE }
+    }
+
+    fn cells<V: Visitor>(&self, place: End, conditions: &[&Condition], visitor: &V) -> Vec<Cell<V::Result>> {
+        let by_source_port = self.space.by_source_port(self.number, self.family, conditions);
+
+        let mut cells = Vec::new();
+        for (message, (source_ports, conditions)) in by_source_port {
+            for part in self.space.by_address(self.peer_end(), self.family, &conditions) {
+                for (peer, link) in visitor.peers(&part) {
+                    if !self.space.spend(PACKET_WORK) {
+                        return Vec::new();
+                    }
+                    if let Some(result) = visitor.result(&part.1, Example { message, peer, link, place }) {
+                        let source_ports = source_ports.clone();
+                        cells.push(Cell { peers: part.0.clone(), link, source_ports, result });
+                    }
+                }
+            }
+        }
+        Cell::joined(cells)
+    }
+}
