@@ -46,16 +46,21 @@ impl Registry {
         assumed_addresses::add(self.reader(), &mut changes, None)?;
         site_sets::add_following(self, &mut changes)?;
 
-        let mut on_trial = match self.open_trial_name()? {
-            Some(name) => self.trial_changes(&name)?,
-            None => Changes::new(),
-        };
         // A question about the objects of the trial itself compares them with the stored ones.
+        let mut on_trial = self.open_trial_changes()?;
         on_trial.retain(|key, _| !changes.contains_key(key));
 
         let ended_bans = self.ended_bans(&changes)?;
         let local = self.local_rules().changes();
         Ok(ExpandedChange { changes, on_trial, local, ended_bans, undone: Changes::new() })
+    }
+
+    /// The objects that the open trial writes or deletes. There are none without a trial.
+    pub fn open_trial_changes(&self) -> Result<Changes, ApiError> {
+        match self.open_trial_name()? {
+            Some(name) => self.trial_changes(&name),
+            None => Ok(Changes::new()),
+        }
     }
 
     fn ended_bans(&self, changes: &Changes) -> Result<Changes, ApiError> {

@@ -101,3 +101,37 @@ fn clients_lose_access_if_only_their_translation_changes() {
     let _local = connect(p0, r1.ipv4, &listen(r1));
     assert_loses(&forward, p0);
 }
+
+#[test]
+fn preview_in_a_pipe_does_not_claim_what_an_open_trial_closes() {
+    let testbed = Testbed::new();
+    let Testbed { node, h1, .. } = &testbed;
+    let _listener = listen(h1);
+
+    piped(node, &format!("{PROTECT} --allow 7001/tcp --yes --wait"));
+    piped(node, "deny 7001/tcp --from 172.17.0.9 --confirm 1h --detach --at-console");
+
+    let preview = piped(node, &format!("{PROTECT} --label rack=1 --dry-run"));
+    assert!(preview.contains("7001/tcp") && !preview.contains("Closes for some clients"), "{preview}");
+}
+
+#[test]
+fn sync_is_refused_if_it_narrows_ssh_only_together_with_the_open_trial() {
+    let testbed = Testbed::new();
+    let node = &testbed.node;
+    let policy = "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkPolicy\nmetadata: {name: office}\n\
+                  spec: {ingress: [{action: Allow, source: {nets: [198.51.100.0/24]}}]}\n";
+    let _ = node.ctl_with(&["apply", "-f", "-"], policy).success();
+    piped(node, &format!("{PROTECT} --ssh-from 192.0.2.0/24 --yes --now"));
+    let file = piped(node, "export");
+    let sync = || node.ctl_with(&["sync", "-f", "-", "--yes"], &file);
+
+    // The policy admits this client too, so the file can drop its rule.
+    piped(node, "allow 22/tcp --from 198.51.100.7");
+    let _ = sync().success();
+
+    piped(node, "allow 22/tcp --from 198.51.100.7");
+    piped(node, "delete gnp office --confirm 1h --detach --at-console");
+    let error = sync().failure();
+    assert!(error.contains("this narrows SSH"), "{error}");
+}

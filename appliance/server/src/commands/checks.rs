@@ -1,9 +1,11 @@
 //! The node's own warnings about a planned command. They need its clock, its state or the evaluator, which the planner lacks.
 
 use appliance_analysis::effects::Change;
+use appliance_analysis::evaluator::Changes;
 use appliance_planner::plan::Plan;
 use appliance_planner::request::Request;
 use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::warnings;
 use appliance_registry::write::command::{Command, Done};
 use appliance_resources::command::{CommandWarning, WarningReason};
@@ -100,12 +102,21 @@ async fn of_narrowed_ssh(
         return Ok(None);
     }
 
-    let changes = api.registry.expand(changes)?.changes;
+    let change = api.registry.expand(changes)?;
     let members = command.facts.hosts.clone();
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {
-        let after = stored.tracer.with_changes(changes);
-        ssh_access::narrowed_hosts(&stored.tracer, &after, members, may_continue)
+        let narrowed_by = |change: &ExpandedChange| {
+            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
+            ssh_access::narrowed_hosts(&before, &after, members.clone(), may_continue)
+        };
+
+        // An open trial can be kept or can revert, so both results count.
+        let mut hosts = narrowed_by(&change);
+        if !change.on_trial.is_empty() {
+            hosts.extend(narrowed_by(&ExpandedChange { on_trial: Changes::new(), ..change }));
+        }
+        hosts
     });
 
     let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);

@@ -24,7 +24,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 30 
 
 /// The policy that the hosts enforce before a change.
 pub(crate) struct Baseline {
-    /// `None` if the policy could not be read in time.
+    /// `None` if the policy or the open trial could not be read in time.
     stored: Option<Arc<Tracer>>,
     /// The objects that are in force without being stored: those of the open trial, and local rules.
     unstored: Changes,
@@ -37,11 +37,15 @@ impl Baseline {
     pub(crate) async fn read(registry: &Registry, replaced: Changes, now: Time) -> Baseline {
         let start = Instant::now();
         let policy = timeout(TIME_LIMIT, registry.policy()).await;
-        let stored = policy.ok().and_then(Result::ok).map(|policy| Arc::clone(&policy.tracer));
+        let time_left = TIME_LIMIT.saturating_sub(start.elapsed());
 
-        let mut unstored = on_trial(registry).unwrap_or_default();
-        unstored.extend(replaced);
-        Baseline { stored, unstored, now, time_left: TIME_LIMIT.saturating_sub(start.elapsed()) }
+        match (policy, registry.open_trial_changes()) {
+            (Ok(Ok(policy)), Ok(mut unstored)) => {
+                unstored.extend(replaced);
+                Baseline { stored: Some(Arc::clone(&policy.tracer)), unstored, now, time_left }
+            }
+            _ => Baseline { stored: None, unstored: replaced, now, time_left },
+        }
     }
 
     pub(crate) async fn warnings(self, change: Change) -> Vec<CommandWarning> {
@@ -69,13 +73,6 @@ pub(crate) async fn of_join(registry: &Registry, host: &str) -> Result<Vec<Comma
 
     let baseline = Baseline::read(registry, join.undone, prepared::now(registry.reader())).await;
     Ok(baseline.warnings(Change::of_join(join.changes)).await)
-}
-
-fn on_trial(registry: &Registry) -> Result<Changes, ApiError> {
-    match registry.open_trial_name()? {
-        Some(name) => registry.trial_changes(&name),
-        None => Ok(Changes::new()),
-    }
 }
 
 #[cfg(test)]
