@@ -273,6 +273,11 @@ impl Client {
         self.has_silent_hosts.get().map(|known| known.load(Ordering::Relaxed))
     }
 
+    /// Whether the responses so far show a node of version 0.5.0 or older.
+    pub(crate) fn has_older_node(&self) -> bool {
+        self.has_silent_hosts().is_none()
+    }
+
     /// Sends the next request on a new connection.
     pub(crate) async fn disconnect(&self) {
         *self.idle.lock().await = None;

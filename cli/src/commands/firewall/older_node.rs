@@ -11,7 +11,7 @@ use appliance_planner::text::quoted;
 use appliance_resources::command::{CommandSpec, CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
-use appliance_resources::{Kind, parse_duration};
+use appliance_resources::{FailureCause, Kind, parse_duration};
 use serde_json::json;
 
 use super::remote_source::{self, RemoteSource};
@@ -103,9 +103,8 @@ pub(super) async fn run(
 /// Whether a released node has refused a command because of the field `profiles`.
 pub(super) fn refuses_profiles(error: &ClientError) -> bool {
     let ClientError::Api(status) = error else { return false };
-    let text = status.message.to_string();
 
-    text.contains("unknown field") && text.contains(".profiles\"")
+    status.cause == FailureCause::UnknownField && status.field.ends_with(".profiles")
 }
 
 /// The command for such a node, which removes a rule even if another profile needs it.

@@ -140,16 +140,14 @@ async fn after_change(
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<Vec<HostExposure>, CommandError> {
-    let mut spec = impact_spec(send::changes(planned));
-    spec["hosts"] = json!(hosts);
+    let mut change = impact_spec(send::changes(planned));
+    let mut spec = json!({"hosts": hosts, "objects": change["objects"].take()});
 
-    // An older node refuses the deletions.
-    if !planned.deleted.is_empty()
-        && let Ok(status) = status::ask(client, spec.clone()).await
-    {
-        return Ok(status.hosts);
+    // An older node refuses this field.
+    if !planned.deleted.is_empty() && !client.has_older_node() {
+        spec["delete"] = change["delete"].take();
     }
-    Ok(status::ask(client, json!({"hosts": hosts, "objects": spec["objects"]})).await?.hosts)
+    Ok(status::ask(client, spec).await?.hosts)
 }
 
 pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {
