@@ -1,9 +1,10 @@
 //! Decides which hosts lack a change that can affect them: for the tick of a command, for `--wait` and for traces.
 //!
 //! `standing` says up to which revision each host is known to be up to date, and why it is no further. `missed_changes` searches the
-//! history after that revision. [`silence_recorder`] keeps this knowledge about silent hosts for the other members and later leaders,
-//! and [`last_report`] completes it when a node stops.
+//! history after that revision. [`silence_recorder`] keeps this knowledge about silent hosts for the other members and later leaders.
+//! [`last_report`] completes it when a node stops, and `copied_reports` when the leader crashes.
 
+mod copied_reports;
 pub mod last_report;
 mod missed_changes;
 pub mod silence_recorder;

@@ -16,7 +16,9 @@ use appliance_consensus::{LeaderTask, Pace};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_storage::Op;
+use tokio::sync::watch;
 
+use super::copied_reports::{self, Revisions};
 use super::missed_changes;
 use super::standing::Standing;
 use crate::host_reports;
@@ -44,15 +46,20 @@ const BATCH_MAX: usize = 256;
 
 type Records = BTreeMap<MemberId, SilentRecord>;
 
-/// Runs on every member; only the leader does anything.
+/// Runs on every member; the leader writes the records, and the other voters prepare to take over.
 pub async fn run(cluster: ClusterHandle, registry: Registry) {
     let raft = registry.raft().clone();
-    raft.repeat_as_leader(Recorder { cluster, registry }).await;
+    let (sender, copied) = watch::channel(Revisions::new());
+    let recorder = Recorder { cluster: cluster.clone(), registry, copied };
+
+    tokio::join!(raft.repeat_as_leader(recorder), copied_reports::run(&cluster, sender));
 }
 
 pub(super) struct Recorder {
     pub(super) cluster: ClusterHandle,
     pub(super) registry: Registry,
+    /// What this member has learnt from the last leader.
+    pub(super) copied: watch::Receiver<Revisions>,
 }
 
 #[derive(Default)]
@@ -127,7 +134,8 @@ impl Recorder {
         for member in members.iter().filter(|member| member.id != self.cluster.member) {
             let report = reports.get(&member.id);
             let passes = state.delays.unreported.get(&member.id).copied().unwrap_or(0);
-            if let Some(record) = wanted_record(member, report, stored.get(&member.id), passes) {
+            let copied = self.copied.borrow().get(&member.id).copied();
+            if let Some(record) = wanted_record(member, report, stored.get(&member.id), copied, passes) {
                 wanted.insert(member.id, record);
             }
         }
@@ -179,11 +187,13 @@ impl Recorder {
     }
 }
 
-/// `None` if the member does not count as silent. `passes` is how long its report has been missing.
+/// `None` if the member does not count as silent. `copied` is the revision that it has reported to the last leader, and `passes` is how
+/// long its report has been missing.
 fn wanted_record(
     member: &MemberRecord,
     report: Option<&HostStatus>,
     stored: Option<&SilentRecord>,
+    copied: Option<u64>,
     passes: u32,
 ) -> Option<SilentRecord> {
     let is_silent = match report {
@@ -195,7 +205,10 @@ fn wanted_record(
     }
 
     let now_ms = author::now_ms();
-    let up_to_date = Standing::new(&member.name, report, stored, now_ms).up_to_date;
+    let up_to_date = match (report, stored) {
+        (None, None) => copied,
+        _ => Standing::new(&member.name, report, stored, now_ms).up_to_date,
+    };
     let since_ms = report.map(|report| now_ms.saturating_sub(report.age_ms));
     Some(match stored {
         Some(stored) => SilentRecord { up_to_date, ..stored.clone() },

@@ -33,6 +33,11 @@ async fn start() -> Harness {
     api
 }
 
+fn recorder(api: &Harness) -> Recorder {
+    let (_, copied) = tokio::sync::watch::channel(Default::default());
+    Recorder { cluster: api.cluster.clone(), registry: api.registry.clone(), copied }
+}
+
 /// Records that the host has gone with the current revision.
 async fn fall_silent(api: &Harness) {
     let record =
@@ -164,7 +169,7 @@ async fn later_label_does_not_hide_a_change() {
 #[tokio::test]
 async fn compacted_change_counts_unless_the_leader_has_found_it_harmless() {
     let api = start().await;
-    let recorder = Recorder { cluster: api.cluster.clone(), registry: api.registry.clone() };
+    let recorder = recorder(&api);
 
     for (role, is_checked, expected) in [("web", true, false), ("mail", false, true), ("db", true, true)] {
         fall_silent(&api).await;
@@ -205,7 +210,7 @@ async fn record_advances_to_an_active_ban_unless_the_host_lacks_more() {
         write(&api, put_ban(2, "2100-01-01T00:00:00Z".parse().unwrap())).await;
         write(&api, object(last_change)).await;
 
-        let recorder = Recorder { cluster: api.cluster.clone(), registry: api.registry.clone() };
+        let recorder = recorder(&api);
         recorder.pass(&mut State::default()).await.unwrap();
 
         assert_eq!(recorded(), expected, "{last_change}");
