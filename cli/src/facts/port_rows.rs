@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::access::{
-    AccessRow, AccessTable, Cause, DecidingRule, Decision, Ports, Share, Unknown, Way,
+    AccessRow, AccessTable, Cause, DecidingRule, Decision, Peers, Ports, Share, Unknown, Way,
 };
 use appliance_analysis::exposure::{HostExposure, RuleExposure};
 use appliance_analysis::words::Author;
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
         Some(PortRow {
             port: self.text(target),
             program: self.program(row),
-            clients: self.text(&access.admitted),
+            clients: self.clients(row),
             state,
             reasons: self.reasons(row),
             is_standard: !has_own_rule && self.is_standard(row),
@@ -178,6 +178,26 @@ impl<'a> Reader<'a> {
 
     fn text(&self, value: &impl std::fmt::Display) -> String {
         if self.is_wide { format!("{value:#}") } else { value.to_string() }
+    }
+
+    /// An `allow` beside a port forward can admit further clients, which reach the host itself and not the target.
+    fn clients(&self, row: &AccessRow) -> String {
+        let admitted = self.text(&row.access.admitted);
+        let direct =
+            Vec::from_iter(row.access.passing().filter(|share| share.decision.translation.is_none()));
+        if direct.is_empty() || !is_published(row) || !self.has_own_forward(row) {
+            return admitted;
+        }
+
+        let direct = Peers(direct.iter().flat_map(|share| share.peers.0.clone()).collect());
+        format!("{admitted} (not forwarded: {})", self.text(&direct))
+    }
+
+    fn has_own_forward(&self, row: &AccessRow) -> bool {
+        let of_nat = self.rules.iter().filter(|(policy, _)| admission::nat_name(&policy.name).is_some());
+        let mut ports = of_nat.flat_map(|(_, rules)| rules).map(|listed| first_port(&listed.rule));
+
+        ports.any(|(protocol, port)| row.target.ports.contains(protocol, port))
     }
 
     /// Whether a cause belongs to this row, and not to all ports.

@@ -135,3 +135,17 @@ fn sync_is_refused_if_it_narrows_ssh_only_together_with_the_open_trial() {
     let error = sync().failure();
     assert!(error.contains("this narrows SSH"), "{error}");
 }
+
+#[test]
+fn status_tells_the_clients_of_a_forward_from_those_of_the_host() {
+    let routed = Routed::new();
+    let Routed { node, p1, .. } = &routed;
+
+    piped(node, &format!("{PROTECT} --yes"));
+    piped(node, &format!("port-forward 7001/tcp --from 198.51.100.9 --to {} --wait", p1.ipv4));
+    assert!(!node.view("status").success().contains("(not forwarded"));
+
+    piped(node, "allow 7001/tcp --from 198.51.100.8 --wait");
+    let shown = node.view("status").success();
+    assert!(shown.contains("(not forwarded: 198.51.100.8)"), "{shown}");
+}
