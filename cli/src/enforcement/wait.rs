@@ -61,8 +61,7 @@ pub(crate) async fn until_enforced(
     }
 
     let result = wait(client, flags, revision, written).await;
-    let is_for_person = client.outcome().record().is_for_person;
-    if result.is_err() && is_for_person {
+    if result.is_err() {
         tick::check_command(client).await;
     }
     result

@@ -141,7 +141,7 @@ fn wait_ignores_a_crashed_leader_until_a_change_concerns_it() {
     let _ = script(leader, "allow 81/tcp --to h2 --wait").success();
 
     let error = script(leader, "block 192.0.2.2 --wait --timeout 0").failure();
-    assert!(error.contains("not yet enforced") && error.contains("h1"), "{error}");
+    assert!(error.contains("not yet enforced") && error.contains("h1 does not answer"), "{error}");
 }
 
 /// The revision at which a voter has last copied the reports of its leader.
