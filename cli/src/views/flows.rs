@@ -160,7 +160,9 @@ fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
     match (flow.decision.verdict, flow.answered_seconds_ago) {
         _ if flow.allowed_now => remarks.push("allowed now".to_owned()),
         (Outcome::Deny, Some(seconds)) => {
-            remarks.push(format!("worked until {} ago", duration(seconds.into())))
+            // An older connection can get replies after a new one was denied.
+            let seconds = seconds.max(flow.last_seconds_ago);
+            remarks.push(format!("worked until {} ago", duration(seconds.into())));
         }
         (Outcome::Allow, _) if flow.open > 0 => remarks.push(format!("{} open", flow.open)),
         (Outcome::Allow, _) if flow.answered == 0 => remarks.push("no answer".to_owned()),

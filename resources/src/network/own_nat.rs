@@ -20,8 +20,8 @@ pub const IPV6_FORWARDING: &str = "net.ipv6.conf.all.forwarding=1, and net.ipv6.
     that gets its address or route from a router";
 
 /// A part of each advice that lets a host forward more than one rule needs, unless the host has closed forwarding.
-pub const CLOSE_FORWARDING_FIRST: &str = "First run `appliance protect --forward closed` on that host, or its neighbours \
-    can reach all networks behind it";
+pub const CLOSE_FORWARDING_FIRST: &str = "Before you switch forwarding on, run `appliance protect --forward closed` on that \
+    host, or its neighbours can reach all networks behind it";
 
 /// A TCP port of SSH or of the cluster, which no forward takes from these clients.
 pub struct ReservedPort {

@@ -2,7 +2,7 @@
 
 use super::site::{Site, between, connections};
 
-const FIRST_STEP: &str = "First run `";
+const FIRST_STEP: &str = "Before you switch forwarding on, run `";
 
 const LAN_TO_OUTSIDE: [&str; 2] = ["lan > outside:80", "lan > outside:81"];
 

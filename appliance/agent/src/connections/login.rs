@@ -388,9 +388,9 @@ fn describe_logins(closed: &[Login], cause: Message) -> Option<Message> {
     let first = closed.first()?;
     let of_client = closed.iter().filter(|login| login.from == first.from);
     let servers = first_names(of_client.map(|login| login.to.to_string()), NAMED_MAX);
-    let client = first.from.map(|from| format!(" for your address {from}")).unwrap_or_default();
+    let client = first.from.map_or("some or all clients".to_owned(), |from| format!("your address {from}"));
 
-    let finding = format!("this change closes SSH at {servers}{client}, so it can lock you out: ");
+    let finding = format!("this change closes SSH at {servers} for {client}, so it can lock you out: ");
     Some(Message::from(finding).then(cause))
 }
 

@@ -76,7 +76,7 @@ fn new_endpoint_closes_ssh_at_the_address_of_a_macvlan_above_it() {
     assert_eq!(closed.closed_logins.len(), 1);
     assert_eq!(
         closed.warnings[0].message,
-        "this change closes SSH at 10.0.0.1:2222, so it can lock you out: no rule allows it"
+        "this change closes SSH at 10.0.0.1:2222 for some or all clients, so it can lock you out: no rule allows it"
     );
 
     assert!(check(Vec::new(), endpoint("eth1"), &access).warnings.is_empty());

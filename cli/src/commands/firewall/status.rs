@@ -92,7 +92,7 @@ fn warn_of_ipv6_settings(env: &mut Environment, host: &HostExposure) {
 
     if !closes_forwarding && host.exposure.nat.iter().any(|nat| nat.lacks_ipv6_forwarding) {
         env.console.warn(format!(
-            "the settings for IPv6 let {} forward more than NAT needs. {CLOSE_FORWARDING_FIRST}",
+            "with IPv6 forwarding, {} would forward more than NAT needs. {CLOSE_FORWARDING_FIRST}",
             host.name
         ));
     }

@@ -183,16 +183,18 @@ pub(crate) async fn follow(
 
 /// Says which new login proves that the change is safe.
 fn ask_for_login(env: &mut Environment, client: &Client, flags: &TrialFlags, name: &str, risk: &Risk) {
-    if let Some(hosts) = other_hosts(risk) {
+    let endangered = other_hosts(risk);
+    if let Some(hosts) = &endangered {
         env.console.err(format!(
             "Log in to {hosts} before you keep the change. A login to this host is not enough.\n"
         ));
     }
 
     if flags.detach || client.is_ssh_session() {
+        let login = if endangered.is_some() { "log in there" } else { "log in again" };
         env.console.say_either(
             &format!("To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"),
-            Message::from("To keep it, log in again and run: ")
+            Message::from(format!("To keep it, {login} and run: "))
                 .ctl(format!("trial confirm {name}"))
                 .then("\n"),
         );

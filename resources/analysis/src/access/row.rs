@@ -314,7 +314,9 @@ fn remark(decision: &Decision) -> String {
 impl fmt::Display for Unknown {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Unknown::SilentHost => "the host has not answered, so its programs and clients are not known",
+            Unknown::SilentHost => {
+                "the host has not answered, so its rules, programs and clients are not known"
+            }
             Unknown::Network => "the network of the host is not known",
             Unknown::Nat => "the host cannot read all NAT rules of other programs, so more ports may be open",
             Unknown::OtherRules => "the host enforces other rules than these",

@@ -55,7 +55,7 @@ export const ends = flow => [
 export function tag(flow) {
   if (passesNow(flow)) return h('span.tag.t-ok', 'passes now');
   if (flow.verdict === 'WouldDeny') return h('span.tag.t-staged', 'would be denied');
-  return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.answeredSecondsAgo ?? 0))}`);
+  return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.lastSecondsAgo, flow.answeredSecondsAgo ?? 0))}`);
 }
 
 /**
