@@ -125,23 +125,24 @@ fn wait_ignores_a_crashed_leader_until_a_change_concerns_it() {
     let arguments = ["--log-level", "info,appliance_server::enforcement=debug"].map(str::to_owned).to_vec();
     let mut cluster =
         Cluster::form_with(3, Options { seed: seed(), enforce: true, arguments, ..Options::default() });
-    cluster.make_leader(0);
 
     // A block concerns every host.
     let blocked = script(&cluster.nodes[0], "block 192.0.2.1 --wait --json").success();
     let revision =
         serde_json::from_str::<Value>(&blocked).expect("JSON")["revision"].as_u64().expect("a revision");
-    for voter in &cluster.nodes[1..] {
-        eventually("the copy of the reports", || last_copy(voter), |copied| *copied >= Some(revision));
-    }
 
-    cluster.nodes[0].kill();
-    let leader = cluster.wait_leader(&[1, 2]);
-    let leader = &cluster.nodes[leader];
-    let _ = script(leader, "allow 81/tcp --to h2 --wait").success();
+    let others = |leader: usize| [(leader + 1) % 3, (leader + 2) % 3];
+    let is_copied = |leader: &usize| {
+        others(*leader).iter().all(|voter| last_copy(&cluster.nodes[*voter]) >= Some(revision))
+    };
+    let crashed = eventually("the copies of the reports", || cluster.wait_leader(&[0, 1, 2]), is_copied);
+    cluster.nodes[crashed].kill();
 
-    let error = script(leader, "block 192.0.2.2 --wait --timeout 0").failure();
-    assert!(error.contains("not yet enforced") && error.contains("h1 does not answer"), "{error}");
+    let successor = &cluster.nodes[cluster.wait_leader(&others(crashed))];
+    let _ = script(successor, "allow 81/tcp --wait").success();
+
+    let error = script(successor, "block 192.0.2.2 --wait --timeout 0").failure();
+    assert!(error.contains("not yet enforced") && error.contains("until it returns"), "{error}");
 }
 
 /// The revision at which a voter has last copied the reports of its leader.
