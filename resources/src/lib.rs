@@ -67,6 +67,7 @@ pub mod selector;
 pub mod server_side_apply;
 pub mod services;
 pub mod text;
+pub mod three_valued;
 pub mod validate;
 pub mod yaml;
 

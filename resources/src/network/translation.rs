@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::address::Family;
 use crate::host::nat::{NatCondition, NatRule, NatTarget};
+use crate::three_valued::all;
 
 /// A packet that arrives at a host.
 pub struct Arrival<'a> {
@@ -78,17 +79,4 @@ impl Arrival<'_> {
             NatCondition::Unknown => return None,
         })
     }
-}
-
-/// Whether all are true. `None` if that depends on an unknown one.
-fn all(values: impl Iterator<Item = Option<bool>>) -> Option<bool> {
-    let mut result = Some(true);
-    for value in values {
-        match value {
-            Some(false) => return value,
-            Some(true) => {}
-            None => result = None,
-        }
-    }
-    result
 }

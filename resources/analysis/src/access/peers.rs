@@ -9,6 +9,7 @@ use std::ops::Not;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface;
+use appliance_resources::three_valued::{all, any};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -189,21 +190,4 @@ pub(super) fn has_interface(names: &[String], name: Option<&str>) -> Option<bool
 
     let name = name?;
     any(names.iter().map(|listed| (listed != interface::ANY).then(|| interface::matches(listed, name))))
-}
-
-/// Whether one value is true. `None` if that depends on an unknown one.
-fn any(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
-    let mut result = Some(false);
-    for value in values {
-        match value {
-            Some(true) => return value,
-            Some(false) => {}
-            None => result = None,
-        }
-    }
-    result
-}
-
-fn all(values: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
-    any(values.into_iter().map(|value| value.map(Not::not))).map(Not::not)
 }
