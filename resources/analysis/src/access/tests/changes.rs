@@ -1,6 +1,7 @@
 //! The rows that a change changes.
 
 use super::*;
+use crate::exposure::{Detail, Exposure};
 
 const MASQUERADE: &str = "NatPolicy | name: out | selector: all(), 'on': [lan0], masquerade: {outOn: [eth0]}";
 
@@ -55,6 +56,19 @@ fn label_of_a_client_changes_the_row_of_its_server() {
         &with(&before, &protected(3, "")),
         "Incoming 5432/tcp (postgres): role=web (2 hosts) -> role=web (1 host) | lost: 203.0.113.3",
     );
+}
+
+#[test]
+fn port_that_loses_one_of_its_clients_closes_on_the_interface_of_that_client() {
+    let clients = |nets: &str| rule("db", "Allow", 5432, &format!("nets: [{nets}]"));
+    let before =
+        cluster(&(protected(1, "") + &clients("10.1.0.7/32, 10.1.0.9/32, 192.0.2.9/32")), [network(1)]);
+    let after = with(&before, &clients("10.1.0.7/32, 192.0.2.9/32"));
+
+    let preview =
+        Exposure::of_change(Some(&before), &after, "h1", &inventory(network(1)), Detail::WithoutRules);
+    let database = preview.services.iter().find(|service| service.port == 5432).unwrap();
+    assert_eq!(Vec::from_iter(&database.closes_on), ["lan0"]);
 }
 
 #[test]
