@@ -138,7 +138,7 @@ async fn unaffected<'a>(
     for report in reports.iter().filter(|report| report.disconnected.is_none()) {
         silent.remove(report.node.as_str());
     }
-    if silent.is_empty() || client.has_silent_hosts().is_none() {
+    if silent.is_empty() || client.has_older_node() {
         return BTreeSet::new();
     }
 

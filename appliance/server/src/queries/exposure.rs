@@ -80,14 +80,15 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         .map(|trial| (registry.trial_clock().time_left(&trial), trial.value.name))
         .filter(|(left, _)| !left.is_zero())
         .map(|(left, name)| OpenTrial { name, seconds_left: left.as_secs() + 1 });
-    let mut changes = if trial.is_some() { trace::state::trial_changes(registry)? } else { Changes::new() };
     if let Some(address) = spec.address {
+        let mut changes = registry.open_trial_changes()?;
         changes.extend(registry.local_rules().changes());
         let status = blocks::of_address(registry, address.to_canonical(), changes, is_current).await?;
         return queries::created("Exposure", &json!({}), &status);
     }
     let ExpandedChange { changes: preview, on_trial, .. } =
         registry.expand(changes::of_request(&spec.objects, &spec.delete)?)?;
+    let mut changes = on_trial.clone();
     changes.extend(preview.clone());
     registry.check_preview(&changes).await?;
 

@@ -58,8 +58,8 @@ pub(crate) struct Summary {
 struct Excerpt<'a> {
     port: &'a PortExcerpts<'a>,
     interface: &'a str,
-    peers: Rc<Samples>,
-    at: Rc<Samples>,
+    peers: &'a Samples,
+    at: &'a Samples,
     is_wanted: &'a dyn Fn(&Packet) -> bool,
     /// The summary of the cells so far.
     found: Cell<Summary>,
@@ -120,16 +120,21 @@ impl PortExcerpts<'_> {
         places: &[Vec<Range>],
         is_wanted: impl Fn(&Packet) -> bool,
     ) -> Summary {
+        if peers.is_empty() {
+            return Summary::default();
+        }
+
         let host = self.host;
+        let peers = host.samples(peers, side.family);
         let (walk, parts) = self.walks.get(side.family);
 
         let mut total = Summary::default();
-        for at in places.iter().filter(|at| !at.is_empty() && !peers.is_empty()) {
+        for at in places.iter().filter(|at| !at.is_empty()) {
             let excerpt = Excerpt {
                 port: self,
                 interface: side.interface,
-                peers: host.samples(peers, side.family),
-                at: host.samples(at, side.family),
+                peers: &peers,
+                at: &host.samples(at, side.family),
                 is_wanted: &is_wanted,
                 found: Cell::new(total),
             };
