@@ -52,16 +52,20 @@ fn clocks_jump_and_a_daemon_hangs() {
     hosts.wait_phase(&trial, "Confirmed");
 }
 
-/// A change with so much text that each write of its trial needs large packets.
+/// A change with 7 kB of text, so that each write of its trial needs large packets. From 8 kB on, an update would be a small delta.
 fn large_change() -> String {
     let padding: String = (0..2_000).map(|number| number.to_string()).collect();
     TRIED.replace("name: access", &format!("name: access, annotations: {{padding: '{padding}'}}"))
 }
 
 /// Drops and counts the large packets to the peer port of a member, until `restore_port` is called for it.
+///
+/// The first 3 kB pass, because a few small messages can share one large packet, whose loss would block the connection too early.
 fn drop_large_packets(hosts: &Hosts, from: usize, to: usize) {
     let source = hosts.cluster.hosts[from].ipv4;
-    let rule = format!("ip saddr {source} tcp dport {PEER_PORT} meta length > 1000 counter drop");
+    let rule = format!(
+        "ip saddr {source} tcp dport {PEER_PORT} meta length > 1000 quota over 3 kbytes counter drop"
+    );
     let cut =
         format!("nft 'table inet cut {{ chain in {{ type filter hook input priority -200; {rule}; }}; }}'");
     assert_eq!(hosts.cluster.hosts[to].namespace.shell(&cut), "");
