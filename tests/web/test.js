@@ -293,6 +293,23 @@ describe('the page', () => {
     });
   }
 
+  it('goes on after a request that gets no response', async () => {
+    const loseFirstRequest = async lossy => {
+      await lossy.route('**/cluster/status', () => {}, { times: 1 });
+      await lossy.addInitScript(() => {
+        const { timeout } = AbortSignal;
+        AbortSignal.timeout = () => {
+          AbortSignal.timeout = timeout;
+          return AbortSignal.timeout(1000);
+        };
+      });
+    };
+
+    const lossy = await open(browser, url, loseFirstRequest);
+    await sees('All 3 hosts are protected', lossy);
+    await lossy.close();
+  });
+
   it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
     await show(page, 'hosts/web2');
     await sees('Everything else is denied');

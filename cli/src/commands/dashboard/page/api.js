@@ -40,6 +40,9 @@
 
 const KEY = 'secret';
 
+/** The dashboard responds within 45 seconds. Without a limit, one lost request, as in a broken SSH tunnel, would stop all updates. */
+const REQUEST_TIMEOUT_MS = 50_000;
+
 /** The query for hosts with their tables of access. */
 export const WITH_ACCESS = 'exposures?view=true&access=true';
 
@@ -72,7 +75,8 @@ export function takeSecret() {
  */
 export async function request(path, body) {
   const headers = { 'appliance-secret': sessionStorage.getItem(KEY) ?? '' };
-  const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, body: body && JSON.stringify(body) });
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, signal, body: body && JSON.stringify(body) });
   const answer = await response.json();
   if (!response.ok) throw new Refusal(response.status, answer.message);
   return answer;

@@ -67,7 +67,7 @@ export async function readState() {
     Object.assign(state, { cluster, members: new Map(cluster.members.map(member => [member.name, member])), answered: new Date(), error: '' });
     return isChanged || hasOtherStates;
   } catch (error) {
-    state.error = error instanceof Refusal ? error.message : '`appliance dashboard` has ended';
+    state.error = error instanceof Refusal ? error.message : '`appliance dashboard` has ended, or the connection to it is lost';
     return false;
   }
 }
