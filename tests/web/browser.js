@@ -1,6 +1,7 @@
 // The page in Debian's Chromium.
 
 const assert = require('node:assert/strict');
+const { setTimeout: sleep } = require('node:timers/promises');
 const axe = require('axe-core');
 const { chromium } = require('playwright-core');
 
@@ -9,7 +10,10 @@ const { record } = require('./responses.js');
 const VIEWS = ['overview', 'hosts', 'hosts/db1', 'map', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'blocks', 'blocks/198.51.100.9', 'changes'];
 const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => ({ width, colorScheme })));
 
-const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
+const TIMEOUT_MS = 60_000;
+
+/** Without the flag, Chromium would emulate a graphics card. */
+const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--disable-gpu'] });
 
 /**
  * Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers.
@@ -17,30 +21,41 @@ const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
  */
 async function open(browser, url, prepare = record) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' });
-  page.setDefaultTimeout(60_000);
+  page.setDefaultTimeout(TIMEOUT_MS);
   page.problems = [];
   page.on('pageerror', error => page.problems.push(error.stack));
   page.on('console', message => /Content.Security.Policy|Trusted/i.test(message.text()) && page.problems.push(message.text()));
   page.on('request', request => request.url().startsWith(new URL(url).origin) || page.problems.push(request.url()));
+
+  page.openRequests = new Set();
+  page.on('request', request => page.openRequests.add(request));
+  for (const end of ['requestfinished', 'requestfailed']) page.on(end, request => page.openRequests.delete(request));
+
   await prepare(page);
   await page.goto(url);
   await page.locator('main h1').first().waitFor({ state: 'attached' });
   return page;
 }
 
-/** Goes to a view, and returns the milliseconds until it is drawn. */
-const show = (page, view) =>
-  page.evaluate(
-    hash =>
-      new Promise(resolve => {
-        const start = performance.now();
-        if (location.hash === hash) return resolve(0);
-        // The title is set when another view is drawn.
-        new MutationObserver(() => requestAnimationFrame(() => resolve(performance.now() - start))).observe(document.querySelector('title'), { childList: true });
-        location.hash = hash;
-      }),
-    `#${view}`,
-  );
+/** Goes to a view, and returns the milliseconds until it has its layout. It waits for no frame, because a headless browser need not paint any. */
+async function show(page, view) {
+  const drawn = page.evaluate(async hash => {
+    if (location.hash === hash) return 0;
+
+    // The title is set when another view is drawn.
+    const start = performance.now();
+    location.hash = hash;
+    await new Promise(resolve => new MutationObserver(resolve).observe(document.querySelector('title'), { childList: true }));
+
+    document.body.getBoundingClientRect();
+    return performance.now() - start;
+  }, `#${view}`);
+
+  // Playwright's own time limit does not apply to `evaluate`.
+  const time = await Promise.race([drawn, sleep(TIMEOUT_MS, undefined, { ref: false })]);
+  const waiting = [...page.openRequests].map(request => request.url());
+  return time ?? assert.fail(`the view ${view} is not drawn: ${JSON.stringify({ problems: page.problems, waiting })}`);
+}
 
 /** Moves the clock of the page forward, by which it counts down a trial while no node answers. */
 const skipTime = (page, seconds) =>
