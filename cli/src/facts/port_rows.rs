@@ -180,24 +180,35 @@ impl<'a> Reader<'a> {
         if self.is_wide { format!("{value:#}") } else { value.to_string() }
     }
 
-    /// An `allow` beside a port forward can admit further clients, which reach the host itself and not the target.
     fn clients(&self, row: &AccessRow) -> String {
-        let admitted = self.text(&row.access.admitted);
-        let direct =
-            Vec::from_iter(row.access.passing().filter(|share| share.decision.translation.is_none()));
-        if direct.is_empty() || !is_published(row) || !self.has_own_forward(row) {
-            return admitted;
-        }
+        let mut text = self.text(&row.access.admitted);
 
-        let direct = Peers(direct.iter().flat_map(|share| share.peers.0.clone()).collect());
-        format!("{admitted} (not forwarded: {})", self.text(&direct))
+        // An `allow` beside a port forward can admit further clients, which reach the host itself and not the target.
+        if is_published(row) && self.has_own_forward(row) {
+            text += &self.remark(row, "not forwarded", |decision| decision.translation.is_none());
+        }
+        text + &self.remark(row, "no replies", |decision| decision.is_one_way)
+    }
+
+    /// A remark in parentheses, with the admitted clients to which it applies. The text is empty if there are none.
+    fn remark(&self, row: &AccessRow, words: &str, applies: fn(&Decision) -> bool) -> String {
+        let shares = Vec::from_iter(row.access.passing().filter(|share| applies(&share.decision)));
+
+        if shares.is_empty() {
+            String::new()
+        } else if shares.len() == row.access.passing().count() {
+            format!(" ({words})")
+        } else {
+            let clients = Peers(shares.iter().flat_map(|share| share.peers.0.clone()).collect());
+            format!(" ({words}: {})", self.text(&clients))
+        }
     }
 
     fn has_own_forward(&self, row: &AccessRow) -> bool {
         let of_nat = self.rules.iter().filter(|(policy, _)| admission::nat_name(&policy.name).is_some());
-        let mut ports = of_nat.flat_map(|(_, rules)| rules).map(|listed| first_port(&listed.rule));
+        let mut ranges = of_nat.flat_map(|(_, rules)| rules).flat_map(|listed| port_ranges(&listed.rule));
 
-        ports.any(|(protocol, port)| row.target.ports.contains(protocol, port))
+        ranges.any(|range| range.overlaps(&row.target.ports))
     }
 
     /// Whether a cause belongs to this row, and not to all ports.
@@ -436,6 +447,15 @@ fn has_side_effect(listed: &RuleExposure, row: &AccessRow) -> bool {
 }
 
 /// The protocol and the first port of a rule. 0 stands for all.
+fn port_ranges(rule: &Rule) -> impl Iterator<Item = Ports> {
+    rule.destination.ports.iter().filter_map(|port| match *port {
+        Port::Range { min, max } => {
+            Some(Ports::Range { first: min, last: max, protocol: rule.protocol?.number() })
+        }
+        _ => None,
+    })
+}
+
 fn first_port(rule: &Rule) -> (u8, u16) {
     let protocol = rule.protocol.map_or(0, |protocol| protocol.number());
     match rule.destination.ports.first() {

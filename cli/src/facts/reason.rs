@@ -98,7 +98,13 @@ pub(crate) fn groups<'a>(rules: impl Iterator<Item = &'a RuleExposure>) -> Vec<V
         (listed.command.as_ref(), listed.is_hidden, listed.is_bypassed, listed.rule.options())
     };
 
-    let rules: Vec<&RuleExposure> = rules.collect();
+    // Each endpoint of the host lists the rules that select it.
+    let mut seen = BTreeSet::new();
+    let rules =
+        Vec::from_iter(rules.filter(|listed| {
+            seen.insert((&listed.policy, listed.number, listed.is_hidden, listed.is_bypassed))
+        }));
+
     let chunks = rules.chunk_by(|one, next| one.command.is_some() && identity(one) == identity(next));
     chunks.map(<[_]>::to_vec).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
+use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::packets;
@@ -142,10 +143,52 @@ fn status_tells_the_clients_of_a_forward_from_those_of_the_host() {
     let Routed { node, p1, .. } = &routed;
 
     piped(node, &format!("{PROTECT} --yes"));
-    piped(node, &format!("port-forward 7001/tcp --from 198.51.100.9 --to {} --wait", p1.ipv4));
+    piped(node, &format!("port-forward 7001-7003/tcp --from 198.51.100.9 --to {} --wait", p1.ipv4));
     assert!(!node.view("status").success().contains("(not forwarded"));
 
-    piped(node, "allow 7001/tcp --from 198.51.100.8 --wait");
+    for (port, client) in [(7001, "198.51.100.8"), (7003, "198.51.100.7")] {
+        piped(node, &format!("allow {port}/tcp --from {client} --wait"));
+        let shown = node.view("status").success();
+        assert!(shown.contains(&format!("(not forwarded: {client})")), "{shown}");
+    }
+}
+
+/// An untracked policy applies only to an endpoint for a single interface.
+const UNTRACKED_SYSLOG: &str = "
+apiVersion: projectcalico.org/v3
+kind: HostEndpoint
+metadata: {name: public, labels: {role: db}}
+spec: {node: h1, interfaceName: eth0}
+---
+apiVersion: projectcalico.org/v3
+kind: GlobalNetworkPolicy
+metadata: {name: syslog}
+spec:
+  doNotTrack: true
+  applyOnForward: true
+  ingress: [{action: Allow, protocol: UDP, destination: {ports: [514]}}]
+  egress: [{action: Deny, protocol: UDP, source: {ports: [514]}}]
+";
+
+#[test]
+fn port_that_receives_datagrams_is_open_even_without_replies() {
+    let Testbed { node, h1, x, .. } = &Testbed::new();
+    piped(node, &format!("{PROTECT} --yes"));
+    piped(node, "allow 514/udp --to role=db");
+    let _ = node.ctl_with(&["apply", "-f", "-"], UNTRACKED_SYSLOG).success();
+
+    for line in ["allow 514/udp --to role=db --remove", "deny 514/udp --to role=db --wait"] {
+        let output = node.view(line);
+        assert!(output.code == 0 && output.err.contains("syslog"), "{line}: {output:?}");
+    }
+
+    let server = h1.namespace.inside(|| UdpSocket::bind((h1.ipv4, 514))).expect("a port");
+    let client = x.namespace.inside(|| UdpSocket::bind((x.ipv4, 0))).expect("a port");
+    server.set_nonblocking(true).expect("an option");
+    client.send_to(b"message", (h1.ipv4, 514)).expect("sent");
+    eventually_true("the datagram", || server.recv(&mut [0; 16]).is_ok());
+
     let shown = node.view("status").success();
-    assert!(shown.contains("(not forwarded: 198.51.100.8)"), "{shown}");
+    assert!(shown.lines().any(|row| row.contains("514/udp") && row.contains("(no replies)")), "{shown}");
+    assert_eq!(shown.matches("policy syslog: deny").count(), 1, "both endpoints have this rule: {shown}");
 }

@@ -11,6 +11,7 @@ use crate::words;
 
 /// What a host does with some connections.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Decision {
     /// Whether they pass.
     pub outcome: Outcome,
@@ -20,6 +21,9 @@ pub struct Decision {
     /// What NAT does with them, or would do if they passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub translation: Option<Translation>,
+    /// Whether their datagrams arrive although the policy denies the replies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_one_way: bool,
     /// What decides.
     pub cause: Cause,
 }
@@ -140,18 +144,20 @@ impl Decision {
         self.outcome == Outcome::Allowed
     }
 
-    /// Whether connections that pass with this decision fail with a later one, or reach another server.
+    /// Whether connections that pass with this decision fail with a later one, lose their replies, or reach another server.
     pub(super) fn is_lost_by(&self, later: &Decision) -> bool {
         let [old, new] = [self, later].map(|decision| decision.translation.unwrap_or_default());
         let keeps_nat =
             (old.address, old.port) == (new.address, new.port) && (new.masquerades || !old.masquerades);
+        let keeps_replies = self.is_one_way || !later.is_one_way;
 
-        self.passes() && !(later.passes() && keeps_nat)
+        self.passes() && !(later.passes() && keeps_nat && keeps_replies)
     }
 
     /// Whether a client notices no difference between two decisions.
     pub fn has_effect_of(&self, other: &Decision) -> bool {
         self.outcome == other.outcome
+            && self.is_one_way == other.is_one_way
             && (!self.passes() || (self.limit == other.limit && self.translation == other.translation))
     }
 }

@@ -32,7 +32,7 @@ pub struct ChangedRow {
     pub before: Access,
     /// Who reaches it afterwards.
     pub after: Access,
-    /// The peers whose connections stop passing, get another destination, or lose their masquerading.
+    /// The peers whose connections stop passing, get another destination, or lose their masquerading or their replies.
     pub lost: Peers,
     /// The peers whose connections begin to pass.
     pub gained: Peers,
@@ -302,10 +302,13 @@ impl fmt::Display for Access {
     }
 }
 
-/// The limit and the translation in parentheses, or an empty text.
+/// The limit, the translation and the lack of replies in parentheses, or an empty text.
 fn remark(decision: &Decision) -> String {
     let limit = decision.limit.iter().map(|limit| format!("limit {limit}"));
-    let words = Vec::from_iter(limit.chain(decision.translation.iter().map(ToString::to_string)));
+    let mut words = Vec::from_iter(limit.chain(decision.translation.iter().map(ToString::to_string)));
+    if decision.is_one_way {
+        words.push("no replies".to_owned());
+    }
 
     if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
 }

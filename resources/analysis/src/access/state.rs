@@ -124,7 +124,7 @@ impl<'a> State<'a> {
         packet: &Packet,
         is_one_of_many: impl Fn(&ResourceKey, usize) -> bool,
     ) -> Decision {
-        let explanation = self.evaluator.explain(packet);
+        let explanation = self.evaluator.explain_delivery(packet);
         let translation = if explanation.is_tracked { self.translation(packet) } else { None };
         let rule = explanation.last_match.map(|(_, rule)| rule);
         let has_route = self.has_route(packet);
@@ -143,8 +143,9 @@ impl<'a> State<'a> {
             _ => self.cause_without_rule(&explanation, packet),
         };
         let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
+        let is_one_way = outcome == Outcome::Allowed && explanation.denies_only_reply;
 
-        Decision { outcome, limit: limit.map(|limit| limit.to_string()), translation, cause }
+        Decision { outcome, limit: limit.map(|limit| limit.to_string()), translation, is_one_way, cause }
     }
 
     /// Whether the packet is for the host itself, or a route leads to its destination.

@@ -98,9 +98,19 @@ impl<'a> Judge<'a> {
 
     /// Why a stated rule does not have the effect that its author expects.
     fn shortfalls(&self, rule: &MatchingRule<'_>, after: &Explanation<'_>, cell: Cell<'_>) -> Vec<Finding> {
-        let has_its_verdict = (rule.action() == Action::Allow) == (after.verdict == Verdict::Allow);
+        let claim = self.statement.rules.get(rule.policy);
+        let allows = rule.action() == Action::Allow;
 
-        let finding = match (self.statement.rules.get(rule.policy), has_its_verdict) {
+        // A denied reply breaks a connection, but does not close the port to datagrams.
+        let should_close = if matches!(claim, Some(Claim::Removed)) { allows } else { !allows };
+        let after = if should_close && after.denies_only_reply {
+            &self.after.explain_delivery(cell.after)
+        } else {
+            after
+        };
+
+        let has_its_verdict = allows == (after.verdict == Verdict::Allow);
+        let finding = match (claim, has_its_verdict) {
             (Some(Claim::Added { sets_option }), true) => {
                 match self.other_option(rule, after, *sets_option) {
                     None => return self.leftovers(rule, after, cell),

@@ -1,14 +1,14 @@
 //! What decides about a connection, and which other rules match it. The effects of a change are found with these answers.
 
 use appliance_resources::packet::stage::Stage;
-use appliance_resources::packet::{Packet, UNPOLICED};
+use appliance_resources::packet::{ICMP, ICMP_V6, Packet, SCTP, TCP, UNPOLICED};
 use appliance_resources::rule::options::{Limit, RuleOptions};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, PolicyType, ResourceKey};
 
 use super::Evaluator;
 use super::rule::{Rule, Seen};
-use super::trace::{Reason, RuleResult, StageTrace, Steps};
+use super::trace::{ConnectionEvaluation, Evaluation, Reason, RuleResult, StageTrace, Steps};
 use super::visit::is_dhcp;
 
 /// The verdict for a connection, with its cause.
@@ -26,6 +26,8 @@ pub(crate) struct Explanation<'a> {
     pub(crate) limit: Option<Limit>,
     /// Whether connection tracking and NAT apply.
     pub(crate) is_tracked: bool,
+    /// Whether the first packet passes, and the policy denies the reply.
+    pub(crate) denies_only_reply: bool,
 }
 
 /// The first rule of a policy that matches a packet, whether or not the packet gets that far.
@@ -42,38 +44,18 @@ impl Evaluator {
     /// Explains the verdict for the connection that begins with this packet.
     pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
         let connection = self.connection(first, Steps::OnlyMatches);
-        let denied_reply = connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny);
-        let evaluation = denied_reply.unwrap_or(&connection.request);
-        let limit = evaluation.stages.iter().find_map(|stage| last_match(stage)?.1.options.limit);
-        let is_tracked = !connection.request.skips_tracking;
+        Explanation::new(first, &connection, denied_reply(&connection).unwrap_or(&connection.request))
+    }
 
-        let Some(stage) = evaluation.decided_by() else {
-            let has_endpoint = evaluation.stages.iter().any(|stage| stage.endpoint.is_some());
-            let reason = if has_endpoint { Reason::Undecided } else { Reason::NoEndpoint };
-            return Explanation {
-                verdict: evaluation.verdict,
-                reason,
-                last_match: None,
-                published_by: None,
-                is_dhcp: false,
-                limit,
-                is_tracked,
-            };
-        };
-        Explanation {
-            verdict: evaluation.verdict,
-            reason: stage.reason,
-            last_match: last_match(stage),
-            published_by: evaluation.published_by().and_then(last_match),
-            limit,
-            is_tracked,
-            is_dhcp: is_dhcp(
-                first.protocol,
-                first.source,
-                first.destination,
-                stage.stage.info().is_ingress(),
-            ),
+    /// The same for the question whether a port is closed. A datagram needs no handshake, so it reaches its program even if the
+    /// policy denies the reply.
+    pub(crate) fn explain_delivery(&self, first: &Packet) -> Explanation<'_> {
+        if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) {
+            return self.explain(first);
         }
+
+        let connection = self.connection(first, Steps::OnlyMatches);
+        Explanation::new(first, &connection, &connection.request)
     }
 
     /// One rule for each wanted policy or profile that matches this packet on its path.
@@ -113,6 +95,31 @@ impl Evaluator {
 }
 
 impl<'a> Explanation<'a> {
+    /// `evaluation` is that of the request or of the reply, whichever decides.
+    fn new(first: &Packet, connection: &ConnectionEvaluation<'a>, evaluation: &Evaluation<'a>) -> Self {
+        let has_endpoint = evaluation.stages.iter().any(|stage| stage.endpoint.is_some());
+        let undecided = Explanation {
+            verdict: evaluation.verdict,
+            reason: if has_endpoint { Reason::Undecided } else { Reason::NoEndpoint },
+            last_match: None,
+            published_by: None,
+            is_dhcp: false,
+            limit: evaluation.stages.iter().find_map(|stage| last_match(stage)?.1.options.limit),
+            is_tracked: !connection.request.skips_tracking,
+            denies_only_reply: denied_reply(connection).is_some(),
+        };
+        let Some(stage) = evaluation.decided_by() else { return undecided };
+
+        let is_ingress = stage.stage.info().is_ingress();
+        Explanation {
+            reason: stage.reason,
+            last_match: last_match(stage),
+            published_by: evaluation.published_by().and_then(last_match),
+            is_dhcp: is_dhcp(first.protocol, first.source, first.destination, is_ingress),
+            ..undecided
+        }
+    }
+
     /// The policy or profile whose rule has decided.
     pub(crate) fn policy(&self) -> Option<&'a ResourceKey> {
         let (policy, _) = self.last_match?;
@@ -169,6 +176,10 @@ impl MatchingRule<'_> {
     pub(crate) fn is_narrower_than(&self, other: &MatchingRule<'_>) -> bool {
         self.direction == other.direction && self.rule.is_narrower_than(other.rule, self.direction)
     }
+}
+
+fn denied_reply<'a, 'b>(connection: &'b ConnectionEvaluation<'a>) -> Option<&'b Evaluation<'a>> {
+    connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny)
 }
 
 fn last_match<'a>(stage: &StageTrace<'a>) -> Option<(&'a ResourceKey, RuleResult)> {

@@ -13,6 +13,10 @@ fn forward(port: u16, to: &str) -> String {
 
 #[track_caller]
 fn check(before: &Tracer, after: &Tracer, expected: &str) {
+    check_lines(lines(before, after), expected);
+}
+
+fn lines(before: &Tracer, after: &Tracer) -> impl Iterator<Item = String> {
     let scope = ChangeScope {
         hosts: Some(["h1".to_owned()].into()),
         inventories: [(
@@ -28,7 +32,7 @@ fn check(before: &Tracer, after: &Tracer, expected: &str) {
 
     let rows =
         AccessChange::new(before, after, &scope, &|| true).groups.into_iter().flat_map(|group| group.rows);
-    check_lines(rows.filter(|row| !row.is_housekeeping()).map(line), expected);
+    rows.filter(|row| !row.is_housekeeping()).map(line)
 }
 
 #[test]
@@ -141,6 +145,29 @@ fn blocks_appear_only_in_their_own_change() {
     );
     check(&before, &with(&before, &block(9)), "Incoming 22/tcp (sshd): anyone except 192.0.2.1 -> anyone except 192.0.2.1, 192.0.2.9 | lost: 192.0.2.9
          Incoming ping: anyone except 192.0.2.1 -> anyone except 192.0.2.1, 192.0.2.9 | lost: 192.0.2.9");
+}
+
+#[test]
+fn datagrams_arrive_even_if_their_replies_are_denied() {
+    let untracked = |direction: &str, action: &str, end: &str| {
+        let [tcp, udp] = ["TCP", "UDP"]
+            .map(|name| format!("{{action: {action}, protocol: {name}, {end}: {{ports: [514]}}}}"));
+        format!(
+            "GlobalNetworkPolicy | name: {direction} | doNotTrack: true, applyOnForward: true, {direction}: [{tcp}, {udp}]"
+        )
+    };
+    let endpoint = "HostEndpoint | name: public | node: h1, interfaceName: eth0\n";
+    let closed =
+        cluster(&(protected(1, "") + endpoint + &untracked("egress", "Deny", "source")), [network(1)]);
+    let one_way = with(&closed, &untracked("ingress", "Allow", "destination"));
+    let open = with(&one_way, &untracked("egress", "Allow", "source"));
+
+    check(&closed, &one_way, "Incoming 514/udp: nobody -> anyone on eth0 (no replies) | lost: nobody");
+    check_lines(
+        lines(&open, &one_way).filter(|line| line.starts_with("Incoming")),
+        "Incoming 514/tcp: anyone on eth0 -> nobody | lost: anyone on eth0
+         Incoming 514/udp: anyone on eth0 -> anyone on eth0 (no replies) | lost: anyone on eth0",
+    );
 }
 
 #[test]

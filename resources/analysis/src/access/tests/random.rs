@@ -58,7 +58,7 @@ impl Oracle {
 
     /// Checks a row for a packet, and returns whether the packet passes.
     fn check(&self, sent: &Packet, access: Option<&Access>) -> bool {
-        let explanation = self.evaluator.explain(&self.receive(sent));
+        let explanation = self.evaluator.explain_delivery(&self.receive(sent));
         let passes = explanation.verdict == Verdict::Allow;
         let Some(access) = access else { return passes };
 
