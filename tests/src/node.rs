@@ -283,6 +283,16 @@ impl Node {
         ctl::run(command.arg("ctl").arg("--socket").arg(self.socket()).args(line.split_whitespace()), "")
     }
 
+    /// Runs a line of a shell on this host, with another `/etc`. There, `appliance` is the current version, and uses this node.
+    #[must_use]
+    pub fn shell_with_etc(&self, etc: &Path, line: &str) -> CommandOutput {
+        let script = format!(r#"mount --bind "$0" /etc || exit; appliance() {{ "$BINARY" "$@"; }}; {line}"#);
+        let mut command = self.namespace.command("unshare");
+        command.args(["--mount", "sh", "-c", &script]).arg(etc);
+
+        ctl::run(command.env("BINARY", prerequisites::appliance()).env("APPLIANCE_SOCKET", self.socket()), "")
+    }
+
     /// Applies manifests, and waits until this node enforces them.
     ///
     /// # Panics

@@ -4,10 +4,9 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Stdio;
 
-use appliance_tests::ctl::{self, CommandOutput};
+use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets::tcp;
-use appliance_tests::prerequisites::appliance;
 use appliance_tests::process::KillOnDrop;
 use appliance_tests::testbed::Testbed;
 use serde_json::json;
@@ -42,11 +41,7 @@ impl Shop {
 
     /// Runs a line of a shell, in which `appliance` uses the node.
     fn run(&self, line: &str) -> CommandOutput {
-        let script = format!(r#"mount --bind "$0" /etc || exit; appliance() {{ "$BINARY" "$@"; }}; {line}"#);
-        let mut command = self.bed.h1.namespace.command("unshare");
-        command.args(["--mount", "sh", "-c", &script]).arg(self.etc.path());
-
-        ctl::run(command.env("BINARY", appliance()).env("APPLIANCE_SOCKET", self.bed.node.socket()), "")
+        self.bed.node.shell_with_etc(self.etc.path(), line)
     }
 
     /// The lines of `export` with rules.

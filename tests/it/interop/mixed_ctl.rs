@@ -3,6 +3,7 @@
 //! Each test runs the same commands on two hosts. The first has only the newest release, and the second must store the same
 //! objects after each command.
 
+use std::fs;
 use std::path::Path;
 
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -24,6 +25,28 @@ fn current_ctl_works_with_a_released_node() {
 #[test]
 fn current_version_stores_the_same_objects_as_the_release() {
     check_commands(&appliance(), &appliance());
+}
+
+#[test]
+fn application_profile_works_with_a_released_node() {
+    let etc = tempfile::tempdir().expect("a directory");
+    let folder = etc.path().join("ufw/applications.d");
+    let profiles = format!("[Shop]\nports={PORT}/tcp\n[Till]\nports={PORT},8056/tcp\n");
+    fs::create_dir_all(&folder).expect("a folder");
+    fs::write(folder.join("shop"), profiles).expect("written");
+
+    let host = Installation::start(&appliance(), &newest_release());
+    let run = |line| host.node.shell_with_etc(etc.path(), line);
+
+    let _ = run("appliance protect --allow Shop --ssh-port 22 --yes --wait").success();
+    assert!(host.accepts(PORT));
+
+    let removal = run("appliance allow Shop --remove --wait");
+    assert!(removal.code == 0 && removal.err.contains("if you use Till"), "{removal:?}");
+    assert!(!host.accepts(PORT));
+
+    let _ = run("appliance allow Till --wait").success();
+    assert!(host.accepts(PORT));
 }
 
 fn check_commands(ctl: &Path, node: &Path) {
