@@ -446,7 +446,6 @@ fn has_side_effect(listed: &RuleExposure, row: &AccessRow) -> bool {
         || (admission::nat_name(&listed.policy.name).is_some() && is_published(row))
 }
 
-/// The protocol and the first port of a rule. 0 stands for all.
 fn port_ranges(rule: &Rule) -> impl Iterator<Item = Ports> {
     rule.destination.ports.iter().filter_map(|port| match *port {
         Port::Range { min, max } => {
@@ -456,6 +455,7 @@ fn port_ranges(rule: &Rule) -> impl Iterator<Item = Ports> {
     })
 }
 
+/// The protocol and the first port of a rule. 0 stands for all.
 fn first_port(rule: &Rule) -> (u8, u16) {
     let protocol = rule.protocol.map_or(0, |protocol| protocol.number());
     match rule.destination.ports.first() {

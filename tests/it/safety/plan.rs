@@ -164,6 +164,7 @@ apiVersion: projectcalico.org/v3
 kind: GlobalNetworkPolicy
 metadata: {name: syslog}
 spec:
+  selector: role == 'db'
   doNotTrack: true
   applyOnForward: true
   ingress: [{action: Allow, protocol: UDP, destination: {ports: [514]}}]
@@ -191,4 +192,7 @@ fn port_that_receives_datagrams_is_open_even_without_replies() {
     let shown = node.view("status").success();
     assert!(shown.lines().any(|row| row.contains("514/udp") && row.contains("(no replies)")), "{shown}");
     assert_eq!(shown.matches("policy syslog: deny").count(), 1, "both endpoints have this rule: {shown}");
+
+    let moved = node.ctl_on_host(&["label", "hostendpoint", "public", "role=web", "--overwrite"]);
+    assert!(moved.code == 0 && moved.err.contains("514/udp"), "{moved:?}");
 }

@@ -12,7 +12,6 @@ use appliance_resources::address::{Family, Ranges};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet, Path};
-use appliance_resources::rule::verdict::Verdict;
 
 use super::cells::PortCells;
 use super::conditions::{Condition, DESTINATION};
@@ -262,10 +261,8 @@ impl<T> PortSearch<'_, T> {
             }
         }
 
-        // If the way is not certain, one on which the packet passes counts.
-        let has_choice = ways.len() > 1;
-        let passes =
-            |packet: &Packet| has_choice && self.host.evaluator(state).verdict(packet) == Verdict::Allow;
-        ways.into_iter().map(with_names).max_by_key(passes)
+        // If the way is not certain, the most open one counts.
+        let passage = |packet: &Packet| self.host.evaluator(state).passage(packet);
+        ways.into_iter().map(with_names).max_by(|one, other| passage(one).cmp(&passage(other)))
     }
 }

@@ -12,7 +12,7 @@ use super::conflicts::Conflict;
 use super::finding::{Cause, Exemption, Finding, Obstacle};
 use super::statement::{Claim, Statement};
 use crate::access::HostSearch;
-use crate::evaluator::{Evaluator, Explanation, MatchingRule, Reason};
+use crate::evaluator::{Evaluator, Explanation, MatchingRule, Passage, Reason};
 use crate::tracer::Tracer;
 
 /// The first packet of a cell, as the NAT and the routes of each state leave it.
@@ -62,7 +62,8 @@ impl<'a> Judge<'a> {
     pub(super) fn findings(&self, cell: Cell<'_>) -> Vec<Finding> {
         let packet = cell.after;
         let stated = self.with_stated.matching_rules(packet, |policy| self.statement.states(policy));
-        let has_changed = self.before.verdict(cell.before) != self.after.verdict(packet);
+        let passages = [self.before.passage(cell.before), self.after.passage(packet)];
+        let has_changed = passages[0] != passages[1];
         if stated.is_empty() && !has_changed {
             return Vec::new();
         }
@@ -75,8 +76,16 @@ impl<'a> Judge<'a> {
         findings.extend(self.taken_port(cell));
 
         if has_changed {
+            // If no reply passes in either state, the change is in the delivery of datagrams.
+            let explain = if passages.contains(&Passage::Open) {
+                Evaluator::explain
+            } else {
+                Evaluator::explain_delivery
+            };
+            let after = explain(self.after, packet);
+
             if !stated.iter().any(|rule| self.announces(rule, after.verdict)) {
-                findings.extend(self.side_effect(&self.before.explain(cell.before), &after, cell));
+                findings.extend(self.side_effect(&explain(self.before, cell.before), &after, cell));
             }
 
             let of_command = |rule: &&MatchingRule<'_>| self.statement.rules.contains_key(rule.policy);

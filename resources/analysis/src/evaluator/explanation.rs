@@ -40,17 +40,35 @@ pub(crate) struct MatchingRule<'a> {
     rule: &'a Rule,
 }
 
+/// How much of a connection passes, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Passage {
+    Closed,
+    /// The datagrams reach their program, and the policy denies the replies.
+    OneWay,
+    Open,
+}
+
 impl Evaluator {
+    pub(crate) fn passage(&self, first: &Packet) -> Passage {
+        let connection = self.connection(first, Steps::Omitted);
+
+        match (connection.request.verdict, connection.verdict()) {
+            (_, Verdict::Allow) => Passage::Open,
+            (Verdict::Allow, _) if !needs_reply(first) => Passage::OneWay,
+            _ => Passage::Closed,
+        }
+    }
+
     /// Explains the verdict for the connection that begins with this packet.
     pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
         let connection = self.connection(first, Steps::OnlyMatches);
         Explanation::new(first, &connection, denied_reply(&connection).unwrap_or(&connection.request))
     }
 
-    /// The same for the question whether a port is closed. A datagram needs no handshake, so it reaches its program even if the
-    /// policy denies the reply.
+    /// The same for the question whether a port is closed, for which [`Passage::OneWay`] counts as allowed.
     pub(crate) fn explain_delivery(&self, first: &Packet) -> Explanation<'_> {
-        if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) {
+        if needs_reply(first) {
             return self.explain(first);
         }
 
@@ -176,6 +194,11 @@ impl MatchingRule<'_> {
     pub(crate) fn is_narrower_than(&self, other: &MatchingRule<'_>) -> bool {
         self.direction == other.direction && self.rule.is_narrower_than(other.rule, self.direction)
     }
+}
+
+/// Whether a first packet is useless without its reply, as in a handshake or a ping.
+fn needs_reply(first: &Packet) -> bool {
+    matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6)
 }
 
 fn denied_reply<'a, 'b>(connection: &'b ConnectionEvaluation<'a>) -> Option<&'b Evaluation<'a>> {

@@ -70,7 +70,7 @@ pub(crate) use self::{
     conditions::PlacedRule,
     difference::{Difference, without_same_ends},
     division::divide,
-    explanation::{Explanation, MatchingRule},
+    explanation::{Explanation, MatchingRule, Passage},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
     outline::PolicyOutline,
