@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::{fs, io};
 
 use crate::sockets::table::{self, Row, Transport};
@@ -49,8 +50,8 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
         process: String::new(),
     };
     let mut sockets = Vec::new();
-    for transport in [Transport::Tcp, Transport::Udp] {
-        for row in table::read(transport)?.iter().filter(|row| row.listens(transport)) {
+    for (transport, rows) in [(Transport::Tcp, waiting(Transport::Tcp)?), (Transport::Udp, udp_servers()?)] {
+        for row in &rows {
             sockets.push(describe(row, transport as u8, row.local.port()));
         }
     }
@@ -63,6 +64,28 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
         }
     }
     Ok(sockets)
+}
+
+/// The UDP socket of a client looks like that of a server until it is connected. So the sockets of this process do not count, because it
+/// serves no UDP port, and neither do those that are connected or closed at a second reading.
+fn udp_servers() -> io::Result<Vec<Row>> {
+    let mut rows = waiting(Transport::Udp)?;
+    if rows.is_empty() {
+        return Ok(rows);
+    }
+
+    // In this order, an own socket that is in both readings cannot be missed.
+    let own = BTreeSet::from_iter(table::inodes(Path::new("/proc/self")));
+    let lasting = BTreeSet::from_iter(waiting(Transport::Udp)?.iter().map(|row| row.inode));
+
+    rows.retain(|row| lasting.contains(&row.inode) && !own.contains(&row.inode));
+    Ok(rows)
+}
+
+fn waiting(transport: Transport) -> io::Result<Vec<Row>> {
+    let mut rows = table::read(transport)?;
+    rows.retain(|row| row.listens(transport));
+    Ok(rows)
 }
 
 /// The multicast groups by interface, without those that the kernel joins by itself. A kernel can lack either table.
@@ -125,4 +148,14 @@ fn groups_of_programs_are_read() {
         format!("{:?}", parse_groups(igmp, igmp6)),
         r#"{"enp0s31f6.10": {224.0.0.18}, "eth1": {ff02::5}}"#
     );
+}
+
+#[test]
+fn own_udp_socket_is_no_service() {
+    let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+    let local = socket.local_addr().unwrap();
+    let is_among = |rows: Vec<Row>| rows.iter().any(|row| row.local == local);
+
+    assert!(is_among(waiting(Transport::Udp).unwrap()));
+    assert!(!is_among(udp_servers().unwrap()));
 }
