@@ -50,7 +50,9 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
         process: String::new(),
     };
     let mut sockets = Vec::new();
-    for (transport, rows) in [(Transport::Tcp, waiting(Transport::Tcp)?), (Transport::Udp, udp_servers()?)] {
+    for (transport, rows) in
+        [(Transport::Tcp, table::listening(Transport::Tcp)?), (Transport::Udp, udp_servers()?)]
+    {
         for row in &rows {
             sockets.push(describe(row, transport as u8, row.local.port()));
         }
@@ -66,25 +68,21 @@ fn list_without_processes() -> io::Result<Vec<Listening>> {
     Ok(sockets)
 }
 
-/// The UDP socket of a client looks like that of a server until it is connected. So the sockets of this process do not count, because it
-/// serves no UDP port, and neither do those that are connected or closed at a second reading.
+/// The UDP sockets that offer a service.
+///
+/// A client's socket looks the same between `bind` and `connect`, so a socket must appear in two readings. The sockets of this process
+/// never count, because it serves no UDP port.
 fn udp_servers() -> io::Result<Vec<Row>> {
-    let mut rows = waiting(Transport::Udp)?;
+    let mut rows = table::listening(Transport::Udp)?;
     if rows.is_empty() {
         return Ok(rows);
     }
 
-    // In this order, an own socket that is in both readings cannot be missed.
+    // The own sockets are listed between the readings, so the list has each one that appears in both.
     let own = BTreeSet::from_iter(table::inodes(Path::new("/proc/self")));
-    let lasting = BTreeSet::from_iter(waiting(Transport::Udp)?.iter().map(|row| row.inode));
+    let lasting = BTreeSet::from_iter(table::listening(Transport::Udp)?.iter().map(|row| row.inode));
 
     rows.retain(|row| lasting.contains(&row.inode) && !own.contains(&row.inode));
-    Ok(rows)
-}
-
-fn waiting(transport: Transport) -> io::Result<Vec<Row>> {
-    let mut rows = table::read(transport)?;
-    rows.retain(|row| row.listens(transport));
     Ok(rows)
 }
 
@@ -156,6 +154,6 @@ fn own_udp_socket_is_no_service() {
     let local = socket.local_addr().unwrap();
     let is_among = |rows: Vec<Row>| rows.iter().any(|row| row.local == local);
 
-    assert!(is_among(waiting(Transport::Udp).unwrap()));
+    assert!(is_among(table::listening(Transport::Udp).unwrap()));
     assert!(!is_among(udp_servers().unwrap()));
 }

@@ -75,7 +75,7 @@ fn tcp_sockets() -> Vec<Row> {
 }
 
 fn listeners() -> Vec<Row> {
-    tcp_sockets().into_iter().filter(|row| row.listens(Transport::Tcp)).collect()
+    table::listening(Transport::Tcp).unwrap_or_default()
 }
 
 /// The directories in `/proc` of the SSH servers and their sessions.

@@ -45,6 +45,13 @@ pub(crate) fn read(transport: Transport) -> io::Result<Vec<Row>> {
     read_both(if transport == Transport::Tcp { "/proc/net/tcp" } else { "/proc/net/udp" })
 }
 
+/// Only the sockets that wait for clients on other hosts.
+pub(crate) fn listening(transport: Transport) -> io::Result<Vec<Row>> {
+    let mut rows = read(transport)?;
+    rows.retain(|row| row.listens(transport));
+    Ok(rows)
+}
+
 /// The raw sockets. Each has its protocol in place of the local port.
 pub(crate) fn read_raw() -> io::Result<Vec<Row>> {
     read_both("/proc/net/raw")

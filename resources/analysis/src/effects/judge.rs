@@ -82,7 +82,7 @@ impl<'a> Judge<'a> {
             } else {
                 Evaluator::explain_delivery
             };
-            let after = explain(self.after, packet);
+            let after = if after.denies_only_reply { explain(self.after, packet) } else { after };
 
             if !stated.iter().any(|rule| self.announces(rule, after.verdict)) {
                 findings.extend(self.side_effect(&explain(self.before, cell.before), &after, cell));

@@ -63,7 +63,7 @@ impl Evaluator {
     /// Explains the verdict for the connection that begins with this packet.
     pub(crate) fn explain(&self, first: &Packet) -> Explanation<'_> {
         let connection = self.connection(first, Steps::OnlyMatches);
-        Explanation::new(first, &connection, denied_reply(&connection).unwrap_or(&connection.request))
+        Explanation::new(first, &connection, connection.denied_reply().unwrap_or(&connection.request))
     }
 
     /// The same for the question whether a port is closed, for which [`Passage::OneWay`] counts as allowed.
@@ -124,7 +124,7 @@ impl<'a> Explanation<'a> {
             is_dhcp: false,
             limit: evaluation.stages.iter().find_map(|stage| last_match(stage)?.1.options.limit),
             is_tracked: !connection.request.skips_tracking,
-            denies_only_reply: denied_reply(connection).is_some(),
+            denies_only_reply: connection.denied_reply().is_some(),
         };
         let Some(stage) = evaluation.decided_by() else { return undecided };
 
@@ -199,10 +199,6 @@ impl MatchingRule<'_> {
 /// Whether a first packet is useless without its reply, as in a handshake or a ping.
 fn needs_reply(first: &Packet) -> bool {
     matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6)
-}
-
-fn denied_reply<'a, 'b>(connection: &'b ConnectionEvaluation<'a>) -> Option<&'b Evaluation<'a>> {
-    connection.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny)
 }
 
 fn last_match<'a>(stage: &StageTrace<'a>) -> Option<(&'a ResourceKey, RuleResult)> {

@@ -192,10 +192,14 @@ pub enum EntityCondition {
     Domains,
 }
 
-impl ConnectionEvaluation<'_> {
+impl<'a> ConnectionEvaluation<'a> {
     /// A connection needs both packets.
     pub fn verdict(&self) -> Verdict {
         self.reply.as_ref().unwrap_or(&self.request).verdict
+    }
+
+    pub(crate) fn denied_reply(&self) -> Option<&Evaluation<'a>> {
+        self.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny)
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) fn halves(tracer: &Tracer, route: &Route<'_>, each_rule: bool) -> Vec
     for hop in &route.hops {
         let evaluation = &hop.evaluation;
         halves.extend(halves_of(tracer, hop, &evaluation.request, false, each_rule));
-        if let Some(reply) = evaluation.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny) {
+        if let Some(reply) = evaluation.denied_reply() {
             halves.extend(halves_of(tracer, hop, reply, true, each_rule));
         }
     }
