@@ -1,6 +1,6 @@
 //! During a rolling upgrade, the `ctl` of either version works with a node of either version.
 //!
-//! Each test runs the same commands on two hosts. The first has only the newest release, and the second must store the same
+//! `check_commands` runs the same commands on two hosts. The first has only the newest release, and the second must store the same
 //! objects after each command.
 
 use std::fs;
