@@ -64,6 +64,12 @@ const skipTime = (page, seconds) =>
     performance.now = () => now() + milliseconds;
   }, seconds * 1000);
 
+/** Runs after each test, because the dialog of a failed test would block all later tests. */
+const closeDialog = page => page.locator('dialog').evaluate(dialog => dialog.close());
+
+/** Waits until the view is drawn with a new filter, which its command in the bottom line shows. */
+const waitForCommand = (page, hasText) => page.locator('#command', { hasText }).waitFor({ state: 'attached' });
+
 async function setLook(page, { width, colorScheme }) {
   await page.setViewportSize({ width, height: 800 });
   await page.emulateMedia({ colorScheme });
@@ -119,4 +125,4 @@ const withFleet = count => async page => {
   });
 };
 
-module.exports = { LOOKS, VIEWS, checkLooks, launch, open, setLook, show, skipTime, withFleet };
+module.exports = { LOOKS, VIEWS, checkLooks, closeDialog, launch, open, setLook, show, skipTime, waitForCommand, withFleet };

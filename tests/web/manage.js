@@ -1,9 +1,9 @@
 // Manages a new cluster by clicks alone, with real packets after each step. The tests share the cluster, and run in this order.
 
 const assert = require('node:assert/strict');
-const { after, before, describe, it } = require('node:test');
+const { after, afterEach, before, describe, it } = require('node:test');
 
-const { checkLooks, launch, open, setLook, show } = require('./browser.js');
+const { checkLooks, closeDialog, launch, open, setLook, show, waitForCommand } = require('./browser.js');
 const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
 let cluster, browser, page;
@@ -19,6 +19,13 @@ async function go(view, where = page) {
   const link = where.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: view });
   await link.click();
   await link.and(where.locator('[aria-current]')).waitFor();
+}
+
+/** Presses Enter on a button. Unlike Playwright's `press`, its dry run of a click waits until the button is enabled and uncovered. */
+async function press(name, where = page) {
+  const button = where.getByRole('button', { name, exact: true });
+  await button.click({ trial: true });
+  await button.press('Enter');
 }
 
 /** Fills the open form, and asks for its preview. */
@@ -42,6 +49,8 @@ describe('changes on the page', () => {
     await browser?.close();
     cluster?.stop();
   });
+
+  afterEach(() => closeDialog(page));
 
   it('lets a viewer change nothing', async () => {
     const viewer = await open(browser, await cluster.dashboard('viewer'));
@@ -142,19 +151,20 @@ describe('changes on the page', () => {
     await checkLooks('saved change', page);
 
     await click('Undo');
+    await sees(/^appliance undo \d+$/, page.getByRole('region', { name: 'Last change' }));
     await expectOpen('web1', 'db1', 5432, true);
     assert.deepEqual(cluster.ctl('export').match(/allow 5432.*/g), ["allow 5432/tcp --from role=web --to role=db --comment '<b>the shop'\\''s orders</b>'"]);
   });
 
   it('adds, changes and removes a port forward with the keyboard', async () => {
-    await page.getByRole('button', { name: 'Add a rule…' }).press('Enter');
+    await press('Add a rule…');
     await page.keyboard.type('F');
     for (const text of ['81/tcp', ':9100', 'web2']) {
       await page.keyboard.press('Tab');
       await page.keyboard.type(text);
     }
     await page.keyboard.press('Enter');
-    await dialog().getByRole('button', { name: 'Save' }).press('Enter');
+    await press('Save', dialog());
     await expectOpen('laptop', 'web2', 81, true);
 
     await click('Change… port-forward 81/tcp --to :9100 --at web2');
@@ -248,6 +258,7 @@ describe('changes on the page', () => {
   it('shows no tick for a change that a silent host lacks', async () => {
     await go('Rules');
     await cluster.without(['db1'], async () => {
+      await eventually('a leader other than db1', () => cluster.run(['get', 'nodes']).status === 0);
       await click('Add a rule…');
       await preview({ 'Port or service': '873/tcp', To: 'db1' });
       await sees(/^Unknown: /, dialog());

@@ -2,9 +2,9 @@
 
 const assert = require('node:assert/strict');
 const { get } = require('node:http');
-const { after, before, describe, it } = require('node:test');
+const { after, afterEach, before, describe, it } = require('node:test');
 
-const { VIEWS, checkLooks, launch, open, show, skipTime, withFleet } = require('./browser.js');
+const { VIEWS, checkLooks, closeDialog, launch, open, show, skipTime, waitForCommand, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 const ACCESS = 'Who can reach what';
@@ -30,6 +30,8 @@ describe('the page', () => {
     cluster?.stop();
   });
 
+  afterEach(() => closeDialog(page));
+
   it('says that a new cluster is open', async () => {
     await sees('No host is protected yet');
     await assertAccessible('empty');
@@ -51,6 +53,7 @@ describe('the page', () => {
   it('explains each flow as the kernel has decided it', async () => {
     await show(page, 'traffic');
     await page.getByRole('radio', { name: 'All', exact: true }).check();
+    await waitForCommand(page, 'appliance flows');
     for (const [from, source, to, port, isAllowed] of [['laptop', '10.0.9.7', 'db1', 5432, false], ['db1', HOSTS.db1, 'web2', 9100, false], ['web1', HOSTS.web1, 'db1', 5432, true], ['backup', '10.0.2.5', 'db1', 873, true]]) {
       await show(page, 'traffic');
       await page.getByRole('link', { name: `Why: ${source} to ${HOSTS[to]}, ${port}/tcp` }).first().click();
@@ -160,6 +163,7 @@ describe('the page', () => {
     await sees('Would allow 5432/tcp from 10.0.9.7 to db1');
     await tableRow('db1 after this change', /5432\/tcp .*10\.0\.9\.7/);
     await button('Save').click();
+    await page.locator('.note.saved').waitFor();
     await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);
     assert.ok(await cluster.reaches('laptop', 'db1', 5432));
     assert.equal(await cluster.reaches('backup', 'db1', 5432), false);
@@ -289,6 +293,7 @@ describe('the page', () => {
         await trialEnds();
       });
       await databaseIs(true);
+      await eventually('the record of the end', () => /"phase": "Expired"/.test(cluster.run(['get', 'trial', trial, '-o', 'json']).stdout));
       await page.getByText(notice).waitFor({ state: 'detached' });
     });
   }
