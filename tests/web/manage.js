@@ -6,7 +6,7 @@ const { after, afterEach, before, describe, it } = require('node:test');
 const { checkLooks, closeDialog, launch, open, setLook, show, waitForCommand } = require('./browser.js');
 const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
-let cluster, browser, page;
+let cluster, browser, url, page;
 
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
 const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click();
@@ -39,10 +39,20 @@ async function save(label = 'Save') {
   await dialog().waitFor({ state: 'hidden' });
 }
 
+/** Saves the removal of a rule in a second tab, and returns the tab. `intercept` gets the request. */
+async function removeInOtherTab(rule, intercept) {
+  const tab = await open(browser, url, tab => tab.route('**/actions/run', intercept));
+  await go('Rules', tab);
+  await click(`Remove… ${rule}`, tab);
+  await click('Save', tab);
+  return tab;
+}
+
 describe('changes on the page', () => {
   before(async () => {
     [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
-    page = await open(browser, await cluster.dashboard());
+    url = await cluster.dashboard();
+    page = await open(browser, url);
   });
 
   after(async () => {
@@ -64,7 +74,7 @@ describe('changes on the page', () => {
     // The node refuses what the disabled buttons would send.
     const revision = () => cluster.ctl('export');
     const before = revision();
-    const act = (action, body) => viewer.evaluate(async ([action, body]) => (await import('/commands.js')).act(action, body), [action, body]);
+    const act = (action, body) => viewer.evaluate(async ([action, body]) => (await import('/api.js')).act(action, body), [action, body]);
     const rules = [{ allow: { ports: ['5432/tcp'], to: ['db1'] } }, { portForward: { ports: ['81'], to: [':80'], at: ['db1'] } }];
     const lines = ['protect db1', 'label db1 role=db', 'block 203.0.113.9'];
     for (const command of [...rules.map(rule => ({ rule })), ...lines.map(line => ({ words: line.split(' ') }))]) {
@@ -177,10 +187,48 @@ describe('changes on the page', () => {
     assert.doesNotMatch(cluster.ctl('export'), /port-forward/);
   });
 
+  it('never gives a focused button to another rule when the rows move', async () => {
+    cluster.ctl('allow 7402/tcp --to db1');
+    const remove = page.getByRole('button', { name: 'Remove… allow 7402/tcp --to db1' });
+    await remove.click({ trial: true });
+    await remove.focus();
+
+    cluster.ctl('allow 7401/tcp --to db1');
+    await tableRow('Rules', /^allow 7401\/tcp/);
+    assert.equal(await page.evaluate(() => document.activeElement.ariaLabel), 'Remove… allow 7402/tcp --to db1');
+
+    cluster.ctl('allow 7403/tcp --to db1');
+    cluster.ctl('allow 7402/tcp --to db1 --remove');
+    await remove.waitFor({ state: 'detached' });
+    assert.equal(await page.locator('button:focus').count(), 0);
+  });
+
+  it('keeps a new form open when an earlier save finishes', async () => {
+    const held = [];
+    const tab = await removeInOtherTab('allow 7401/tcp --to db1', route => held.push(route));
+    await click('Close', tab);
+    await click('Add a rule…', tab);
+
+    const request = await eventually('the request', () => held[0]);
+    await request.continue();
+    await tab.locator('[aria-label="Last change"]').waitFor();
+    assert.ok(await tab.getByLabel('Port or service').isVisible());
+    await tab.close();
+  });
+
+  it('says that a change without a response may have been made', async () => {
+    const tab = await removeInOtherTab('allow 7403/tcp --to db1', route => route.fetch().then(() => route.abort()));
+
+    assert.match(await tab.getByRole('dialog').getByRole('alert').innerText(), /The change may have been made/);
+    assert.doesNotMatch(cluster.ctl('export'), /7403/);
+    await tab.close();
+  });
+
   it('blocks an address from its traffic, says why, and unblocks it', async () => {
     await go('Traffic');
     await page.getByRole('combobox', { name: 'Last' }).selectOption({ label: 'hour' });
-    await click('Block… 10.0.9.7');
+    await waitForCommand(page, '--since 60m');
+    await click(/^Block… the source of 10\.0\.9\.7 /);
     await preview({ Reason: 'guesses passwords' });
     await save();
     await expectOpen('laptop', 'web1', 443, false);
@@ -240,7 +288,7 @@ describe('changes on the page', () => {
     await save('Start the trial');
     await expectOpen('web1', 'db1', 22, false);
     await sees(/^sudo appliance trial confirm t-/);
-    await click('Revert now');
+    await click(/^Revert now/);
     await expectOpen('web1', 'db1', 22, true);
 
     // A label can do the same.

@@ -8,6 +8,7 @@ const { VIEWS, checkLooks, closeDialog, launch, open, show, skipTime, waitForCom
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 const ACCESS = 'Who can reach what';
+const REVERT = /^Revert now t-/;
 
 let cluster, browser, url, page;
 
@@ -93,6 +94,20 @@ describe('the page', () => {
     await show(page, 'changes');
     await page.getByRole('link', { name: /^allow 5432\/tcp --from role=web --to role=db the shop needs its database/ }).click();
     await tableRow('db1 after this change', /5432\/tcp .*role=web \(2 hosts\) nobody 10\.0\.1\.11 .*10\.0\.1\.12/);
+  });
+
+  it('asks again for the effects of a change after that query has failed', async () => {
+    let isFailing = true;
+    const other = await open(browser, url, other => other.route('**/impacts?*', route => (isFailing ? route.fulfill({ status: 503, json: { message: 'no leader elected' } }) : route.continue())));
+    await show(other, 'changes');
+    await sees('no leader elected', other);
+
+    isFailing = false;
+    await show(other, 'blocks');
+    await show(other, 'changes');
+    await tableRow('db1 after this change', /7200/, other);
+    await other.unrouteAll({ behavior: 'ignoreErrors' });
+    await other.close();
   });
 
   it('names the person behind a change, and a restricted host', async () => {
@@ -181,7 +196,7 @@ describe('the page', () => {
     assert.match(effects, /web2 → db1 5432\/tcp/);
     // The laptop was already denied before this trial.
     assert.doesNotMatch(effects, /10\.0\.9\.7/);
-    await button('Revert now').click();
+    await button(REVERT).click();
     await Promise.all([trialEnds(), databaseIs(true)]);
   });
 
@@ -201,7 +216,7 @@ describe('the page', () => {
   it('names the role of a viewer, and disables the buttons', async () => {
     const viewer = await open(browser, await cluster.dashboard('viewer'));
     await sees('Your role, viewer, cannot change rules', viewer);
-    assert.ok(await button('Revert now', viewer).isDisabled());
+    assert.ok(await button(REVERT, viewer).isDisabled());
     await assertAccessible('viewer', viewer);
     await show(viewer, 'map');
     await sees('see the traffic', viewer);
@@ -210,7 +225,7 @@ describe('the page', () => {
 
   it('reverts a trial with the keyboard alone', async () => {
     await page.reload();
-    await button('Revert now').waitFor();
+    await button(REVERT).waitFor();
     for (let keys = 0; (await page.evaluate(() => document.activeElement.textContent)) !== 'Revert now'; keys++) {
       assert.ok(keys < 16);
       await page.keyboard.press('Tab');
@@ -260,16 +275,16 @@ describe('the page', () => {
     cluster.ctl('protect web2 --ssh-port 22 --yes --confirm 10m --detach');
     await show(page, 'overview');
     await tableRow('Hosts', /web2 protected only on trial/);
-    await button('Revert now').click();
+    await button(REVERT).click();
     await trialEnds();
     cluster.ctl('protect web2 --ssh-port 22 --yes --wait');
   });
 
   it('enforces a staged policy on trial', async () => {
     await show(page, 'policies');
-    await button('Enforce on trial').click();
+    await button(/^Enforce on trial .*no-backup$/).click();
     await eventually('the backup to be denied', async () => !(await cluster.reaches('backup', 'db1', 873)));
-    await button('Revert now').click();
+    await button(REVERT).click();
     await trialEnds();
   });
 
@@ -280,10 +295,10 @@ describe('the page', () => {
       const allow = button(`Allow… ${HOSTS.db1} to ${HOSTS.web1}, 9100/tcp`);
       await allow.waitFor();
       const trial = await cluster.startTrial('10m');
-      await button('Revert now').waitFor();
+      await button(REVERT).waitFor();
       await cluster.without(stopped, async () => {
         await sees(notice);
-        assert.ok(await button('Revert now').isDisabled());
+        assert.ok(await button(REVERT).isDisabled());
         assert.ok(await allow.isDisabled());
         await assertAccessible(state);
 

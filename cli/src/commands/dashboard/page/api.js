@@ -43,6 +43,12 @@ const KEY = 'secret';
 /** The dashboard responds within 45 seconds. Without a limit, one lost request, as in a broken SSH tunnel, would stop all updates. */
 const REQUEST_TIMEOUT_MS = 50_000;
 
+/** The dashboard returns this status on a timeout. The command keeps running. */
+const GATEWAY_TIMEOUT = 504;
+
+/** The actions that can change the rules. */
+const WRITING_ACTIONS = ['run', 'enforce', 'keep', 'revert'];
+
 /** The query for hosts with their tables of access. */
 export const WITH_ACCESS = 'exposures?view=true&access=true';
 
@@ -57,6 +63,12 @@ export class Refusal extends Error {
     this.status = status;
   }
 }
+
+/**
+ * Says why a request has failed. The browser's own words, such as "Failed to fetch", name no cause.
+ * @param {unknown} error
+ */
+export const errorText = error => (error instanceof Refusal ? error.message : '`appliance dashboard` has ended, or the connection to it is lost');
 
 /** Moves the secret from the address, where it could be seen or bookmarked, into the storage of this tab. */
 export function takeSecret() {
@@ -80,6 +92,23 @@ export async function request(path, body) {
   const answer = await response.json();
   if (!response.ok) throw new Refusal(response.status, answer.message);
   return answer;
+}
+
+/**
+ * Runs the command behind a button. A failure is the `error` of the result.
+ * @param {string} action
+ * @param {object} body
+ * @returns {Promise<import('./commands.js').Result>}
+ */
+export async function act(action, body) {
+  try {
+    return await request(`/actions/${action}`, body);
+  } catch (error) {
+    const hasFailed = error instanceof Refusal && error.status !== GATEWAY_TIMEOUT;
+    if (hasFailed || !WRITING_ACTIONS.includes(action)) return { error: errorText(error) };
+
+    return { error: `${errorText(error)}. The change may have been made, so look at “Changes” before you try again.` };
+  }
 }
 
 /**

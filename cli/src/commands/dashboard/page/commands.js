@@ -3,7 +3,7 @@
 /** @import {RuleCommand} from './api.js' */
 /** @import {Impact} from './impact.js' */
 
-import { request } from './api.js';
+import { act } from './api.js';
 import { button, code, h, icon } from './dom.js';
 import { commandLine } from './format.js';
 import { closeDialog, confirmation, readState, say, showDialog, showNotInForce, state, writingButton } from './frame.js';
@@ -23,13 +23,6 @@ import { plan } from './impact.js';
  * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: Warning[], revision?: number | null,
  *   trial?: string | null, impact?: Impact, needsTrial?: string[], notInForce?: string[], words?: string[], joinCommand?: string}} Result
  */
-
-/**
- * @param {string} action
- * @param {object} body
- * @returns {Promise<Result>}
- */
-export const act = (action, body) => request(`/actions/${action}`, body).catch(error => ({ error: error.message }));
 
 /**
  * The command as one would type it. It is empty if the page may not run the command.
@@ -116,12 +109,14 @@ const trialNote = reasons =>
  * @param {boolean} trial
  */
 async function save(proposal, trial) {
-  showDialog(proposal.title, [shownCommand(proposal), h('p.dim', { role: 'status' }, 'The node makes the change…')]);
+  const isStillOpen = showDialog(proposal.title, [shownCommand(proposal), h('p.dim', { role: 'status' }, 'The node makes the change…')]);
   const result = await act('run', { command: proposal.command, trial });
   // The node has found a reason for a trial since the preview.
   if (result.error || result.needsTrial) return void showPreview(proposal, result);
 
-  closeDialog();
+  // The user may have opened another form in the meantime.
+  if (isStillOpen()) closeDialog();
+
   const words = proposal.undo ?? ['undo', String(result.revision)];
   const undo = { title: 'Undo the change', command: { words }, typed: commandLine(words) };
   state.saved = result.changed && !result.trial ? { command: proposal.typed, notInForce: result.notInForce ?? [], undo: () => save(undo, false) } : undefined;

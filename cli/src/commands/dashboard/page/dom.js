@@ -48,8 +48,20 @@ function append(element, content) {
  * @param {Content} content
  */
 export function update(element, content) {
+  const focused = document.activeElement;
   updateChildren(element, h('', [content]));
+
+  // The focus follows a control whose row has moved.
+  const label = focused && !focused.isConnected && controlLabel(focused);
+  const moved = label && element.querySelector(`[aria-label="${CSS.escape(label)}"]`);
+  if (moved instanceof HTMLElement) moved.focus({ preventScroll: true });
 }
+
+/**
+ * The label of a button or a link names its row. Reusing a focused control for another row would make Enter act on the wrong row.
+ * @param {Node} node
+ */
+const controlLabel = node => (node instanceof Element && node.matches('a, button') ? node.getAttribute('aria-label') : null);
 
 /**
  * @param {Element} old
@@ -60,7 +72,7 @@ function updateChildren(old, wanted) {
   children.forEach((child, index) => {
     const present = old.childNodes[index];
     if (!present) old.append(child);
-    else if (present.nodeName !== child.nodeName) present.replaceWith(child);
+    else if (present.nodeName !== child.nodeName || controlLabel(present) !== controlLabel(child)) present.replaceWith(child);
     else if (present instanceof Element && child instanceof Element) updateElement(present, child);
     else if (present.nodeValue !== child.nodeValue) present.nodeValue = child.nodeValue;
   });

@@ -101,9 +101,9 @@ export const blockAddress = address =>
  */
 function blockButton(flow) {
   if (flow.direction === 'Outgoing' || state.members.has(flow.sourceName ?? '')) return false;
-  if (flow.check === CHECK.Blocked && !passesNow(flow)) return link(['blocks', flow.source], { 'aria-label': `Unblock ${flow.source}` }, 'Unblock');
+  if (flow.check === CHECK.Blocked && !passesNow(flow)) return link(['blocks', flow.source], { 'aria-label': `Unblock the source of ${flowText(flow)}` }, 'Unblock');
 
-  return writingButton('Block…', () => blockAddress(flow.source), flow.source);
+  return writingButton('Block…', () => blockAddress(flow.source), `the source of ${flowText(flow)}`);
 }
 
 /** @param {Flow} flow */

@@ -3,7 +3,7 @@
 /** @import {Cluster, Endpoint, Member, Node, Revision} from './api.js' */
 /** @import {Content, Icon} from './dom.js' */
 
-import { Refusal, query, request } from './api.js';
+import { act, errorText, query, request } from './api.js';
 import { button, byId, code, h, icon, link, update } from './dom.js';
 import { duration, many, time, who } from './format.js';
 
@@ -67,7 +67,7 @@ export async function readState() {
     Object.assign(state, { cluster, members: new Map(cluster.members.map(member => [member.name, member])), answered: new Date(), error: '' });
     return isChanged || hasOtherStates;
   } catch (error) {
-    state.error = error instanceof Refusal ? error.message : '`appliance dashboard` has ended, or the connection to it is lost';
+    state.error = errorText(error);
     return false;
   }
 }
@@ -209,9 +209,8 @@ export function writingButton(label, onclick, description) {
  */
 export async function runAction(action, target) {
   closeDialog();
-  /** @type {import('./commands.js').Result} */
-  const { trial, error, notInForce } = await request(`/actions/${action}`, target).catch(failure => ({ error: failure.message }));
-  if (error) showDialog('That did not work', [h('p', error), action === 'keep' && confirmation(target.name)]);
+  const { trial, error, notInForce } = await act(action, target);
+  if (error) showDialog(`Problem with ${target.name}`, [h('p', error), action === 'keep' && confirmation(target.name)]);
   else if (action === 'enforce') say(trial ? `${trial} is on trial` : 'Nothing has changed');
   else say(`${target.name} is ${action === 'keep' ? 'kept' : 'reverted'}`);
   if (!error) showNotInForce(notInForce);
@@ -266,7 +265,7 @@ function trialNotice({ name, author, reason }, left) {
     h(
       '.acts',
       link(['changes', name], 'Review'),
-      writingButton('Revert now', () => runAction('revert', { name })),
+      writingButton('Revert now', () => runAction('revert', { name }), name),
       canKeep && writingButton('Keep…', () => askToKeep(name)),
     ),
     !canKeep && h('p.whole', 'To keep it, log in again over SSH and run ', code(`sudo appliance trial confirm ${name}`)),

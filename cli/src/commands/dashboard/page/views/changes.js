@@ -85,6 +85,10 @@ async function describe(id, heading) {
   /** @type {Promise<TrialImpact | Error> | undefined} */
   const ofTrial = trial && orError(query('impacts', { trial: id }));
   const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
+
+  // The next update of the view repeats a failed query.
+  if (impact instanceof Error) last = undefined;
+
   const origin = revision ? `${who(revision.spec)}, ${time(new Date(revision.spec.time))}` : trial?.author;
   const commands = revision?.spec.commands ?? change.commands;
   const [reason, title] = revision ? [revision.spec.reason, code(summary(revision))] : [trial?.reason, commands.length === 1 ? code(commands[0]) : 'A change on trial'];

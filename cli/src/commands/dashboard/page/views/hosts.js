@@ -6,8 +6,8 @@
 /** @import {ShownPorts} from '../ports.js' */
 /** @import {Exposures} from '../rules.js' */
 
-import { WITH_ACCESS, orError, query } from '../api.js';
-import { act, problem, proposeButton } from '../commands.js';
+import { WITH_ACCESS, act, orError, query } from '../api.js';
+import { problem, proposeButton } from '../commands.js';
 import { button, code, h, icon, link, pages, row, search, table } from '../dom.js';
 import { ago, many } from '../format.js';
 import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from '../forms.js';

@@ -120,6 +120,7 @@ function tierHeading(name, tiers) {
 /** @param {Policy} policy */
 function item(policy) {
   const { name, namespace, kind, rules } = policy;
+  const fullName = namespace ? `${namespace}/${name}` : name;
   const isStaged = kind.startsWith('Staged');
   const shown = rules.filter(rule => filter.show !== 'unused' || rule.unused);
   const hosts = many(policy.hosts, 'host');
@@ -131,7 +132,7 @@ function item(policy) {
     h('span.ord', policy.order === null || policy.command || isDefault(name) ? '' : number(policy.order)),
     h(
       '',
-      h('h4.named', code(namespace ? `${namespace}/${name}` : name), author),
+      h('h4.named', code(fullName), author),
       h(
         '.dim.sel',
         code(policy.selectorText || policy.selector || 'all()'),
@@ -147,7 +148,7 @@ function item(policy) {
           'p.would',
           icon('staged'),
           h('span', h('b.t-staged', 'Staged: counted, not enforced. '), link(['traffic', 'staged'], 'Show what it would deny')),
-          writingButton('Enforce on trial', () => runAction('enforce', { name, namespace })),
+          writingButton('Enforce on trial', () => runAction('enforce', { name, namespace }), fullName),
         ),
     ),
   );
