@@ -21,7 +21,7 @@ async function go(view, where = page) {
   await link.and(where.locator('[aria-current]')).waitFor();
 }
 
-/** Presses Enter on a button. Unlike Playwright's `press`, its dry run of a click waits until the button is enabled and uncovered. */
+/** Presses Enter on a button. Playwright's `press` does not wait until the button is enabled and uncovered, so a dry run of a click comes first. */
 async function press(name, where = page) {
   const button = where.getByRole('button', { name, exact: true });
   await button.click({ trial: true });

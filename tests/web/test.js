@@ -313,6 +313,14 @@ describe('the page', () => {
     });
   }
 
+  it('names a lost connection as the reason why a view is missing', async () => {
+    const other = await open(browser, url, other => other.route('**/ruleusages', route => route.abort()));
+    await show(other, 'policies');
+
+    assert.match(await other.locator('main').innerText(), /the connection to it is lost/);
+    await other.close();
+  });
+
   it('goes on after a request that gets no response', async () => {
     const loseFirstRequest = async lossy => {
       await lossy.route('**/cluster/status', () => {}, { times: 1 });

@@ -64,12 +64,6 @@ export class Refusal extends Error {
   }
 }
 
-/**
- * Says why a request has failed. The browser's own words, such as "Failed to fetch", name no cause.
- * @param {unknown} error
- */
-export const errorText = error => (error instanceof Refusal ? error.message : '`appliance dashboard` has ended, or the connection to it is lost');
-
 /** Moves the secret from the address, where it could be seen or bookmarked, into the storage of this tab. */
 export function takeSecret() {
   const secret = new URLSearchParams(location.hash.slice(1)).get(KEY);
@@ -88,10 +82,18 @@ export function takeSecret() {
 export async function request(path, body) {
   const headers = { 'appliance-secret': sessionStorage.getItem(KEY) ?? '' };
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-  const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, signal, body: body && JSON.stringify(body) });
-  const answer = await response.json();
+  const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, signal, body: body && JSON.stringify(body) }).catch(throwLostConnection);
+  const answer = await response.json().catch(throwLostConnection);
   if (!response.ok) throw new Refusal(response.status, answer.message);
   return answer;
+}
+
+/**
+ * Replaces the browser's own error, because words such as "Failed to fetch" name no cause.
+ * @returns {never}
+ */
+function throwLostConnection() {
+  throw new Error('`appliance dashboard` has ended, or the connection to it is lost');
 }
 
 /**
@@ -100,16 +102,13 @@ export async function request(path, body) {
  * @param {object} body
  * @returns {Promise<import('./commands.js').Result>}
  */
-export async function act(action, body) {
-  try {
-    return await request(`/actions/${action}`, body);
-  } catch (error) {
-    const hasFailed = error instanceof Refusal && error.status !== GATEWAY_TIMEOUT;
-    if (hasFailed || !WRITING_ACTIONS.includes(action)) return { error: errorText(error) };
+export const act = (action, body) =>
+  request(`/actions/${action}`, body).catch(error => {
+    const isRefused = error instanceof Refusal && error.status !== GATEWAY_TIMEOUT;
+    if (isRefused || !WRITING_ACTIONS.includes(action)) return { error: error.message };
 
-    return { error: `${errorText(error)}. The change may have been made, so look at “Changes” before you try again.` };
-  }
-}
+    return { error: `${error.message}. The change may have been made, so look at “Changes” before you try again.` };
+  });
 
 /**
  * Creates an object of a kind that is not stored.

@@ -3,7 +3,7 @@
 /** @import {Cluster, Endpoint, Member, Node, Revision} from './api.js' */
 /** @import {Content, Icon} from './dom.js' */
 
-import { act, errorText, query, request } from './api.js';
+import { act, query, request } from './api.js';
 import { button, byId, code, h, icon, link, update } from './dom.js';
 import { duration, many, time, who } from './format.js';
 
@@ -67,7 +67,7 @@ export async function readState() {
     Object.assign(state, { cluster, members: new Map(cluster.members.map(member => [member.name, member])), answered: new Date(), error: '' });
     return isChanged || hasOtherStates;
   } catch (error) {
-    state.error = errorText(error);
+    state.error = /** @type {Error} */ (error).message;
     return false;
   }
 }
