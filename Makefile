@@ -12,7 +12,7 @@ BUILD_BENCH := cargo build --release --workspace --bin appliance --bin bench --e
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image release quick test test-all test-long test-interop test-older-releases test-fuzz test-fuzz-long test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check check-oldest-rust demo bench bench-fleet deny clean
+.PHONY: help run build package image release quick test test-all test-long test-interop test-older-releases test-fuzz test-fuzz-long test-random test-platforms test-boot test-nmap test-web test-ansible test-docker screenshots check check-oldest-rust demo bench bench-fleet deny clean
 .PHONY: demo-picture setup setup-test setup-test-all setup-bench
 
 help:
@@ -56,7 +56,7 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@$(SCHEDULE)
 
-test-all: test test-long test-web test-ansible test-interop test-older-releases test-fuzz
+test-all: test test-long test-web test-ansible test-docker test-interop test-older-releases test-fuzz
 
 test-long: setup-test
 	@$(SCHEDULE)
@@ -82,6 +82,12 @@ test-ansible: build
 	@tests/setup ansible
 	$(ROOT) tests/ansible/run test target/debug/appliance
 
+# The folder for logs must belong to the user, because `make test` writes there too.
+test-docker: build
+	@tests/setup docker
+	@mkdir -p target/test-logs/$@
+	$(ROOT) tests/docker/run target/debug/appliance $(ONLY)
+
 test-random:
 	@seed=$$(od -A n -N 4 -t u4 /dev/urandom | tr -d ' ') && set -x && \
 		APPLIANCE_SEED=$$seed PROPTEST_RNG_SEED=$$seed SIM_FIRST=$$seed $(MAKE) test test-long
@@ -97,6 +103,7 @@ test-boot:
 	$(MAKE) image ARCH=amd64
 	$(MAKE) package ARCH=arm64
 	$(ROOT) tests/boot/nmap
+	$(ROOT) tests/boot/wireguard
 	$(ROOT) tests/boot/import
 	$(ROOT) tests/boot/rpm
 	$(ROOT) tests/boot/upgrade
@@ -144,7 +151,7 @@ check:
 	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule/isolate tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
 	perl -c tests/demo/bin/serve
-	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
+	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl tests/docker/*
 	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
 	shellcheck -x .github/prepare cli/testdata/views/record cli/testdata/views/situations.sh
 	target/tools/actionlint

@@ -39,6 +39,9 @@ make_disk() (
 	echo "$recipe" >"$disk/recipe"
 )
 
+# Two tests share this disk.
+make_docker_disk() { make_disk docker bookworm docker.io,apparmor,wireguard-tools,nmap,iproute2; }
+
 # Empties the folder for logs, and makes the bridge. The caller is in a network namespace of its own.
 prepare() {
 	rm -rf "$work"
