@@ -17,6 +17,16 @@ own_forwarding() {
 	grep -lx 24944 /proc/sys/net/ipv4/conf/*/tag 2>/dev/null | sed 's/tag$/forwarding/'
 }
 
+# Removes what the node has added to iptables for --past-docker. The node must be stopped, or it would add that again.
+remove_rules_in_iptables() {
+	chain=APPLIANCE-FORWARD
+	for program in iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy iptables ip6tables; do
+		saved=$("$program-save" 2>/dev/null | grep -e "^:$chain " -e "-j $chain\$") || continue
+		printf '*filter\n%s\n-X %s\nCOMMIT\n' "$saved" $chain | sed 's/^-A/-D/' | "$program-restore" --wait --noflush ||
+			echo "appliance: the chain $chain stays in $program until the next boot." >&2
+	done
+}
+
 # The folder of `appliance install --data-dir`, if there is one.
 other_data_dir() {
 	sed -n 's/^Environment=APPLIANCE_DATA_DIR=//p' "${DPKG_ROOT:-}/etc/systemd/system/appliance-firewall.service.d/data-dir.conf" 2>/dev/null || true

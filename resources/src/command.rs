@@ -215,6 +215,8 @@ object! {
         "limit" => limit: Option<String>,
         /// For deny: whether clients get an error.
         "reject" => reject: Option<bool>,
+        /// For allow with forward: whether the hosts add rules to iptables that let the connections pass the FORWARD policy of Docker.
+        "pastDocker" => past_docker: Option<bool>,
         /// A text that stays with the rule. An empty one removes it.
         "comment" => comment: Option<String>,
         /// For ports such as 443/tcp: the comment if neither the command nor the stored rule has one. A rules file ignores it.
@@ -254,6 +256,9 @@ object! {
         "to" => to: Option<Vec<String>>,
         /// For portForward: whether the target sees the address of the host instead of that of the client.
         "masquerade" => masquerade: bool,
+        /// Whether the hosts add rules to iptables that let the connections pass the FORWARD policy of Docker. If omitted, it stays
+        /// as it is.
+        "pastDocker" => past_docker: Option<bool>,
         /// The addresses and networks of the clients. If omitted, everybody.
         #[if_empty(Refuse)]
         "from" => from: Option<Vec<String>>,
@@ -383,6 +388,8 @@ object! {
         "parts" => parts: Message,
         /// True if the plan of the change has the same facts, so that a client can omit the warning beside it.
         "inPlan" => is_in_plan: bool,
+        /// True if the same command with pastDocker would remove the cause.
+        "needsPastDocker" => needs_past_docker: bool,
     }
 }
 
@@ -483,7 +490,7 @@ impl CommandWarning {
     /// A warning for clients of all versions.
     pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
         let parts = message.into();
-        CommandWarning { reason, message: parts.to_string(), parts, is_in_plan: false }
+        CommandWarning { reason, message: parts.to_string(), parts, ..CommandWarning::default() }
     }
 
     /// Adds the warning to a list, unless the list has it already, or has too many with its reason.

@@ -17,6 +17,7 @@ mod model;
 mod names;
 mod observed;
 mod parse;
+mod past_docker;
 mod refusals;
 mod rules_file;
 mod shown;

@@ -25,11 +25,15 @@ pub(crate) fn check(name: &str, steps: &[Step], coverage: &mut Coverage) -> Vec<
     );
 }
 
-/// Each sequence has its own runtime, whose end stops the tasks of its member.
 fn run(steps: &[Step], coverage: &mut Coverage) -> Result<Vec<Outcome>, Fault> {
+    in_own_runtime(async || judge::run(steps, coverage).await)
+}
+
+/// Each sequence has its own runtime, whose end stops the tasks of its member.
+pub(crate) fn in_own_runtime<T: Send>(sequence: impl AsyncFnOnce() -> T + Send) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     thread::scope(|scope| {
-        let work = || runtime.block_on(Box::pin(judge::run(steps, coverage)));
+        let work = || runtime.block_on(Box::pin(sequence()));
         thread::Builder::new()
             .stack_size(STACK_BYTES)
             .spawn_scoped(scope, work)

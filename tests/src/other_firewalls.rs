@@ -44,6 +44,12 @@ impl OtherFirewalls {
         command
     }
 
+    /// The words before a command that let it see the programs.
+    #[must_use]
+    pub fn wrapper(&self) -> [String; 2] {
+        ["nsenter".to_owned(), format!("--mount=/proc/{}/ns/mnt", self.holder.0.id())]
+    }
+
     /// Starts firewalld with this XML as its zone `public`. Returns its processes.
     ///
     /// # Panics

@@ -72,8 +72,19 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         // A table that does not exist cannot be deleted.
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
+    remove_rules_in_iptables();
     print(describe_result(args.open));
     Ok(())
+}
+
+/// The data is deleted already, so a failure is only reported.
+fn remove_rules_in_iptables() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let problems = runtime.and_then(|runtime| runtime.block_on(appliance_host::past_docker::remove()));
+
+    for problem in problems.unwrap_or_else(|error| vec![format!("cannot check iptables: {error}")]) {
+        print(Message::from(format!("Warning: {problem}")));
+    }
 }
 
 fn describe_result(open: bool) -> Message {

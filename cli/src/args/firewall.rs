@@ -218,7 +218,27 @@ pub(crate) struct Allow {
     #[arg(long, help_heading = MORE)]
     pub(crate) no_lookup: bool,
     #[command(flatten)]
+    pub(crate) docker: DockerFlags,
+    #[command(flatten)]
     pub(crate) change: ChangeFlags,
+}
+
+/// The consent to rules in iptables.
+#[derive(Debug, Args)]
+pub(crate) struct DockerFlags {
+    /// Let the forwarded connections pass Docker's policy, with a rule that the node keeps at the end of iptables' FORWARD chain
+    #[arg(long, help_heading = MORE)]
+    past_docker: bool,
+    /// Remove --past-docker from an existing rule, and do not ask for it
+    #[arg(long, conflicts_with = "past_docker", help_heading = MORE)]
+    no_past_docker: bool,
+}
+
+impl DockerFlags {
+    /// `None` without either flag.
+    pub(crate) fn past_docker(&self) -> Option<bool> {
+        (self.past_docker || self.no_past_docker).then_some(self.past_docker)
+    }
 }
 
 #[derive(Debug, Args)]

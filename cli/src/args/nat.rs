@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::firewall::{ChangeFlags, lifetime};
+use super::firewall::{ChangeFlags, DockerFlags, lifetime};
 use super::headings::MORE;
 
 #[derive(Debug, Args)]
@@ -85,4 +85,6 @@ pub(crate) struct NatFlags {
     /// Take the rule back
     #[arg(long, conflicts_with = "lifetime")]
     pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) docker: DockerFlags,
 }

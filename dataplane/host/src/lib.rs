@@ -3,6 +3,7 @@
 //! * [`interfaces`] follows the interfaces with their addresses, and [`routes`] asks which of them leads to an address.
 //! * [`network`] puts the interfaces, the routes, the resolvers and the [`nat`] rules of other programs into one description.
 //! * [`sockets`] and [`listeners`] find the connections, and what waits for packets.
+//! * [`forwarding`] and [`past_docker`] make the changes that forwarded connections need outside of our table.
 //! * [`netlink`] and [`nf_tables`] talk to the kernel. The dataplane uses them too, for its own table.
 //!
 //! All functions read the network namespace of the calling thread.
@@ -14,5 +15,6 @@ pub mod nat;
 pub mod netlink;
 pub mod network;
 pub mod nf_tables;
+pub mod past_docker;
 pub mod routes;
 pub mod sockets;

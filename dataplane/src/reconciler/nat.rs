@@ -15,11 +15,12 @@ use appliance_resources::rule::interface;
 use tracing::{info, warn};
 
 use crate::connections;
+use crate::reconciler::past_docker::IptablesTask;
 use crate::rule_renderer::nat::Guard;
 
 /// The host of a node that enforces in a real kernel.
-#[derive(Default)]
 pub(super) struct NatHost {
+    pub(super) iptables: IptablesTask,
     interfaces: Interfaces,
     /// Whether no interface has our tag. Then a host without NAT needs no further look at its settings.
     has_no_tag: bool,
@@ -28,6 +29,10 @@ pub(super) struct NatHost {
 }
 
 impl NatHost {
+    pub(super) fn new(iptables: IptablesTask) -> NatHost {
+        NatHost { iptables, interfaces: Interfaces::default(), has_no_tag: false, compared: Vec::new() }
+    }
+
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
         self.interfaces.clone_from(interfaces);
     }

@@ -24,6 +24,8 @@ impl<N: Nft> ControlLoop<N> {
     pub(super) fn sync_forwarding_and_conntrack(&mut self) -> Result<(), NftError> {
         let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return Ok(()) };
 
+        self.reporter.docker_problems(host.iptables.problems());
+
         let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
         switched.map_err(|error| {
             NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}"))

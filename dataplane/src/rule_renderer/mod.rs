@@ -16,8 +16,9 @@
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `alternatives` for its lists and `shared_lookups` for selectors that match large network sets.
-//! `blocks`, `nat`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and `samples` those that
-//! report to the node. `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.
+//! `blocks`, `nat`, `past_docker`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and
+//! `samples` those that report to the node.
+//! `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
@@ -41,6 +42,7 @@ pub(crate) mod index;
 mod keys;
 pub(crate) mod names;
 pub(crate) mod nat;
+mod past_docker;
 pub(crate) mod policy_chains;
 mod policy_lists;
 pub(crate) mod protected_host;
@@ -133,6 +135,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     blocks::render(&mut table);
     severed::render(&mut table);
     nat::render(&mut table);
+    past_docker::render(&mut table);
     base_chains::render(&mut table);
     policy_lists::add_chains(&mut table);
     samples::render(&mut table);

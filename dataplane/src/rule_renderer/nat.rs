@@ -179,6 +179,20 @@ fn forward_rules(
     rules
 }
 
+/// The rules that run `action` for the connections of a NAT on their way through the host. Those of a forward also match a connection
+/// that was addressed to the target itself.
+pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
+    let Some(forward) = nat.forward() else {
+        let paths = masqueraded_paths(table, nat);
+        return paths.into_iter().flat_map(|(name, path)| path.rules(table, name, action)).collect();
+    };
+    let Some(target) = forward.address else { return Vec::new() };
+
+    let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
+    let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
+    forward_rules(table, (nat, forward), &[to_target, ports], action)
+}
+
 /// Adds a set with the targets of each IP version, and returns the matches for the forwarded connections to them.
 fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>> {
     let mut matches = Vec::new();
@@ -234,12 +248,8 @@ fn translate_sources(
     for name in &table.structure.routed_interfaces {
         rules.push(with("from the network of the target", &at_both_sides(name), Expr::Masquerade));
     }
-    for (nat, forward) in forwards.iter().filter(|(_, forward)| forward.masquerades) {
-        let Some(target) = forward.address else { continue };
-        let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
-        let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
-
-        rules.extend(forward_rules(table, (nat, forward), &[to_target, ports], &[Expr::Masquerade]));
+    for (nat, _) in forwards.iter().filter(|(_, forward)| forward.masquerades) {
+        rules.extend(forwarded_rules(table, nat, &[Expr::Masquerade]));
     }
 
     // The host's own packets have no arriving interface. Nor have those that the module br_netfilter sends on within their bridge.
@@ -313,7 +323,7 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<Conditions> {
 }
 
 /// `Table::add_chain` would also take samples of severed connections, whose rule has no counter.
-fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
+pub(super) fn add_chain(table: &mut Table<'_>, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
     let chain = Chain { hook, ..Chain::new(rules).with_interim(Interim::Whole) };
 
     table.ruleset.chains.insert(name.to_owned(), chain);

@@ -154,7 +154,10 @@ fn compare(before: State, after: State, budget: &mut Budget<'_>) -> Vec<Opening>
     if !covers(&before.cluster_clients, &after.cluster_clients) {
         found.push(Opening::ClusterPorts);
     }
-    if after.nat.iter().any(|nat| !before.nat.contains(nat)) {
+    let is_known = |nat: &Nat| {
+        before.nat.contains(nat) || before.nat.contains(&Nat { past_docker: true, ..nat.clone() })
+    };
+    if !after.nat.iter().all(is_known) {
         found.push(Opening::Nat);
     }
     if before.is_protected && !after.is_protected {

@@ -25,13 +25,13 @@ use crate::peers::Peers;
 use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
-use crate::rule::periods::{Periods, RuleOption};
+use crate::rule::periods::{Options, Periods};
 use crate::rule::profiles::Holders;
 use crate::rule_command::{RuleCommand, flag_words};
 use crate::text::{duration, quoted_words};
 
 /// Options, and the arguments that take them back.
-const RESETS: [(&str, &str); 7] = [
+const RESETS: [(&str, &str); 8] = [
     ("--ssh-from", "--ssh-from any"),
     ("--ssh-on", "--ssh-on any"),
     ("--outgoing", "--outgoing open"),
@@ -39,6 +39,7 @@ const RESETS: [(&str, &str); 7] = [
     ("--guests", "--guests none"),
     ("--limit", "--no-limit"),
     ("--reject", "--no-reject"),
+    ("--past-docker", "--no-past-docker"),
 ];
 
 /// The command of one object.
@@ -133,10 +134,11 @@ impl Line {
             }
             _ if is_shared(object) => line(Subject::Shared, Vec::new()),
             _ => {
-                let (id, (option, end)) = (RuleId::of_unedited(object)?, Periods::of(object).first()?);
+                let id = RuleId::of_unedited(object)?;
+                let (options, end) = Periods::of(object).first()?;
                 Some(Line {
                     subject: Subject::Rule(id.arguments()),
-                    options: rule_flags(object, option),
+                    options: rule_flags(object, options),
                     end,
                     holders: Holders::recorded(object),
                 })
@@ -224,15 +226,15 @@ pub fn rule_of(object: &AnyResource) -> Option<RuleCommand> {
     }
 
     let id = RuleId::of_unedited(object).filter(|id| !id.is_local)?;
-    let (option, _) = Periods::of(object).first()?;
-    Some(id.to_command().map(|rule| option.added_to(RuleSpec { comment, ..rule }), |nat| nat))
+    let (options, _) = Periods::of(object).first()?;
+    Some(id.to_command().map(|rule| options.added_to(RuleSpec { comment, ..rule }), |nat| nat))
 }
 
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
 pub fn of_policy(object: &AnyResource) -> Option<String> {
     if object.meta().is_derived {
         let command = object.meta().annotations.get(COMMAND)?.split(' ').map(str::to_owned);
-        return Some(quoted_words(command.chain(rule_flags(object, RuleOption::Plain))));
+        return Some(quoted_words(command.chain(rule_flags(object, Options::NONE))));
     }
 
     let Line { subject: Subject::Rule(arguments), options, .. } = Line::of(object)? else { return None };
@@ -404,11 +406,11 @@ pub(crate) fn ssh_flags(ssh: &Ssh) -> Vec<String> {
     .concat()
 }
 
-/// The option and the comment of a rule. A rules file has the comment last.
-pub(crate) fn rule_flags(policy: &AnyResource, option: RuleOption) -> Vec<String> {
+/// The options and the comment of a rule. A rules file has the comment last.
+pub(crate) fn rule_flags(policy: &AnyResource, options: Options) -> Vec<String> {
     let comment = policy.meta().annotations.get(COMMENT).map(|comment| comment_text(comment));
 
-    [option.flags(), flag_words(RuleSpec { comment, ..RuleSpec::default() })].concat()
+    [options.flags(), flag_words(RuleSpec { comment, ..RuleSpec::default() })].concat()
 }
 
 pub(crate) fn url_flags(spec: &ListSourceSpec) -> Vec<String> {

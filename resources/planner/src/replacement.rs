@@ -19,6 +19,7 @@ pub(crate) fn removal(spec: &CommandSpec, replaced: &ReplacedSpec) -> Result<Com
         for_seconds: None,
         limit: None,
         reject: None,
+        past_docker: None,
         ..rule.clone()
     };
     let nat = |rule: &NatSpec| NatSpec { remove: true, for_seconds: None, ..rule.clone() };

@@ -89,8 +89,8 @@ impl RuleCommand {
     #[must_use]
     pub fn without_options(&self) -> RuleCommand {
         self.without_comment().map(
-            |rule| RuleSpec { limit: None, reject: None, for_seconds: None, ..rule },
-            |nat| NatSpec { masquerade: false, for_seconds: None, ..nat },
+            |rule| RuleSpec { limit: None, reject: None, past_docker: None, for_seconds: None, ..rule },
+            |nat| NatSpec { masquerade: false, past_docker: None, for_seconds: None, ..nat },
         )
     }
 
@@ -164,6 +164,7 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
         out_on,
         limit,
         reject,
+        past_docker,
         comment,
         port_comments: _,
         profiles: _,
@@ -185,6 +186,8 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
         ("--list", Argument::Text(list.clone())),
         ("--limit", Argument::Text(limit.clone().filter(|limit| limit != NO_LIMIT))),
         ("--no-limit", Argument::Switch(limit.as_deref() == Some(NO_LIMIT))),
+        ("--past-docker", Argument::Switch(*past_docker == Some(true))),
+        ("--no-past-docker", Argument::Switch(*past_docker == Some(false))),
         ("--comment", Argument::Text(comment.clone())),
         ("--reject", Argument::Switch(*reject == Some(true))),
         ("--no-reject", Argument::Switch(*reject == Some(false))),
@@ -194,7 +197,8 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
 }
 
 fn nat_flags(nat: &NatSpec) -> Flags<'_> {
-    let NatSpec { ports: _, to, masquerade, from, on, out_on, at, comment, for_seconds, remove } = nat;
+    let NatSpec { ports: _, to, masquerade, past_docker, from, on, out_on, at, comment, for_seconds, remove } =
+        nat;
 
     vec![
         ("--to", Argument::List(to)),
@@ -203,6 +207,8 @@ fn nat_flags(nat: &NatSpec) -> Flags<'_> {
         ("--from", Argument::List(from)),
         ("--at", Argument::List(at)),
         ("--masquerade", Argument::Switch(*masquerade)),
+        ("--past-docker", Argument::Switch(*past_docker == Some(true))),
+        ("--no-past-docker", Argument::Switch(*past_docker == Some(false))),
         ("--comment", Argument::Text(comment.clone())),
         ("--for", Argument::Text(for_seconds.map(duration))),
         ("--remove", Argument::Switch(*remove)),

@@ -77,6 +77,53 @@ docker1:
         conditions: [{destination: [198.51.100.80/32]}, {protocols: [6]}, {ports: [[443, 443]]}]
         target: {address: 172.17.0.3, port: 8443, interface: docker0}
 
+# VPN servers with Docker's FORWARD policy, with that of another program, and with Docker and an older node.
+vpn1:
+  ssh: [22]
+  network:
+    interfaces:
+      eth0: {addresses: [192.0.2.55/24]}
+      wg0: {addresses: [10.8.0.1/24], kind: wireguard}
+      docker0: {addresses: [172.17.0.1/16], kind: bridge}
+    routing:
+      routes:
+        - {table: 254, to: 10.8.0.0/24, interfaces: [wg0]}
+        - {table: 254, to: 172.17.0.0/16, interfaces: [docker0]}
+        - {table: 254, to: 0.0.0.0/0, interfaces: [eth0]}
+    forwardsIpv4: true
+    forwardFilters: [Docker]
+    forwardPolicies:
+      - by: {table: ip filter, chain: FORWARD, program: Docker}
+        ipVersion: 4
+        bridges: [docker0]
+        exceptions: [[{packet: {interface: docker0}}], [{leaving: docker0}, {states: [established]}]]
+
+vpn2:
+  ssh: [22]
+  network:
+    interfaces:
+      eth0: {addresses: [192.0.2.56/24]}
+      wg0: {addresses: [10.8.0.1/24], kind: wireguard}
+    routing:
+      routes:
+        - {table: 254, to: 10.8.0.0/24, interfaces: [wg0]}
+        - {table: 254, to: 0.0.0.0/0, interfaces: [eth0]}
+    forwardsIpv4: true
+    forwardPolicies: [{by: {table: inet guard, chain: routed}, ipVersion: 4}]
+
+vpn3:
+  ssh: [22]
+  network:
+    interfaces:
+      eth0: {addresses: [192.0.2.57/24]}
+      wg0: {addresses: [10.8.0.1/24], kind: wireguard}
+    routing:
+      routes:
+        - {table: 254, to: 10.8.0.0/24, interfaces: [wg0]}
+        - {table: 254, to: 0.0.0.0/0, interfaces: [eth0]}
+    forwardsIpv4: true
+    forwardFilters: [Docker]
+
 router1:
   ssh: [22]
   network:

@@ -85,6 +85,8 @@ object! {
         "portForward" => port_forward: Option<PortForwardSpec>,
         /// Forwards the connections, and gives them the address of the interface at which they leave.
         "masquerade" => masquerade: Option<MasqueradeSpec>,
+        /// Whether the hosts add rules to iptables that let these connections pass the FORWARD policy of Docker.
+        "pastDocker" => past_docker: bool,
     }
 
     /// A port of the host, and its target.

@@ -25,6 +25,9 @@ use crate::protection::{HOST, endpoint_key, host_label};
 use crate::rule::interface;
 use crate::{AnyResource, Kind, ResourceKey, Selector};
 
+/// Our chain in the table `filter` of iptables. It accepts the connections of rules with `--past-docker`.
+pub const PAST_DOCKER_CHAIN: &str = "APPLIANCE-FORWARD";
+
 /// A NatPolicy with typed values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nat {
@@ -36,6 +39,8 @@ pub struct Nat {
     pub on: Vec<String>,
     /// When it ends.
     pub end: Option<Time>,
+    /// Whether the connections pass the FORWARD policy of Docker.
+    pub past_docker: bool,
     /// What happens to the connections.
     pub action: NatAction,
 }
@@ -83,6 +88,7 @@ impl Nat {
             from: spec.sources(),
             on: spec.on.clone(),
             end: Time::of(&policy.metadata.annotations),
+            past_docker: spec.past_docker,
             action,
         })
     }

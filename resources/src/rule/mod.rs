@@ -139,8 +139,9 @@ object! {
     /// The metadata of a rule.
     #[derive(Eq)]
     pub struct RuleMetadata {
-        /// Annotations. Three have an effect: appliance/reject: "true" makes a Deny rule answer with an error,
-        /// appliance/limit: 6/30s limits the new connections that an Allow rule accepts from each address, and
+        /// Annotations. Four have an effect: appliance/reject: "true" makes a Deny rule answer with an error,
+        /// appliance/limit: 6/30s limits the new connections that an Allow rule accepts from each address,
+        /// appliance/past-docker: "true" lets the forwarded connections of an Allow rule pass the FORWARD policy of Docker, and
         /// appliance/expires: 2027-03-01T18:00:00Z ends the rule.
         "annotations" => annotations: Labels,
     }

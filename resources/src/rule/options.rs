@@ -1,4 +1,4 @@
-//! What a rule can do here, but not in Calico: reject, limit new connections, and end at a time.
+//! What a rule can do here, but not in Calico: reject, limit new connections, pass Docker, and end at a time.
 //!
 //! These are annotations of the rule, so they survive a round trip through Calico's programs.
 
@@ -15,8 +15,10 @@ use crate::rule::{Rule, RuleMetadata};
 pub const REJECT: &str = "appliance/reject";
 /// The annotation of an Allow rule with its [`Limit`].
 pub const LIMIT: &str = "appliance/limit";
+/// The annotation of an Allow rule whose forwarded connections pass the FORWARD policy of Docker.
+pub const PAST_DOCKER: &str = "appliance/past-docker";
 /// All annotations of a rule that have an effect.
-pub const ALL: [&str; 3] = [REJECT, LIMIT, EXPIRES];
+pub const ALL: [&str; 4] = [REJECT, LIMIT, EXPIRES, PAST_DOCKER];
 
 /// Upper limit for the connections in one period of a limit.
 const CONNECTIONS_MAX: u32 = 10_000;
@@ -33,6 +35,8 @@ pub struct RuleOptions {
     pub rejects: bool,
     /// An Allow rule drops the new connections of a source beyond this limit.
     pub limit: Option<Limit>,
+    /// The forwarded connections that match an Allow rule pass the FORWARD policy of Docker.
+    pub past_docker: bool,
     /// From this time on, the rule matches no packet.
     pub expires: Option<Time>,
 }
@@ -55,6 +59,7 @@ impl Rule {
         RuleOptions {
             rejects: annotations.get(REJECT).is_some_and(|value| value == "true"),
             limit: annotations.get(LIMIT).and_then(|value| value.parse().ok()),
+            past_docker: annotations.get(PAST_DOCKER).is_some_and(|value| value == "true"),
             expires: Time::of(annotations),
         }
     }
@@ -67,6 +72,9 @@ impl RuleOptions {
         annotations.extend(self.rejects.then(|| (REJECT.to_owned(), "true".to_owned())));
         annotations.extend(self.limit.map(|limit| (LIMIT.to_owned(), limit.to_string())));
         annotations.extend(self.expires.map(|time| (EXPIRES.to_owned(), time.to_string())));
+        if self.past_docker {
+            annotations.insert(PAST_DOCKER.to_owned(), "true".to_owned());
+        }
         (!annotations.is_empty()).then_some(RuleMetadata { annotations })
     }
 }
@@ -79,6 +87,9 @@ impl fmt::Display for RuleOptions {
             let source = if limit.per_64 { "IPv4 address or IPv6 /64" } else { "address" };
             let rate = Limit { per_64: false, ..limit };
             parts.push(format!("at most {rate} from each {source}"));
+        }
+        if self.past_docker {
+            parts.push("past Docker".to_owned());
         }
         parts.extend(self.expires.map(|time| format!("until {time}")));
         formatter.write_str(&parts.join(", "))

@@ -60,7 +60,10 @@ impl Site {
         let servers = namespaces.flat_map(|namespace| namespace.inside(|| PORTS.map(listen))).collect();
 
         let firewalls = OtherFirewalls::install(&host.namespace, backend);
-        let node = Node::start(&host, "h1");
+        let mut node = Node::prepare(&host, "h1", &[]);
+        node.set_wrapper(&firewalls.wrapper().each_ref().map(String::as_str));
+        node.run();
+
         let needs_newest_level = || node.ctl(&["port-forward", "80", "--to", ":81", "--dry-run"]);
         eventually("the feature level to rise", needs_newest_level, |output| output.code == 0);
 
@@ -76,6 +79,13 @@ impl Site {
         let output = run(command.env_remove("SSH_CONNECTION"), "");
         let warnings = output.err.clone();
         output.success() + &warnings
+    }
+
+    /// What a command of `ctl` shows at a terminal.
+    pub(super) fn at_terminal(&self, command: &str) -> String {
+        self.shell(&format!(
+            "TERM=xterm NO_COLOR=1 script -qec \"stty cols 200; $BINARY {command}\" /dev/null"
+        ))
     }
 
     /// Runs a script, which must close nothing. Returns what it has opened.

@@ -3,6 +3,7 @@
 
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Message;
+use appliance_resources::host::drop_problem::DROP_PROBLEMS_MAX;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
@@ -15,7 +16,7 @@ const REPAIRS_MIN: u64 = 3;
 /// A report has only the time of the last repair. After this time, the repairs count as over.
 const REPAIRS_RECENT: Duration = Duration::HOUR;
 
-/// One line for each member whose protection needs an operator, and for each whose rules another program keeps changing.
+/// One line for each member whose protection needs an operator, and for each whose rules another program overrules or keeps changing.
 pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<Message> {
     let mut findings = Vec::new();
     for member in &status.members {
@@ -34,6 +35,12 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
         }) {
             findings
                 .push(Message::from(format!("{} is only partly protected: ", member.name)).then(gap.text()));
+        }
+        for gap in state.gaps.iter().filter(|gap| gap.kind == GapKind::PastDocker) {
+            findings.push(Message::from(format!("{}: ", member.name)).then(gap.text()));
+        }
+        for problem in state.drop_problems.iter().take(DROP_PROBLEMS_MAX) {
+            findings.push(Message::from(format!("On {}, ", member.name)).then(problem.text()));
         }
     }
     let reports = reports.iter().filter(|report| status.member(&report.node).is_some());

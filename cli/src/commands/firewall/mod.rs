@@ -14,6 +14,7 @@ pub(super) mod list;
 mod name_check;
 pub(super) mod nat;
 mod older_node;
+mod past_docker;
 mod post;
 mod profile_rules;
 pub(super) mod protect;

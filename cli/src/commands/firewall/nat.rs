@@ -2,8 +2,9 @@
 
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec};
 
+use super::past_docker;
 use super::rule::port_texts;
-use super::send::{Command, if_given};
+use super::send::if_given;
 use crate::args::nat::{Masquerade, NatFlags, PortForward};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -20,9 +21,8 @@ pub(crate) async fn port_forward(
     }
 
     let port_forward = Some(port_forward_spec(args, &resolved));
-    Command::new(env, CommandSpec { port_forward, instead_of, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    let spec = CommandSpec { port_forward, instead_of, ..CommandSpec::default() };
+    past_docker::ask_and_run(env, spec, &args.change).await
 }
 
 pub(crate) async fn masquerade(
@@ -32,9 +32,8 @@ pub(crate) async fn masquerade(
 ) -> Result<ExitStatus, CommandError> {
     let masquerade = Some(masquerade_spec(args));
 
-    Command::new(env, CommandSpec { masquerade, instead_of, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    let spec = CommandSpec { masquerade, instead_of, ..CommandSpec::default() };
+    past_docker::ask_and_run(env, spec, &args.change).await
 }
 
 pub(super) fn port_forward_spec(args: &PortForward, resolved: &Resolved) -> NatSpec {
@@ -53,7 +52,7 @@ pub(super) fn masquerade_spec(args: &Masquerade) -> NatSpec {
 }
 
 fn spec(args: &NatFlags) -> NatSpec {
-    let NatFlags { on, from, at, comment, lifetime, remove, instead_of: _ } = args;
+    let NatFlags { on, from, at, comment, lifetime, remove, docker, instead_of: _ } = args;
 
     NatSpec {
         from: if_given(from),
@@ -62,6 +61,7 @@ fn spec(args: &NatFlags) -> NatSpec {
         comment: comment.clone(),
         for_seconds: lifetime.map(|lifetime| lifetime.as_secs()),
         remove: *remove,
+        past_docker: docker.past_docker(),
         ..NatSpec::default()
     }
 }

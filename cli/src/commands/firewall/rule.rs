@@ -6,7 +6,7 @@ use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, ReplacedSpec, RuleSpec};
 
 use super::send::{Command, if_given};
-use super::{list, name_check, profile_rules, stray_ports};
+use super::{list, name_check, past_docker, profile_rules, stray_ports};
 use crate::args::firewall::{Allow, Deny, ListFlags, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -25,7 +25,7 @@ pub(crate) async fn allow(
     if !args.no_lookup {
         name_check::run(Command::new(env, spec.clone())?).await?;
     }
-    Command::new(env, spec)?.run(env, &args.change).await
+    past_docker::ask_and_run(env, spec, &args.change).await
 }
 
 pub(crate) async fn deny(
@@ -59,7 +59,7 @@ pub(super) fn deny_spec(
 }
 
 pub(super) fn allow_without_file(args: &Allow, resolved: Resolved) -> RuleSpec {
-    let Allow { rule: flags, limit, per_64, no_limit, no_lookup: _, change: _ } = args;
+    let Allow { rule: flags, limit, per_64, no_limit, no_lookup: _, docker, change: _ } = args;
     let limit = match *limit {
         Some(mut limit) => {
             limit.per_64 |= per_64;
@@ -67,7 +67,7 @@ pub(super) fn allow_without_file(args: &Allow, resolved: Resolved) -> RuleSpec {
         }
         None => no_limit.then(|| NO_LIMIT.to_owned()),
     };
-    RuleSpec { limit, ..rule(flags, resolved) }
+    RuleSpec { limit, past_docker: docker.past_docker(), ..rule(flags, resolved) }
 }
 
 pub(super) fn deny_without_file(args: &Deny, resolved: Resolved) -> RuleSpec {
@@ -113,6 +113,7 @@ fn rule(args: &RuleFlags, resolved: Resolved) -> RuleSpec {
         addresses: None,
         limit: None,
         reject: None,
+        past_docker: None,
     }
 }
 

@@ -22,6 +22,7 @@ POLL_SECONDS = 0.5
 # The options of the documentation fragment `change`.
 CHANGE_OPTIONS: dict[str, dict[str, Any]] = {
     "confirm": {"type": "int"},
+    "keep_if_quiet": {"type": "bool", "default": False},
     "wait": {"type": "bool", "default": False},
     "reason": {"type": "str"},
 }
@@ -31,6 +32,13 @@ def find_program(module: AnsibleModule) -> str | None:
     """Returns the path of `appliance`, if this host has it."""
     path: str | None = module.get_bin_path("appliance", opt_dirs=[INSTALL_FOLDER])
     return path
+
+
+def switch(name: str, value: bool | None) -> list[str]:
+    """A flag or its opposite, or nothing for an omitted option."""
+    if value is None:
+        return []
+    return [f"--{name}" if value else f"--no-{name}"]
 
 
 def flag(name: str, value: object) -> list[str]:
@@ -93,11 +101,14 @@ class Ctl:
         warn_of_lost_values(self.module)
 
         options = self.module.params
+        if options["keep_if_quiet"] and options["confirm"] is None:
+            self.module.fail_json(msg="`keep_if_quiet` needs `confirm` with the seconds of the trial; nothing was changed")
+
         flags = flag("reason", options["reason"])
         if self.module.check_mode:
             flags += ["--dry-run"]
         elif options["confirm"] is not None:
-            flags += [f"--confirm={options['confirm']}s", "--detach"]
+            flags += [f"--confirm={options['confirm']}s", "--keep-if-quiet" if options["keep_if_quiet"] else "--detach"]
         elif options["wait"]:
             flags += ["--wait"]
         return self.write([command, *flags, *arguments], folder=folder)

@@ -6,7 +6,7 @@ from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag
+from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag, switch
 from ..module_utils.options import read_lists
 
 DOCUMENTATION = """
@@ -58,6 +58,11 @@ options:
     description: A text that stays with the rule.
     type: str
     default: ""
+  past_docker:
+    description:
+      - Lets the connections pass the FORWARD policy of Docker, with a rule that the node keeps in iptables.
+      - Without this option, an existing rule keeps its setting.
+    type: bool
   state:
     description: Whether the rule exists.
     type: str
@@ -117,6 +122,7 @@ def arguments(options: dict[str, Any]) -> list[str]:
         words += ["--masquerade"]
 
     words += ["--remove"] if options["state"] == "absent" else flag("comment", options["comment"])
+    words += switch("past-docker", options["past_docker"])
     return [*words, "--", *options["port"]]
 
 
@@ -127,6 +133,7 @@ def main() -> None:
             **{option: {"type": "list", "elements": "str"} for option in ("port", *LISTS)},
             "masquerade": {"type": "bool", "default": False},
             "comment": {"type": "str", "default": ""},
+            "past_docker": {"type": "bool"},
             "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
             **CHANGE_OPTIONS,
         },

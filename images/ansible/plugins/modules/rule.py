@@ -6,7 +6,7 @@ from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag
+from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag, switch
 from ..module_utils.options import read_lists
 
 DOCUMENTATION = """
@@ -70,6 +70,11 @@ options:
     description: For C(deny), answers with an error instead of dropping the packet.
     type: bool
     default: false
+  past_docker:
+    description:
+      - For C(allow) with C(forward), lets the connections pass the FORWARD policy of Docker, with a rule that the node keeps in iptables.
+      - Without this option, an existing rule keeps its setting.
+    type: bool
   state:
     description: Whether the rule exists.
     type: str
@@ -132,6 +137,7 @@ def arguments(options: dict[str, Any]) -> list[str]:
             words += flag("limit", options["limit"]) or ["--no-limit"]
         else:
             words += ["--reject" if options["reject"] else "--no-reject"]
+    words += switch("past-docker", options["past_docker"])
     return [*words, "--", *options["port"]]
 
 
@@ -146,6 +152,7 @@ def main() -> None:
             "comment": {"type": "str", "default": ""},
             "limit": {"type": "str"},
             "reject": {"type": "bool", "default": False},
+            "past_docker": {"type": "bool"},
             "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
             **CHANGE_OPTIONS,
         },

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use appliance_resources::address::Family;
 use appliance_resources::command::WarningReason;
 use appliance_resources::host::nat::NatRule as ForeignRule;
-use appliance_resources::host::other_firewalls::{DOCKER, LIBVIRT};
+use appliance_resources::host::other_firewalls::LIBVIRT;
 use appliance_resources::nat::{Nat, NatAction, PortForward};
 use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, IPV6_FORWARDING};
 use appliance_resources::packet::TCP;
@@ -15,10 +15,10 @@ use appliance_resources::protection::{SSH_PORT, Scope};
 use appliance_resources::rule::interface;
 use appliance_resources::{Kind, Message, Selector};
 
-use super::docker;
 use super::rule::{NatRule, ports_text};
 use crate::facts::Facts;
 use crate::fleet::{Fleet, Host};
+use crate::forward_policies;
 use crate::nets::NetSet;
 use crate::plan::Plan;
 use crate::rule::warnings::warn_of_blocks;
@@ -83,10 +83,9 @@ pub(super) fn compare(
             }
         }
 
-        if let Some(network) = network.filter(|network| network.forward_filters.contains(DOCKER))
-            && let Some(advice) = docker::advice(rules.iter().map(|rule| &rule.nat), &host.name, &network)
-        {
-            plan.warn(WarningReason::OtherFirewall, advice);
+        if let Some(network) = &network {
+            let keys = Vec::from_iter(compared.iter().map(NatRule::key));
+            forward_policies::compare(&keys, fleet, host, network, plan)?;
         }
     }
     Ok(())

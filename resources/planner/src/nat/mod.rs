@@ -1,10 +1,9 @@
 //! `port-forward` and `masquerade`.
 //!
 //! [`rule`] has the name, the command and the NatPolicy of one rule, and `parse` reads the flags. `check` refuses a forward that would
-//! lock somebody out, and says what else the host needs. `docker` has the commands for a host with Docker.
+//! lock somebody out, and says what else the host needs.
 
 mod check;
-mod docker;
 pub(crate) mod parse;
 pub(crate) mod rule;
 
@@ -27,6 +26,8 @@ pub struct NatRules {
     pub(crate) removes: bool,
     /// `None` leaves the comment, and an empty text removes it.
     pub(crate) comment: Option<String>,
+    /// Whether the command does not name that option, so that a stored rule keeps it.
+    pub(crate) keeps_past_docker: bool,
 }
 
 impl NatRules {
@@ -61,10 +62,20 @@ impl NatRules {
             if self.removes {
                 remove(source, plan, rule)?;
             } else {
-                add(source, plan, rule, self.comment.as_deref())?;
+                add(source, plan, &self.with_kept_option(source, rule)?, self.comment.as_deref())?;
             }
         }
         Ok(())
+    }
+
+    fn with_kept_option(&self, source: &dyn Source, rule: &NatRule) -> Result<NatRule, PlanError> {
+        let mut rule = rule.clone();
+        if self.keeps_past_docker {
+            let stored = source.get(&rule.key())?;
+            rule.nat.past_docker =
+                stored.as_ref().and_then(NatRule::of).is_some_and(|stored| stored.nat.past_docker);
+        }
+        Ok(rule)
     }
 
     /// Refuses unknown hosts, and a forward that would take the port of SSH or of the cluster.

@@ -66,6 +66,7 @@ pub(crate) fn port_forwards(
                     from: from.clone(),
                     on: on.clone(),
                     end,
+                    past_docker: spec.past_docker == Some(true),
                     action: NatAction::Forward(forward),
                 };
                 rules.push(NatRule { at: at.clone(), nat });
@@ -108,7 +109,8 @@ pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Resul
         out_on.push(ANY.to_owned());
     }
 
-    let nat = Nat { name: String::new(), from, on, end, action: NatAction::Masquerade(out_on) };
+    let past_docker = spec.past_docker == Some(true);
+    let nat = Nat { name: String::new(), from, on, end, past_docker, action: NatAction::Masquerade(out_on) };
     Ok(NatRule { at: at.clone(), nat })
 }
 
@@ -198,6 +200,9 @@ fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortFor
     };
     if spec.masquerade && target.address.is_none() && !spec.remove {
         return Err("--masquerade is only for a target on another machine".to_owned());
+    }
+    if spec.past_docker == Some(true) && target.address.is_none() && !spec.remove {
+        return Err("--past-docker is only for a target on another machine".to_owned());
     }
 
     let forward = |ports: RangeInclusive<u16>, port: Option<u16>| PortForward {

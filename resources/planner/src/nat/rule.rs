@@ -128,10 +128,11 @@ impl NatRule {
 
     /// The same as data.
     pub(crate) fn to_command(&self) -> RuleCommand {
-        let Nat { name: _, from, on, end: _, action } = &self.nat;
+        let Nat { name: _, from, on, end: _, past_docker, action } = &self.nat;
         let common = NatSpec {
             on: joined_field(on),
             from: joined_field(&Vec::from_iter(from.iter().map(net_text))),
+            past_docker: past_docker.then_some(true),
             at: list_field(self.at.values()),
             ..NatSpec::default()
         };
@@ -158,7 +159,7 @@ impl NatRule {
         }
         let hosts = if self.at.all { "all hosts".to_owned() } else { self.at.to_string() };
 
-        let (action, subject) = match &self.nat.action {
+        let (action, mut subject) = match &self.nat.action {
             NatAction::Forward(forward) => {
                 let target = match forward.address {
                     Some(_) => forward.target_text(),
@@ -174,6 +175,9 @@ impl NatRule {
                 format!("connections from {clients} that leave {hosts} on {}", interfaces_text(out_on)),
             ),
         };
+        if self.nat.past_docker {
+            subject += ", past Docker";
+        }
         ResultLine::new(action, subject, is_changed).until(self.nat.end)
     }
 
@@ -195,6 +199,7 @@ impl NatRule {
             selector: self.selector(),
             from: self.nat.from.iter().map(ToString::to_string).collect(),
             on: self.nat.on.clone(),
+            past_docker: self.nat.past_docker,
             ..NatPolicySpec::default()
         };
 

@@ -25,7 +25,7 @@ use crate::protect::Protect;
 use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
-use crate::rule::periods::RuleOption;
+use crate::rule::periods::{NamedOptions, RuleOption};
 use crate::rule_command::NO_LIMIT;
 use crate::rules_file::RulesFile;
 use crate::source::PlanError;
@@ -144,11 +144,12 @@ impl Parser<'_> {
                 return Err("download needs list, and excludes addresses and remove".to_owned());
             }
         };
-        let (option, end) = (option(action, spec)?, self.end(spec.for_seconds, 1)?);
+        let named = named_options(action, spec)?;
+        let end = self.end(spec.for_seconds, 1)?;
         Ok(Request::Rules(Box::new(Rules {
             common,
             ports,
-            option,
+            named,
             end,
             list,
             replaced: Vec::new(),
@@ -292,8 +293,33 @@ fn nat_rules(spec: &NatSpec, rules: Vec<nat::rule::NatRule>) -> Result<NatRules,
     if spec.remove && spec.for_seconds.is_some() {
         return Err("remove excludes forSeconds".to_owned());
     }
+    check_past_docker(spec.past_docker, spec.for_seconds)?;
 
-    Ok(NatRules { rules, removes: spec.remove, comment: spec.comment.clone() })
+    Ok(NatRules {
+        rules,
+        removes: spec.remove,
+        comment: spec.comment.clone(),
+        keeps_past_docker: spec.past_docker.is_none(),
+    })
+}
+
+fn named_options(action: Action, spec: &RuleSpec) -> Result<NamedOptions, String> {
+    if spec.past_docker == Some(true) && !(action == Action::Allow && spec.forward) {
+        return Err("--past-docker is only for allow with --forward, port-forward and masquerade".to_owned());
+    }
+    check_past_docker(spec.past_docker, spec.for_seconds)?;
+
+    Ok(NamedOptions { option: option(action, spec)?, past_docker: spec.past_docker })
+}
+
+/// Each rule with the option lets its connections pass, so a timed rule cannot override the permanent one.
+fn check_past_docker(past_docker: Option<bool>, for_seconds: Option<u64>) -> Result<(), String> {
+    if past_docker == Some(false) && for_seconds.is_some() {
+        return Err(
+            "--past-docker cannot be removed for a time; deny the connections for that time".to_owned()
+        );
+    }
+    Ok(())
 }
 
 fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String> {

@@ -102,6 +102,9 @@ impl Request {
             added.replaced = removed.ids()?.iter().map(RuleId::key).collect();
             added.profiles.replaced.clone_from(&removed.profiles.named);
         }
+        if let Request::Nat(added) = &mut self {
+            added.keeps_past_docker = false;
+        }
         Ok(Request::Replacement { removed: Box::new(removed), added: Box::new(self) })
     }
 
@@ -112,7 +115,7 @@ impl Request {
                 true
             }
             Request::Protect(protect) => protect.batch.is_some(),
-            Request::Rules(rules) if rules.common.has_sites() => true,
+            Request::Rules(rules) if rules.common.has_sites() || rules.named.past_docker.is_some() => true,
             _ => self.list_to_download().is_some(),
         }
     }

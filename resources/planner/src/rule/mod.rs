@@ -26,7 +26,7 @@ use appliance_resources::{
 
 use self::id::{Ends, RuleId};
 use self::network::NetworkCheck;
-use self::periods::{Periods, RuleOption};
+use self::periods::{NamedOptions, Options, Periods};
 use self::profiles::Profiles;
 use self::warnings::Check;
 use self::write::{Wanted, add, policy, remove};
@@ -54,7 +54,7 @@ pub struct Rules {
     pub(crate) common: RuleId,
     /// Empty if the command names no port, which means all.
     pub(crate) ports: Vec<Ports>,
-    pub(crate) option: Option<RuleOption>,
+    pub(crate) named: NamedOptions,
     pub(crate) end: Option<Time>,
     /// The new content of a list in `other`.
     pub(crate) list: Option<List>,
@@ -73,7 +73,7 @@ impl Rules {
         Rules {
             ports: vec![id.ports],
             common: id,
-            option: None,
+            named: NamedOptions::default(),
             end: None,
             list: None,
             removes: false,
@@ -101,7 +101,7 @@ impl Rules {
                 state_removal(&id, ends, plan);
             } else {
                 plan.stated_rules
-                    .push(StatedRule::Added { policy: id.key(), sets_option: self.option.is_some() });
+                    .push(StatedRule::Added { policy: id.key(), sets_option: self.named.option.is_some() });
             }
         }
         Ok(())
@@ -129,13 +129,20 @@ impl Rules {
             if self.removes {
                 check.removed(plan);
             } else {
-                check.added(self.option, plan)?;
+                check.added(self.named.option, plan)?;
             }
             check.local_rules(&facts.with_local_rules, plan);
         }
         if !self.removes {
-            NetworkCheck::new(fleet, facts.own_host.as_deref(), &ids, ends, self.option_flags(fleet.now))?
-                .run(plan);
+            let check = NetworkCheck::new(
+                fleet,
+                facts.own_host.as_deref(),
+                &ids,
+                ends,
+                self.option_flags(fleet.now),
+            )?;
+            check.run(plan);
+            check.forward_policies(fleet, plan)?;
         }
         Ok(())
     }
@@ -168,7 +175,7 @@ impl Rules {
             self.prepare(source, plan, &ends, facts)?;
             for id in self.ids()? {
                 let wanted = Wanted {
-                    option: self.option,
+                    named: self.named,
                     end: self.end,
                     replaces: self.replaced.contains(&id.key()),
                     comment: self.comment.as_deref(),
@@ -209,7 +216,7 @@ impl Rules {
 
     /// The flags with which another rule gets the same option and the same duration.
     fn option_flags(&self, now: Time) -> Vec<String> {
-        let mut flags = self.option.map(RuleOption::flags).unwrap_or_default();
+        let mut flags = self.named.applied_to(Options::NONE).flags();
         if let Some(end) = self.end {
             // The end is rounded up by one second.
             flags.extend(["--for".to_owned(), format!("{}s", end.0.saturating_sub(now.0 + 1))]);
@@ -290,7 +297,7 @@ impl Rules {
 /// Notes that the connections of a rule no longer get its verdict. A rule that could never be written has no connections.
 fn state_removal(id: &RuleId, ends: &Ends, plan: &mut Plan) {
     let mut periods = Periods::default();
-    periods.set(None, None);
+    periods.set(NamedOptions::default(), None);
 
     if let Ok(mut policy) = policy(id, ends, &periods, None, None) {
         policy.set_defaults();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Family;
 use appliance_resources::command::WarningReason;
-use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, NoPackets, Published};
+use appliance_resources::network::{CLOSE_FORWARDING_FIRST, HostNetwork, NoPackets, Published, StableNames};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
@@ -17,6 +17,7 @@ use ipnet::IpNet;
 use super::id::{Ends, Forward, RuleId};
 use crate::facts::OwnHost;
 use crate::fleet::Fleet;
+use crate::forward_policies;
 use crate::peers::Peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
@@ -115,6 +116,18 @@ impl<'a> NetworkCheck<'a> {
                 plan.warn(WarningReason::NoMatch, message);
             }
         }
+    }
+
+    pub(super) fn forward_policies(&self, fleet: &Fleet<'_>, plan: &mut Plan) -> Result<(), PlanError> {
+        let forwarded = self.ids.iter().filter(|id| id.forward.is_some() && id.action == Action::Allow);
+        let keys = Vec::from_iter(forwarded.take(COMPARED_MAX).map(RuleId::key));
+
+        for Host { name, network, .. } in self.hosts.iter().take(COMPARED_MAX) {
+            if let Some(host) = fleet.hosts.iter().find(|host| host.name == *name && host.is_of_protect()) {
+                forward_policies::compare(&keys, fleet, host, network, plan)?;
+            }
+        }
+        Ok(())
     }
 
     /// All hosts get a rule that names its servers by address, but it concerns only those that have the address.
@@ -333,8 +346,19 @@ impl<'a> NetworkCheck<'a> {
         let others =
             host.network.links().map(|(name, _)| name).filter(|name| ![LOOPBACK, interface].contains(name));
         let others = first_names(BTreeSet::from_iter(others), NAMED_MAX);
-        if !others.is_empty() {
-            let better = RuleId { on: vec![interface.to_owned()], own: addresses([net]), ..id.clone() };
+        if !others.is_empty()
+            && let Some(end) = StableNames::of([&*host.network]).replace([interface]).pop()
+        {
+            let interface = end.interfaces.join(",");
+            let mut better = RuleId { on: end.interfaces, own: addresses([net]), ..id.clone() };
+            if !end.networks.is_empty() {
+                better.other = addresses(
+                    end.networks
+                        .into_iter()
+                        .filter(|clients| clients.addr().is_ipv4() == net.addr().is_ipv4()),
+                );
+            }
+
             let message = format!(
                 "clients on {others} of {} can reach {} too; for {interface} alone, take this rule back with --remove, and use: ",
                 host.name,

@@ -29,21 +29,34 @@ pub(crate) enum RuleOption {
 
 impl RuleOption {
     pub(crate) fn of(rule: &Rule) -> RuleOption {
-        let RuleOptions { rejects, limit, expires: _ } = rule.options();
+        let RuleOptions { rejects, limit, past_docker: _, expires: _ } = rule.options();
         match limit {
             Some(limit) => RuleOption::Limit(limit),
             None if rejects => RuleOption::Reject,
             None => RuleOption::Plain,
         }
     }
+}
 
-    /// The flags of a command with this option.
+/// All that can differ between the periods of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Options {
+    pub(crate) option: RuleOption,
+    pub(crate) past_docker: bool,
+}
+
+impl Options {
+    pub(crate) const NONE: Options = Options { option: RuleOption::Plain, past_docker: false };
+
+    /// The flags of a command with these options.
     pub(crate) fn flags(self) -> Vec<String> {
         flag_words(self.added_to(RuleSpec::default()))
     }
 
     pub(crate) fn added_to(self, rule: RuleSpec) -> RuleSpec {
-        match self {
+        let rule = RuleSpec { past_docker: self.past_docker.then_some(true), ..rule };
+
+        match self.option {
             RuleOption::Plain => rule,
             RuleOption::Limit(limit) => RuleSpec { limit: Some(limit.to_string()), ..rule },
             RuleOption::Reject => RuleSpec { reject: Some(true), ..rule },
@@ -51,10 +64,30 @@ impl RuleOption {
     }
 }
 
+/// The options that a command names. `None` leaves that of an existing rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NamedOptions {
+    pub(crate) option: Option<RuleOption>,
+    pub(crate) past_docker: Option<bool>,
+}
+
+impl NamedOptions {
+    pub(crate) fn is_empty(self) -> bool {
+        self == NamedOptions::default()
+    }
+
+    pub(crate) fn applied_to(self, earlier: Options) -> Options {
+        Options {
+            option: self.option.unwrap_or(earlier.option),
+            past_docker: self.past_docker.unwrap_or(earlier.past_docker),
+        }
+    }
+}
+
 /// A period begins at the end of the one before it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Period {
-    option: RuleOption,
+    options: Options,
     end: Option<Time>,
 }
 
@@ -67,9 +100,9 @@ impl Periods {
     pub(crate) fn of(policy: &AnyResource) -> Periods {
         let mut periods: Vec<Period> = Vec::new();
         for rule in policy.rules() {
-            let (option, end) = (RuleOption::of(rule), rule.options().expires);
+            let RuleOptions { past_docker, expires: end, .. } = rule.options();
             if periods.last().is_none_or(|last| !lasts(last.end, end)) {
-                periods.push(Period { option, end });
+                periods.push(Period { options: Options { option: RuleOption::of(rule), past_docker }, end });
             }
         }
         Periods(periods)
@@ -79,18 +112,23 @@ impl Periods {
         self.0.retain(|period| period.end.is_none_or(|end| now < end));
     }
 
-    /// Makes the rule last at least until `end`. An option replaces the existing ones until then.
-    pub(crate) fn set(&mut self, option: Option<RuleOption>, end: Option<Time>) {
-        if let Some(option) = option {
-            self.0.retain(|period| !lasts(end, period.end));
-            self.0.insert(0, Period { option, end });
-        } else if self.0.last().is_none_or(|last| !lasts(last.end, end)) {
-            // A longer time extends the rule as it is. An option that was given for a time never becomes permanent.
-            let option = match (self.0.last(), end) {
-                (Some(last), Some(_)) => last.option,
-                _ => RuleOption::Plain,
-            };
-            self.0.push(Period { option, end });
+    /// Makes the rule last at least until `end`. The named options replace the existing ones until then.
+    pub(crate) fn set(&mut self, named: NamedOptions, end: Option<Time>) {
+        match self.0.iter().position(|period| lasts(period.end, end)) {
+            Some(position) if self.0[position].end == end => {}
+            Some(position) => self.0.insert(position, Period { end, ..self.0[position] }),
+            None => {
+                // A longer time extends the rule as it is. An option that was given for a time never becomes permanent.
+                let options = match (self.0.last(), end) {
+                    (Some(last), Some(_)) => last.options,
+                    _ => Options::NONE,
+                };
+                self.0.push(Period { options, end });
+            }
+        }
+
+        for period in self.0.iter_mut().filter(|period| lasts(end, period.end)) {
+            period.options = named.applied_to(period.options);
         }
         self.join_equal();
     }
@@ -104,26 +142,26 @@ impl Periods {
     }
 
     /// Replaces or removes the period without an end. Those with an end stay.
-    pub(crate) fn set_permanent(&mut self, option: Option<RuleOption>) {
+    pub(crate) fn set_permanent(&mut self, options: Option<Options>) {
         self.0.retain(|period| period.end.is_some());
-        if let Some(option) = option {
-            self.0.push(Period { option, end: None });
+        if let Some(options) = options {
+            self.0.push(Period { options, end: None });
         }
         self.join_equal();
     }
 
-    /// The option of the period without an end.
-    pub(crate) fn permanent(&self) -> Option<RuleOption> {
-        self.0.last().filter(|last| last.end.is_none()).map(|last| last.option)
+    /// The options of the period without an end.
+    pub(crate) fn permanent(&self) -> Option<Options> {
+        self.0.last().filter(|last| last.end.is_none()).map(|last| last.options)
     }
 
-    /// The option and the end of the first period.
-    pub(crate) fn first(&self) -> Option<(RuleOption, Option<Time>)> {
-        self.0.first().map(|period| (period.option, period.end))
+    /// The options and the end of the first period.
+    pub(crate) fn first(&self) -> Option<(Options, Option<Time>)> {
+        self.0.first().map(|period| (period.options, period.end))
     }
 
     fn join_equal(&mut self) {
-        let same_options = self.0.chunk_by(|one, next| one.option == next.option);
+        let same_options = self.0.chunk_by(|one, next| one.options == next.options);
         self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
     }
 
@@ -138,7 +176,7 @@ impl Periods {
 
     /// The flag that removes the option of the last period, if there is one.
     pub(crate) fn flag_without_option(&self) -> Option<&'static str> {
-        match self.0.last()?.option {
+        match self.0.last()?.options.option {
             RuleOption::Plain => None,
             RuleOption::Limit(_) => Some("--no-limit"),
             RuleOption::Reject => Some("--no-reject"),
@@ -148,8 +186,9 @@ impl Periods {
     /// The options for the rules of each period.
     pub(crate) fn options(&self) -> impl Iterator<Item = RuleOptions> {
         self.0.iter().map(|period| RuleOptions {
-            rejects: period.option == RuleOption::Reject,
-            limit: if let RuleOption::Limit(limit) = period.option { Some(limit) } else { None },
+            rejects: period.options.option == RuleOption::Reject,
+            limit: if let RuleOption::Limit(limit) = period.options.option { Some(limit) } else { None },
+            past_docker: period.options.past_docker,
             expires: period.end,
         })
     }
@@ -157,7 +196,7 @@ impl Periods {
     /// The order of the policy. Without a quorum, the policy keeps it after the end of its limit. Its rules without a limit must
     /// then come after all limits that last longer.
     pub(crate) fn order(&self) -> Option<f64> {
-        let limit = self.0.iter().rfind(|period| matches!(period.option, RuleOption::Limit(_)))?;
+        let limit = self.0.iter().rfind(|period| matches!(period.options.option, RuleOption::Limit(_)))?;
         match limit.end {
             Some(end) if limit.end != self.end() => Some(ENDING_LIMIT_ORDER - end.0 as f64),
             _ => Some(LIMIT_ORDER),

@@ -7,7 +7,7 @@ use appliance_resources::protection::{COMMAND, COMMENT};
 use appliance_resources::{Action, AnyResource, GlobalNetworkPolicy, Message, ObjectMeta};
 
 use super::id::{Ends, RuleId};
-use super::periods::{Periods, RuleOption};
+use super::periods::{NamedOptions, Periods};
 use super::profiles::{Addition, Holders, Profiles};
 use crate::plan::{Plan, metadata};
 use crate::source::{PlanError, Source};
@@ -20,8 +20,7 @@ pub(crate) struct Wanted<'a> {
     pub(super) comment: Option<&'a str>,
     /// The comment if neither the command nor the stored rule has one.
     pub(super) default_comment: Option<&'a str>,
-    /// `None` leaves the option of an existing rule.
-    pub(super) option: Option<RuleOption>,
+    pub(super) named: NamedOptions,
     pub(super) end: Option<Time>,
     /// Whether the option and the end of an existing rule are forgotten.
     pub(super) replaces: bool,
@@ -31,7 +30,14 @@ pub(crate) struct Wanted<'a> {
 impl<'a> Wanted<'a> {
     /// A permanent rule without an option.
     pub(crate) fn plain(default_comment: Option<&'a str>, profiles: &'a Profiles) -> Wanted<'a> {
-        Wanted { comment: None, default_comment, option: None, end: None, replaces: false, profiles }
+        Wanted {
+            comment: None,
+            default_comment,
+            named: NamedOptions::default(),
+            end: None,
+            replaces: false,
+            profiles,
+        }
     }
 
     /// The holders of the rule, if they change.
@@ -41,7 +47,7 @@ impl<'a> Wanted<'a> {
         id: &RuleId,
         stored: Option<&AnyResource>,
     ) -> Result<Option<Holders>, PlanError> {
-        let edits = self.replaces || self.option.is_some() || self.default_comment.is_some();
+        let edits = self.replaces || !self.named.is_empty() || self.default_comment.is_some();
 
         self.profiles.after_addition(
             source,
@@ -92,7 +98,7 @@ pub(super) fn add(
     let key = id.key();
     let stored = source.get(&key)?;
     let mut periods = earlier_periods(plan, id, ends, stored.as_ref(), wanted, now)?;
-    periods.set(wanted.option, wanted.end);
+    periods.set(wanted.named, wanted.end);
 
     let has_comment = stored.as_ref().is_some_and(|stored| stored.meta().annotations.contains_key(COMMENT));
     let comment = if has_comment { wanted.comment } else { wanted.comment.or(wanted.default_comment) };
@@ -117,7 +123,7 @@ pub(super) fn add(
         ..ResultLine::new(action, id.to_string(), is_changed)
     });
 
-    if wanted.option.is_none()
+    if wanted.named.option.is_none()
         && let Some(flag) = periods.flag_without_option()
     {
         plan.warn(
@@ -164,7 +170,7 @@ fn earlier_periods(
 
     periods.remove_ended(now);
     if let Some(end) = periods.end()
-        && wanted.option.is_some()
+        && !wanted.named.is_empty()
         && wanted.end.is_none()
     {
         plan.warn(

@@ -14,7 +14,7 @@ use crate::block::{self, single_net};
 use crate::nat::rule::NatRule;
 use crate::plan::{Operation, Plan};
 use crate::rule::id::{RuleId, uses_list};
-use crate::rule::periods::{Periods, RuleOption};
+use crate::rule::periods::{Options, Periods};
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::quoted_words;
 
@@ -60,7 +60,7 @@ pub(super) struct Protection {
 
 pub(super) struct PermanentRule<'a> {
     pub(super) id: RuleId,
-    pub(super) option: RuleOption,
+    pub(super) options: Options,
     pub(super) policy: &'a AnyResource,
 }
 
@@ -154,8 +154,8 @@ impl<'a> State<'a> {
             return;
         };
         match Periods::of(policy).permanent() {
-            Some(option) => {
-                self.rules.insert(&policy.meta().name, PermanentRule { id, option, policy });
+            Some(options) => {
+                self.rules.insert(&policy.meta().name, PermanentRule { id, options, policy });
             }
             None => {
                 self.timed.push(id.command());
@@ -197,9 +197,9 @@ impl<'a> State<'a> {
         }
         let mut rules: Vec<&PermanentRule<'_>> = self.rules.values().collect();
         rules.sort_by_cached_key(|rule| rule.id.place_in_file());
-        for PermanentRule { id, option, policy } in rules {
+        for PermanentRule { id, options, policy } in rules {
             let line =
-                |url: Vec<String>| quoted_words([id.arguments(), url, rule_flags(policy, *option)].concat());
+                |url: Vec<String>| quoted_words([id.arguments(), url, rule_flags(policy, *options)].concat());
             // The URL of a list for rules can only be set together with a rule, so a rule with several is repeated.
             let mut has_line = false;
             for (list, spec) in id.other.names.iter().filter_map(|name| self.followed(name)) {

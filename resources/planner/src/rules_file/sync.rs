@@ -24,7 +24,7 @@ use crate::peers::{Meaning, as_domain, blocked_list, list_name};
 use crate::plan::{Plan, StatedRule};
 use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId};
-use crate::rule::periods::{Periods, RuleOption};
+use crate::rule::periods::{Options, Periods};
 use crate::rule::{Rules, ssh, write};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
@@ -53,7 +53,7 @@ struct Planner<'a> {
 /// What a line asks of one rule.
 #[derive(Clone, Copy, PartialEq)]
 struct Wanted<'a> {
-    option: RuleOption,
+    options: Options,
     comment: &'a str,
 }
 
@@ -170,8 +170,8 @@ impl<'a> Planner<'a> {
         let mut named: BTreeMap<String, Numbered<Wanted<'_>>> = BTreeMap::new();
         let (mut changed, mut prepared) = (Vec::new(), BTreeSet::new());
         for Numbered { line, value: rules } in &self.file.rules {
-            let option = rules.option.unwrap_or(RuleOption::Plain);
-            let wanted = Wanted { option, comment: rules.comment.as_deref().unwrap_or_default() };
+            let options = rules.named.applied_to(Options::NONE);
+            let wanted = Wanted { options, comment: rules.comment.as_deref().unwrap_or_default() };
             let mut new = Vec::new();
             for id in rules.ids().map_err(|why| PlanError::on_line(*line, why))? {
                 let key = id.key();
@@ -224,7 +224,7 @@ impl<'a> Planner<'a> {
     fn stored_rule(&self, key: &ResourceKey) -> Option<Wanted<'a>> {
         let rule = self.state.rules.get(key.name.as_str())?;
         let comment = rule.policy.meta().annotations.get(COMMENT).map_or("", String::as_str);
-        Some(Wanted { option: rule.option, comment })
+        Some(Wanted { options: rule.options, comment })
     }
 
     /// A name that the stored rule takes from DNS, although a host or a list has it now.
@@ -256,7 +256,7 @@ impl<'a> Planner<'a> {
             }
         }
         periods.remove_ended(self.facts.now);
-        periods.set_permanent(Some(wanted.option));
+        periods.set_permanent(Some(wanted.options));
         self.plan.put(write::policy(id, ends, &periods, Some(wanted.comment), stored)?, stored);
         Ok(())
     }

@@ -77,6 +77,7 @@ fn add_flag(fields: &mut Value, schema: &Value, flag: &str, mut value: impl FnMu
         "for" => fields["forSeconds"] = seconds(&value()).into(),
         "no-limit" => fields["limit"] = "none".into(),
         "no-reject" => fields["reject"] = false.into(),
+        "no-past-docker" => fields["pastDocker"] = false.into(),
         "url" => push(&mut fields["download"]["urls"], value()),
         "every" => fields["download"]["every"] = value().into(),
         "accept" | "public-only" | "skip-bad-lines" if schema["download"].is_object() => {

@@ -47,7 +47,7 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
         missing.extend(options.map(|(option, _)| format!("{command}.{option}")));
     }
     // `allow` and `deny` share their fields, but each refuses the option of the other.
-    missing.retain(|field| !["allow.reject", "deny.limit"].contains(&field.as_str()));
+    missing.retain(|field| !["allow.reject", "deny.limit", "deny.pastDocker"].contains(&field.as_str()));
     missing.retain(|field| {
         ![&OF_SERVER[..], &REFUSED].concat().contains(&field.as_str()) && !planned_fields.contains(field)
     });

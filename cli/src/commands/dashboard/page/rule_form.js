@@ -36,10 +36,11 @@ const FIELDS = {
   comment: 'text',
   reject: 'switch',
   masquerade: 'switch',
+  pastDocker: 'switch',
 };
 
 /** The fields below "More options", which is open if one of them has a value. */
-const RARE = ['direction', 'on', 'outOn', 'at', 'limit', 'reject', 'masquerade'];
+const RARE = ['direction', 'on', 'outOn', 'at', 'limit', 'reject', 'masquerade', 'pastDocker'];
 
 export const addRule = () => showForm({ title: 'Add a rule', values: { kind: 'allow' }, fields, command: values => toCommand(values, {}), redrawnBy: 'kind' });
 
@@ -103,20 +104,21 @@ function fields(values) {
   const on = field(values, 'on', 'Arriving at the interface', { hint: 'any' });
   const outOn = field(values, 'outOn', 'Leaving at the interface', { hint: 'eth0', required: values.kind === 'masquerade' });
   const at = field(values, 'at', 'At the hosts', { hint: 'this host', choices: hosts });
+  const pastDocker = checkbox(values, 'pastDocker', 'Pass Docker, with a rule in iptables');
 
   let usual = [port, field(values, 'from', 'From', { hint: 'anywhere', choices: hosts }), field(values, 'to', 'To', { hint: 'this host', choices: hosts })];
   let rare = [
     menu(values, 'direction', 'Direction', DIRECTIONS),
     on,
-    h('fieldset.form', h('legend', 'For forwarded connections'), outOn, at),
+    h('fieldset.form', h('legend', 'For forwarded connections'), outOn, at, values.kind === 'allow' ? pastDocker : []),
     values.kind === 'allow' ? field(values, 'limit', 'Limit for each address', { hint: '6/30s' }) : checkbox(values, 'reject', 'Answer with an error'),
   ];
   if (values.kind === 'portForward') {
     usual = [port, field(values, 'to', 'Target', { hint: '10.0.0.5:80', required: true }), at];
-    rare = [networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host')];
+    rare = [networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host'), pastDocker];
   } else if (values.kind === 'masquerade') {
     usual = [on, outOn, at];
-    rare = [networks];
+    rare = [networks, pastDocker];
   }
 
   const isOpen = RARE.some(name => values[name]) || (Boolean(values.from) && !['allow', 'deny'].includes(values.kind));

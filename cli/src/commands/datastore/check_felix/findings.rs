@@ -130,7 +130,7 @@ fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
         interfaces: _,
         domains: _,
     } = source;
-    let RuleOptions { rejects, limit, expires } = rule.options();
+    let RuleOptions { rejects, limit, past_docker, expires } = rule.options();
     let mut differences = Vec::new();
     if rule.has_interfaces() {
         differences.push("applies at all interfaces");
@@ -143,6 +143,9 @@ fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
     }
     if limit.is_some() {
         differences.push("has no limit");
+    }
+    if past_docker {
+        differences.push("does not pass the policy of Docker");
     }
     if expires.is_some() {
         differences.push("never expires");

@@ -1,0 +1,95 @@
+//! Runs the iptables programs of the host. A rule that nft writes into their table can make it unreadable for them, and so for Docker.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use appliance_resources::address::Family;
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+
+/// After this time, the program is killed. It includes the wait for the lock of iptables-legacy.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// Characters of the program's standard error that are kept for the report.
+const STDERR_MAX: usize = 300;
+
+/// One of the four separate rulesets of iptables.
+#[derive(Clone, Copy)]
+pub(super) struct Iptables {
+    pub(super) family: Family,
+    pub(super) is_legacy: bool,
+}
+
+impl Iptables {
+    pub(super) const ALL: [Iptables; 4] = [
+        Iptables { family: Family::V4, is_legacy: false },
+        Iptables { family: Family::V6, is_legacy: false },
+        Iptables { family: Family::V4, is_legacy: true },
+        Iptables { family: Family::V6, is_legacy: true },
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        self.family.select("iptables", "ip6tables")
+    }
+
+    /// A listing would create the table, so this asks the kernel.
+    pub(super) fn has_legacy_table(self) -> bool {
+        let path = format!("/proc/thread-self/net/{}_tables_names", self.family.select("ip", "ip6"));
+
+        std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == "filter"))
+    }
+
+    /// The table `filter`, as commands.
+    pub(super) async fn list(self) -> io::Result<String> {
+        self.run("", "-S", "").await
+    }
+
+    /// Makes all changes of a script, or none.
+    pub(super) async fn restore(self, script: &str) -> io::Result<()> {
+        self.run("-restore", "--noflush", script).await.map(drop)
+    }
+
+    async fn run(self, suffix: &str, flag: &str, input: &str) -> io::Result<String> {
+        let backend = if self.is_legacy { "legacy" } else { "nft" };
+        let plain_name = format!("{}{suffix}", self.name());
+
+        // A distribution with only one backend may have only the plain name.
+        let child = match spawn(&format!("{}-{backend}{suffix}", self.name()), flag) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => spawn(&plain_name, flag),
+            child => child,
+        };
+        let child = child.map_err(|error| io::Error::other(format!("cannot run {plain_name}: {error}")))?;
+
+        let result = tokio::time::timeout(TIME_LIMIT, output(child, input)).await;
+        let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        result.map_err(|error| io::Error::other(format!("{plain_name} has failed: {error}")))
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "only the programs of iptables may write its tables")]
+fn spawn(program: &str, flag: &str) -> io::Result<Child> {
+    Command::new(program)
+        .args(["--wait", flag])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+}
+
+async fn output(mut child: Child, input: &str) -> io::Result<String> {
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program that ends early has the reason in its standard error.
+        let _ = stdin.write_all(input.as_bytes()).await;
+    }
+
+    let output = child.wait_with_output().await?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().replace('\n', " ");
+    let reason: String = stderr.chars().take(STDERR_MAX).collect();
+    Err(io::Error::other(format!("{reason} ({})", output.status)))
+}

@@ -1,0 +1,84 @@
+//! Marks the packets of rules with `--past-docker`, so that one rule in iptables can accept them (`appliance_host::past_docker`).
+//!
+//! ```text
+//!  nat-before-docker ──► a new connection of such a rule gets a label; each packet of a connection with the label gets a mark
+//!  FORWARD of iptables
+//!  nat-after-docker  ──► clears the mark
+//! ```
+//!
+//! The mark is that of `output-translated`, which no forwarded packet needs. It overrules nothing in our own table. So every matching
+//! rule with the option counts, also if another rule has allowed the connection first.
+
+use appliance_host::past_docker::{MARKING_CHAIN, chain_with_mark};
+use appliance_resources::packet::stage::PolicyClass;
+
+use crate::nft::{CtState, Expr, Hook, HookPoint, Rule};
+use crate::policy::desired::{PolicyRule, Structure};
+use crate::rule_renderer::Table;
+use crate::rule_renderer::nat::{add_chain, forwarded_rules};
+use crate::rule_renderer::rule_matches::kernel_rules;
+
+const CLEARING_CHAIN: &str = "nat-after-docker";
+const PORT_FORWARDS: &str = "nat/forwards_past_docker";
+const PURPOSE: &str = "past Docker";
+
+/// The priority of the table `filter` of iptables.
+const IPTABLES_PRIORITY: i32 = 0;
+
+/// The bit in the label of a connection that passes Docker's policy.
+const PASSES: u8 = 98;
+
+pub(super) fn render(table: &mut Table<'_>) {
+    let structure = table.structure;
+    if allow_rules(structure).next().is_none() && !structure.nat.iter().any(|nat| nat.past_docker) {
+        return;
+    }
+
+    let mark = structure.settings.marks.translated;
+    let clear = Rule::new("clear the mark", vec![Expr::clear_mark(mark)]);
+    let mut rules = vec![clear.clone()];
+
+    // A kernel without labels would refuse the whole table. The node reports the missing chain.
+    if table.options.labels {
+        let name = chain_with_mark(mark);
+        add_labelling_chain(table, &name);
+
+        rules.push(Rule::new(PURPOSE, vec![Expr::CtState(vec![CtState::New]), Expr::jump(name)]));
+        rules.push(Rule::new(PURPOSE, vec![Expr::HasLabel(PASSES), Expr::set_mark(mark)]));
+    }
+
+    let hook = |priority| Some(Hook::filter(HookPoint::Forward, priority));
+    add_chain(table, MARKING_CHAIN, hook(IPTABLES_PRIORITY - 1), rules);
+    add_chain(table, CLEARING_CHAIN, hook(IPTABLES_PRIORITY + 1), vec![clear]);
+}
+
+fn add_labelling_chain(table: &mut Table<'_>, name: &str) {
+    let structure = table.structure;
+    let label = [Expr::SetLabel(PASSES), Expr::ret()];
+
+    let mut rules = Vec::new();
+    let mut forwards = Vec::new();
+    for nat in structure.nat.iter().filter(|nat| nat.past_docker) {
+        let chain = if nat.forward().is_some() { &mut forwards } else { &mut rules };
+        chain.extend(forwarded_rules(table, nat, &label));
+    }
+    for rule in allow_rules(structure) {
+        rules.extend(kernel_rules(table, rule, PURPOSE, &label));
+    }
+
+    // The target stays closed for a neighbour that connects to the target's own address.
+    if !forwards.is_empty() {
+        add_chain(table, PORT_FORWARDS, None, forwards);
+        rules.push(Rule::new(PURPOSE, vec![Expr::Dnat, Expr::jump(PORT_FORWARDS)]));
+    }
+    add_chain(table, name, None, rules);
+}
+
+/// The rules with the option among those that the endpoint `*` has for forwarded connections.
+fn allow_rules(structure: &Structure) -> impl Iterator<Item = &PolicyRule> {
+    let endpoint = structure.any_interface.as_ref().and_then(|key| structure.endpoints.get(key));
+    let tiers = endpoint.and_then(|endpoint| endpoint.tiers.get(&PolicyClass::Forward));
+    let policies = tiers.into_iter().flatten().flat_map(|tier| tier.ingress.iter());
+
+    policies.flat_map(|policy| &policy.ingress).filter(|rule| rule.options.past_docker)
+}

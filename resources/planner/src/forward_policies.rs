@@ -1,0 +1,146 @@
+//! Warns if the policy of another table would drop the forwarded connections of a new rule, and says whether `--past-docker` helps.
+
+use appliance_resources::address::Family;
+use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::host::other_firewalls::{DOCKER, ForeignDrop};
+use appliance_resources::nat::Nat;
+use appliance_resources::network::{ForeignDrops, HostNetwork};
+use appliance_resources::rule::options::RuleOptions;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Rule, Selector};
+
+use crate::fleet::{Fleet, Host};
+use crate::plan::Plan;
+use crate::source::{PlanError, in_force};
+
+/// Upper limit for the rules of one command that are compared with a host.
+const COMPARED_MAX: usize = 64;
+
+/// The NAT and the ingress rules of some objects.
+#[derive(Default)]
+struct Forwarded {
+    nat: Vec<Nat>,
+    rules: Vec<Rule>,
+}
+
+/// `keys` are those of the new NatPolicies, or of the policies of `allow --forward`.
+pub(crate) fn compare(
+    keys: &[ResourceKey],
+    fleet: &Fleet<'_>,
+    host: &Host,
+    network: &HostNetwork,
+    plan: &mut Plan,
+) -> Result<(), PlanError> {
+    let new = Forwarded::of(keys.iter().filter_map(|key| plan.object(key)));
+    if network.forward_policies.is_empty()
+        && network.forward_filters.contains(DOCKER)
+        && new.needs_forwarding()
+    {
+        let message = format!(
+            "Docker on {} drops the forwarded packets that are not for its containers. To let these connections pass, upgrade all \
+             hosts, and repeat the command with --past-docker",
+            host.name
+        );
+        plan.warn(WarningReason::OtherFirewall, message);
+    }
+    if new.drops_in(network).is_empty() {
+        return Ok(());
+    }
+
+    let after = new.added_to(&of_host(fleet, host, plan)?.added_to(network));
+    let with_flag = new.with_flag().added_to(&after);
+    let remaining = new.drops_in(&with_flag);
+
+    for drop @ (_, by) in new.drops_in(&after) {
+        warning(by, &host.name, !remaining.contains(&drop)).add_to(&mut plan.warnings);
+    }
+    Ok(())
+}
+
+fn warning(by: &ForeignDrop, host: &str, needs_past_docker: bool) -> CommandWarning {
+    let message = if needs_past_docker {
+        format!(
+            "Docker on {host} drops the forwarded packets that are not for its containers. To let these connections pass, repeat the \
+             command with --past-docker. The node then keeps a rule for them at the end of Docker's FORWARD chain"
+        )
+    } else if is_docker(by) {
+        format!(
+            "Docker on {host} drops these connections, because it has not published their port. Publish the port of the container"
+        )
+    } else {
+        format!(
+            "{} on {host} drops these connections with the policy of {} {}. Allow them in that chain too",
+            by.who(),
+            by.table,
+            by.chain
+        )
+    };
+    CommandWarning { needs_past_docker, ..CommandWarning::new(WarningReason::OtherFirewall, message) }
+}
+
+fn is_docker(by: &ForeignDrop) -> bool {
+    by.program.as_deref() == Some(DOCKER)
+}
+
+/// The stored rules with `--past-docker` that a host keeps. They can cover the connections of a new rule.
+fn of_host(fleet: &Fleet<'_>, host: &Host, plan: &Plan) -> Result<Forwarded, PlanError> {
+    let selects = |text: &str| text.parse::<Selector>().is_ok_and(|selector| selector.matches(host.labels()));
+    let applies = |object: &&AnyResource| match object {
+        AnyResource::NatPolicy(nat) => nat.spec.past_docker && selects(&nat.spec.selector),
+        AnyResource::GlobalNetworkPolicy(policy) => {
+            object.rules().any(|rule| rule.options().past_docker) && selects(&policy.spec.selector)
+        }
+        _ => false,
+    };
+    let stays = |object: &&AnyResource| object.expiries().next().is_none() && !plan.decides(&object.key());
+
+    let mut stored = in_force(fleet.source, Kind::NatPolicy, "")?;
+    stored.extend(in_force(fleet.source, Kind::GlobalNetworkPolicy, "")?);
+    Ok(Forwarded::of(stored.iter().filter(applies).filter(stays)))
+}
+
+impl Forwarded {
+    fn of<'a>(objects: impl Iterator<Item = &'a AnyResource>) -> Forwarded {
+        let mut all = Forwarded::default();
+        for object in objects.take(COMPARED_MAX) {
+            match object {
+                AnyResource::NatPolicy(policy) => all.nat.extend(Nat::of(policy)),
+                _ => all.rules.extend(object.rules().cloned()),
+            }
+        }
+        all
+    }
+
+    fn needs_forwarding(&self) -> bool {
+        let forwards = |nat: &Nat| Family::ALL.into_iter().any(|family| nat.needs_forwarding(family));
+
+        !self.rules.is_empty() || self.nat.iter().any(forwards)
+    }
+
+    fn with_flag(&self) -> Forwarded {
+        let options = RuleOptions { past_docker: true, ..RuleOptions::default() };
+
+        Forwarded {
+            nat: self.nat.iter().map(|nat| Nat { past_docker: true, ..nat.clone() }).collect(),
+            rules: self
+                .rules
+                .iter()
+                .map(|rule| Rule { metadata: options.metadata(), ..rule.clone() })
+                .collect(),
+        }
+    }
+
+    /// The network once the node has added its rule to iptables.
+    fn added_to(&self, network: &HostNetwork) -> HostNetwork {
+        let mut network = network.clone();
+        for policy in &mut network.forward_policies {
+            policy.accepts_our_mark = is_docker(&policy.by);
+        }
+        network.with_consents(&self.nat, &Vec::from_iter(&self.rules))
+    }
+
+    fn drops_in<'a>(&self, network: &'a HostNetwork) -> ForeignDrops<'a> {
+        let of_nat = self.nat.iter().flat_map(|nat| network.foreign_drops_of_nat(nat));
+
+        of_nat.chain(self.rules.iter().flat_map(|rule| network.foreign_drops_of_rule(rule))).collect()
+    }
+}
