@@ -10,7 +10,7 @@ use crate::duration;
 
 /// The options of [`TrialFlags`]. An option that conflicts with `--confirm` must name all of them: otherwise clap accepts the
 /// others without `--confirm`.
-pub(super) const TRIAL_FLAGS: [&str; 4] = ["confirm", "probe", "detach", "at_console"];
+pub(super) const TRIAL_FLAGS: [&str; 5] = ["confirm", "keep_if_quiet", "probe", "detach", "at_console"];
 
 /// Options of the commands that can try a change.
 #[derive(Debug, Default, Args)]
@@ -19,6 +19,9 @@ pub(crate) struct TrialFlags {
     /// Enforce the change only for this time (5s to 1h), unless you confirm it
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) confirm: Option<Duration>,
+    /// Keep the change unless it stops a connection that the command does not name
+    #[arg(long, requires = "confirm", conflicts_with = "detach")]
+    pub(crate) keep_if_quiet: bool,
     /// Confirm without a question if new TCP connections to this address work; can be repeated
     #[arg(long, value_name = "HOST:PORT", requires = "confirm")]
     pub(crate) probe: Vec<String>,

@@ -35,8 +35,17 @@ pub(super) struct Row {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
     pub(super) samples: u32,
+    /// Those of the samples that are no attempt to connect, such as a late FIN.
+    pub(super) late: u32,
     pub(super) connections: u32,
     pub(super) answered: u32,
+}
+
+impl Counts {
+    /// The sampled packets that would have opened a connection.
+    pub(super) fn attempts(self) -> u32 {
+        self.samples.saturating_sub(self.late)
+    }
 }
 
 /// The counts of one minute, with the seconds of the first and the last.
@@ -54,6 +63,8 @@ struct Minute {
     denied: u64,
     sampled: u64,
     omitted: u64,
+    /// The rows that other programs have dropped.
+    foreign_rows: usize,
     totals: BTreeMap<Arc<Decision>, u64>,
 }
 
@@ -109,14 +120,19 @@ impl Recent {
 
     /// Returns whether the row is new in this minute.
     pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) -> bool {
-        self.minute(now).sampled +=
-            u64::from(if row.decision.verdict == Outcome::Deny { counts.samples } else { 0 });
+        // `sampled` is compared with `denied`, which counts only the packets that our own rules drop.
+        let is_own_denial = row.decision.verdict == Outcome::Deny && row.decision.foreign.is_none();
+        self.minute(now).sampled += u64::from(if is_own_denial { counts.samples } else { 0 });
         let second = (now % 60) as u8;
         if let Some(entry) = self.current.get_mut(row) {
             entry.counts.samples += counts.samples;
+            entry.counts.late += counts.late;
             entry.counts.connections += counts.connections;
             entry.counts.answered += counts.answered;
             entry.seconds[1] = second;
+            return false;
+        }
+        if row.decision.foreign.is_some() && !self.take_foreign_room(now, row) {
             return false;
         }
         let has_room = self.has_room(self.current.len(), row.is_stranger || row.is_broadcast);
@@ -125,6 +141,14 @@ impl Recent {
         } else {
             self.omit(now, counts.samples.max(counts.connections));
         }
+        has_room
+    }
+
+    /// The drops of other programs get a quarter of a minute's rows, so that they cannot displace the flows that previews need.
+    fn take_foreign_room(&mut self, now: u32, row: &Row) -> bool {
+        let taken = self.minute(now).foreign_rows;
+        let has_room = self.has_room(4 * taken, row.is_stranger || row.is_broadcast);
+        self.minute(now).foreign_rows += usize::from(has_room);
         has_room
     }
 
@@ -186,8 +210,7 @@ impl Recent {
             let flow = Flow {
                 is_scan: is_scan(row),
                 is_broadcast: row.is_broadcast,
-                answered_seconds_ago: answered(row),
-                ..self.flow(now, entries)
+                ..self.flow(now, entries, answered(row))
             };
             if flow.is_scan && !lists_scans {
                 traffic.scans.count += flow.count;
@@ -210,7 +233,7 @@ impl Recent {
     }
 
     /// The sum of the entries of one row, which are sorted by their minutes.
-    fn flow(&self, now: u32, entries: &[(&Row, u32, Option<&Entry>)]) -> Flow {
+    fn flow(&self, now: u32, entries: &[(&Row, u32, Option<&Entry>)], answered: Option<u32>) -> Flow {
         let row = entries[0].0;
         let mut flow = Flow::new(row.direction, row.key, Decision::clone(&row.decision));
         flow.domain = row.domain.as_deref().map(str::to_owned);
@@ -230,6 +253,14 @@ impl Recent {
             }
         }
         flow.open = self.open.get(row).copied().map_or(0, u64::from);
+
+        let mut counts = entries.iter().filter_map(|(_, _, entry)| entry.map(|entry| entry.counts));
+        if row.decision.verdict != Outcome::Deny {
+            flow.answered_seconds_ago = answered;
+        } else if counts.any(|counts| counts.attempts() > 0) {
+            // An older connection can get replies after a new one was denied.
+            flow.answered_seconds_ago = answered.map(|age| age.max(flow.last_seconds_ago));
+        }
         flow
     }
 }
@@ -243,7 +274,12 @@ fn scanners<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<IpAddr> {
     let (mut scanners, mut run) = (BTreeSet::new(), (None, 0));
     // Late packets of old connections have many ports too.
     for row in rows.filter(|row| {
-        is_denied_client(row) && !row.is_stranger && !row.decision.is(Check::ConnectionTracking)
+        // So has an ordinary client whose way through this host another program closes.
+        let is_cut_off = row.decision.foreign.is_some() && row.direction == Direction::Forwarded;
+        is_denied_client(row)
+            && !row.is_stranger
+            && !is_cut_off
+            && !row.decision.is(Check::ConnectionTracking)
     }) {
         run = (Some(row.key.source), if run.0 == Some(row.key.source) { run.1 + 1 } else { 1 });
         scanners.extend(run.0.filter(|_| run.1 == 2 * SCAN_PORTS));
@@ -272,7 +308,7 @@ mod tests {
         recent.select(now, &Filter { seconds, limit: 10, ..Filter::default() }, &|_| None)
     }
 
-    const ONE: Counts = Counts { samples: 1, connections: 0, answered: 0 };
+    const ONE: Counts = Counts { samples: 1, late: 0, connections: 0, answered: 0 };
 
     #[test]
     fn flood_stays_within_the_memory_and_hides_no_known_client() {

@@ -4,6 +4,7 @@ use appliance_analysis::traffic::{Direction, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::Sample;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::check::Check;
 use appliance_resources::packet::stage::HookPoint;
 
 use super::counters::RuleCounters;
@@ -34,7 +35,9 @@ pub(super) fn add(
             // The next listing of the connections counts an allowed one.
             continue;
         };
-        records.add(now, &row, Counts { samples: 1, ..Counts::default() });
+
+        let is_late = sample.is_late || row.decision.is(Check::ConnectionTracking);
+        records.add(now, &row, Counts { samples: 1, late: is_late.into(), ..Counts::default() });
     }
 }
 
@@ -57,7 +60,8 @@ mod tests {
     use appliance_resources::packet::live_trace::Flow;
 
     use super::*;
-    use crate::traffic::testing::{NOW, decided, denying, empty_records, flows};
+    use crate::traffic::testing::{NOW, decided, denying, empty_records, flows, traffic};
+    use crate::traffic::trial_drops::TrialDrops;
 
     fn sample(port: u16, hook: HookPoint, denied_by: Option<u32>) -> Sample {
         let (source, destination) = (([10, 0, 0, 9], 40_000).into(), ([10, 0, 0, 1], port).into());
@@ -67,6 +71,7 @@ mod tests {
             arriving: None,
             denied_by,
             is_translated: false,
+            is_late: false,
         }
     }
 
@@ -82,6 +87,28 @@ mod tests {
             flows(&records),
             ["80 Incoming Deny by end of tier ops: 2", "81 Outgoing Deny by a deleted rule: 1"]
         );
+    }
+
+    #[test]
+    fn late_packet_of_a_flow_that_worked_is_no_outage() {
+        for is_late in [true, false] {
+            let denied = Sample { is_late, ..sample(80, HookPoint::Input, Some(7)) };
+            let mut records = empty_records();
+            records.worked.add(NOW, &Connection::of_flow(&denied.flow), false);
+            records.trial = Some(TrialDrops::new(1));
+
+            add(
+                NOW,
+                &[denied],
+                &HostNetwork::default(),
+                &mut RuleCounters::default(),
+                |_| None,
+                &mut records,
+            );
+
+            assert_eq!(traffic(&records).flows[0].answered_seconds_ago.is_none(), is_late);
+            assert_eq!(records.trial.unwrap().attempts.is_empty(), is_late);
+        }
     }
 
     #[test]

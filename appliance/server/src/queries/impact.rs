@@ -26,8 +26,10 @@ use serde_json::Value;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::plan::answers::AskedHosts;
-use crate::queries::{self, EmptySpec, connections, effects, login_check, plan, ssh_access, traffic};
-use crate::request::options::{WantedPlan, wanted_plan};
+use crate::queries::{
+    self, EmptySpec, connections, effects, login_check, plan, ssh_access, stopped_working, traffic,
+};
+use crate::request::options::{WantedPlan, wanted_plan, wants_observed};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -58,6 +60,9 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactSpec { objects, delete, ssh_only, trial, joined } = queries::read_spec(call, "Impact", body)?;
     let wants_only_plan = wanted_plan(call.query) == WantedPlan::Only;
     if let Some(name) = trial {
+        if wants_observed(call.query) {
+            return Box::pin(stopped_working::of_trial(api, call, &name)).await;
+        }
         return Box::pin(of_trial(api, call, name)).await;
     }
     if let Some(host) = joined {

@@ -1,13 +1,16 @@
 //! Asks the operator whether to keep a change, until there is a decision or the trial has ended.
 
+use std::convert::Infallible;
 use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
-use tokio::signal::unix::{SignalKind, signal};
+use appliance_resources::Message;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval_at};
 
 use super::running::{Ended, RunningTrial};
+use super::watch::{self, Watch};
 use crate::environment::{Environment, LINE_BYTES_MAX, terminal};
 use crate::exit::CommandError;
 
@@ -26,27 +29,18 @@ pub(super) enum Prompt {
 pub(super) async fn ask(
     env: &mut Environment,
     trial: &RunningTrial<'_>,
+    mut watch: Watch<'_>,
     prompt: Prompt,
 ) -> Result<Ended, CommandError> {
     // An answer from before the change does not say that the change works.
     (env.discard_typed)();
     let mut answers = read_lines(std::mem::replace(&mut env.stdin, Box::new(io::empty())));
-    let mut interrupts =
-        signal(SignalKind::interrupt()).map_err(|error| format!("cannot handle Ctrl-C: {error}"))?;
-    loop {
-        prompt.print(env, trial);
+    let mut interrupts = interrupts()?;
 
+    prompt.print(env, trial);
+    loop {
         // The line of a slow request would overwrite the prompt.
         let silence = env.console.progress().silence();
-        let mut ticks = interval_at(Instant::now() + TICK, TICK);
-        let counts_down = env.console.screen().is_some() && env.console.terminal && terminal::has_cursor();
-        let countdown = async {
-            loop {
-                ticks.tick().await;
-                env.console.replace_previous_line(&trial.countdown());
-            }
-        };
-
         let answer = tokio::select! {
             answer = answers.recv() => answer.unwrap_or_default(),
             _ = interrupts.recv() => {
@@ -57,7 +51,11 @@ pub(super) async fn ask(
                 env.console.out("\n");
                 return Ok(ended);
             }
-            never = countdown, if counts_down => never,
+            lines = watch.news() => {
+                prompt.interrupt(env, trial, lines);
+                continue;
+            }
+            never = count_down(env, trial) => match never {},
         };
         drop(silence);
 
@@ -71,10 +69,39 @@ pub(super) async fn ask(
                 trial.name()
             ))),
         }
+        prompt.print(env, trial);
+    }
+}
+
+pub(super) fn interrupts() -> Result<Signal, String> {
+    signal(SignalKind::interrupt()).map_err(|error| format!("cannot handle Ctrl-C: {error}"))
+}
+
+async fn count_down(env: &mut Environment, trial: &RunningTrial<'_>) -> Infallible {
+    let has_cursor = env.console.screen().is_some() && env.console.terminal && terminal::has_cursor();
+    let mut ticks = interval_at(Instant::now() + TICK, TICK);
+
+    loop {
+        ticks.tick().await;
+        if has_cursor {
+            env.console.replace_previous_line(&trial.countdown());
+        }
     }
 }
 
 impl Prompt {
+    /// Prints lines below the prompt, and asks a person again. Standard output in a pipe does not change.
+    fn interrupt(self, env: &mut Environment, trial: &RunningTrial<'_>, lines: Vec<Message>) {
+        env.console.err("\n");
+        watch::print(env, lines);
+
+        if env.console.screen().is_some() {
+            // A `y` at the earlier prompt would turn the next Enter into a confirmation.
+            (env.discard_typed)();
+            self.print(env, trial);
+        }
+    }
+
     /// For a person, the countdown is the line above the prompt.
     fn print(self, env: &mut Environment, trial: &RunningTrial<'_>) {
         let (for_programs, for_people) = match self {

@@ -2,16 +2,20 @@
 //!
 //! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
 //! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
-//! [`stopped_flows`] warns of what the change denies. [`automatic`] makes a trial of a change that cuts off the operator.
+//! [`stopped_flows`] warns of what the change denies, and [`watch`] shows what the kernel really drops. [`quiet`] decides by that.
+//! [`automatic`] makes a trial of a change that cuts off the operator.
 
 pub(super) mod automatic;
 mod decision;
 mod nodes;
 mod probe;
+mod quiet;
+mod quiet_rules;
 mod running;
 pub(super) mod start;
 mod state;
 mod stopped_flows;
+mod watch;
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::queries::login_check::Risk;
@@ -55,10 +59,11 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                 }
                 let flows = stopped_flows::find(&client, &trial).await;
                 let stops_flows = stopped_flows::warn(env, flows.as_ref());
+                let has_drops = stopped_flows::print_observed(env, &client, &trial).await;
 
                 if !args.force && automatic::is_needed(env, &client, &risk, None) {
                     ask_to_keep(env, &format!("it {}", danger(&risk)))?;
-                } else if args.ask && stops_flows {
+                } else if args.ask && (stops_flows || has_drops) {
                     ask_to_keep(env, "it denies flows that worked")?;
                 } else if args.ask && flows.is_none() {
                     ask_to_keep(env, "the node has not said in time which flows it denies")?;
@@ -107,12 +112,8 @@ fn other_hosts(risk: &Risk) -> Option<String> {
 }
 
 fn ask_to_keep(env: &mut Environment, why: &str) -> Result<(), CommandError> {
-    if env.interactive {
-        (env.discard_typed)();
-        env.console.err(format!("Keep the change, although {why}? [y/N] "));
-        if ["y", "yes"].contains(&env.read_line()?.to_lowercase().as_str()) {
-            return Ok(());
-        }
+    if env.interactive && env.agrees(&format!("Keep the change, although {why}?"))? {
+        return Ok(());
     }
     Err(format!("the trial is not confirmed, because {why}. It stays open until its time is over").into())
 }
@@ -239,6 +240,9 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         format => env.console.out(&render(format, &fields, |_| text)),
     }
     stopped_flows::warn(env, flows.as_ref());
+    if *phase == TrialPhase::Open {
+        stopped_flows::print_observed(env, &client, &trial).await;
+    }
     Ok(ExitStatus::Success)
 }
 

@@ -31,7 +31,7 @@ const NODES_PER_STATE_MAX: usize = 3;
 #[derive(Debug, Default, PartialEq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Nodes {
-    total: usize,
+    pub(super) total: usize,
     pub(super) in_force: usize,
     /// The nodes that cannot enforce the whole change, with their reasons.
     #[serde(serialize_with = "released_texts")]

@@ -7,6 +7,17 @@ use tokio::net::TcpStream;
 /// Time limit for a connection. A lost packet is repeated after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The number of checks with new connections while the change is in force.
+const ROUNDS: usize = 2;
+
+/// The check during a trial.
+pub(super) async fn repeat(addresses: &[String]) -> Result<(), String> {
+    for _ in 0..ROUNDS {
+        connect(addresses).await?;
+    }
+    Ok(())
+}
+
 /// Connects to all addresses. The error names the first one without an answer.
 pub(super) async fn connect(addresses: &[String]) -> Result<(), String> {
     for address in addresses {

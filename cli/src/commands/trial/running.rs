@@ -59,35 +59,45 @@ impl<'a> RunningTrial<'a> {
         self.end.saturating_duration_since(Instant::now()).as_secs_f64().ceil() as u64
     }
 
+    pub(super) fn time_to_confirm(&self) -> Duration {
+        self.end.saturating_duration_since(Instant::now() + RETURN_DELAY)
+    }
+
     /// The sentence with the time that is left for a confirmation.
     pub(super) fn countdown(&self) -> String {
-        let left = self.end.saturating_duration_since(Instant::now() + RETURN_DELAY);
+        let left = self.time_to_confirm();
         format!("It reverts in {} unless you confirm it.", countdown(left.as_secs_f64().round() as u64))
     }
 
     /// Confirms the trial. A refusal is an error, and the trial goes on.
     pub(super) async fn confirm(&self) -> Result<Ended, CommandError> {
-        self.decide(TrialDecision::Confirm, false).await
+        self.decide(&self.path(), TrialDecision::Confirm, false).await
+    }
+
+    /// Confirms the trial for `--keep-if-quiet`, which needs no new login.
+    pub(super) async fn confirm_as_quiet(&self) -> Result<Ended, CommandError> {
+        let path = with_query(&self.path(), &[("quiet", Some("true"))]);
+        self.decide(&path, TrialDecision::Confirm, false).await
     }
 
     /// Confirms the trial, also if some hosts do not enforce it.
     pub(super) async fn force(&self) -> Result<Ended, CommandError> {
-        self.decide(TrialDecision::Confirm, true).await
+        self.decide(&self.path(), TrialDecision::Confirm, true).await
     }
 
     pub(super) async fn abort(&self) -> Result<Ended, CommandError> {
-        self.decide(TrialDecision::Abort, false).await
+        self.decide(&self.path(), TrialDecision::Abort, false).await
     }
 
-    async fn decide(&self, decision: TrialDecision, force: bool) -> Result<Ended, CommandError> {
+    async fn decide(&self, path: &str, decision: TrialDecision, force: bool) -> Result<Ended, CommandError> {
         let spec = TrialSpec { decision: Some(decision), force, ..TrialSpec::default() };
         self.client.disconnect().await;
-        let (path, patch) = (self.path(), json!({"spec": spec}));
+        let patch = json!({"spec": spec});
         let confirms = decision == TrialDecision::Confirm;
         let answer = match confirms {
             // The refusal of a second member would hide that the first request may still take effect.
-            true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(&path, &patch)).await,
-            false => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge(&path, &patch)).await,
+            true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(path, &patch)).await,
+            false => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge(path, &patch)).await,
         };
         match answer {
             Ok(Ok(trial)) => Ok(ended(&trial).unwrap_or(Ended::NoAnswer { may_be_confirmed: confirms })),

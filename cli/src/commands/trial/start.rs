@@ -10,11 +10,16 @@ use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
 
 use super::decision::Prompt;
+use super::nodes::Nodes;
+pub(crate) use super::quiet_rules::Named;
+use super::quiet_rules::Premises;
 pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
+use super::watch::Watch;
 use super::{
-    client, count, decision, nodes, note_end, other_hosts, probe, report, stopped_flows, warn_of_open_trial,
+    client, count, decision, nodes, note_end, other_hosts, probe, quiet, report, stopped_flows,
+    warn_of_open_trial,
 };
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -27,9 +32,6 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
 
-/// The number of checks with new connections while the change is in force.
-const PROBE_ROUNDS: usize = 2;
-
 /// A trial that a node has stored.
 pub(crate) struct Started {
     pub(crate) name: String,
@@ -37,6 +39,7 @@ pub(crate) struct Started {
     pub(crate) duration: Duration,
     /// The number of objects that it changes.
     pub(crate) objects: usize,
+    pub(crate) named: Named,
 }
 
 /// Tries the changes of a command for this time.
@@ -105,7 +108,16 @@ pub(crate) async fn create(
 ) -> Result<Started, ClientError> {
     let path = with_query(&collection_path(Kind::Trial, None), &[("fieldValidation", Some("Strict"))]);
     let State { name, revision, .. } = State::read(&client.create(&path, &trial(duration, changes)).await?);
-    Ok(Started { name, revision: revision.parse().unwrap_or(u64::MAX), duration, objects: changes.len() })
+
+    let only_deletes = changes.iter().all(|change| change.operation == "delete");
+    let named = if only_deletes { Named::DenialsAndRemovals } else { Named::Denials };
+    Ok(Started {
+        name,
+        named,
+        revision: revision.parse().unwrap_or(u64::MAX),
+        duration,
+        objects: changes.len(),
+    })
 }
 
 /// Reports the error of the request that should start a trial.
@@ -146,20 +158,19 @@ pub(crate) async fn follow(
     nodes.check_tick(client, started.revision).await;
     in_force(env);
     env.console.print_missing();
+    announce(env, started, &nodes);
 
-    let (name, seconds) = (trial.name(), started.duration.as_secs());
-    env.console.say_either(
-        &format!(
-            "Trial {name}: {}, {}. All return in {seconds}s.\n",
-            count(started.objects),
-            nodes.summary()
-        ),
-        format!("Trial {name} is {}.\n", nodes.for_people()),
-    );
+    let watch = Watch::new(client, &started.name).paced_for(nodes.total);
+    if flags.keep_if_quiet {
+        let premises = Premises { named: started.named, risk, has_probe_succeeded: false };
+        let ended = Box::pin(quiet::decide(env, &trial, watch, premises, &flags.probe)).await?;
+        return Ok(report(env, client, &trial, ended).await);
+    }
+
     if flags.detach || !flags.probe.is_empty() {
         env.console.say_either("", format!("{}\n", trial.countdown()));
     }
-    ask_for_login(env, client, flags, name, risk);
+    ask_for_login(env, client, flags, trial.name(), risk);
     if flags.detach {
         return Ok(ExitStatus::Success);
     }
@@ -168,17 +179,19 @@ pub(crate) async fn follow(
         stopped_flows::warn(env, stopped_flows::find(client, &created).await.as_ref());
     }
     let ended = match flags.probe.as_slice() {
-        [] if client.is_ssh_session() => decision::ask(env, &trial, Prompt::Waiting).await?,
-        [] => decision::ask(env, &trial, Prompt::Question).await?,
-        _ if !nodes.refused.is_empty() || !nodes.skipped.is_empty() => {
-            abort(env, &trial, "not all nodes can enforce the change").await?
-        }
-        _ if !nodes.silent.is_empty() => {
-            abort(env, &trial, "a probe proves nothing about a node that did not answer").await?
-        }
-        probes => decide_by_probes(env, &trial, probes).await?,
+        [] if client.is_ssh_session() => decision::ask(env, &trial, watch, Prompt::Waiting).await?,
+        [] => decision::ask(env, &trial, watch, Prompt::Question).await?,
+        probes => decide_by_probes(env, &trial, &nodes, probes).await?,
     };
     Ok(report(env, client, &trial, ended).await)
+}
+
+fn announce(env: &mut Environment, Started { name, duration, objects, .. }: &Started, nodes: &Nodes) {
+    let seconds = duration.as_secs();
+    env.console.say_either(
+        &format!("Trial {name}: {}, {}. All return in {seconds}s.\n", count(*objects), nodes.summary()),
+        format!("Trial {name} is {}.\n", nodes.for_people()),
+    );
 }
 
 /// Says which new login proves that the change is safe.
@@ -209,7 +222,7 @@ pub(crate) fn checked_client(env: &mut Environment, flags: &TrialFlags) -> Resul
 }
 
 fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Result<(), CommandError> {
-    if flags.detach {
+    if flags.detach || (flags.keep_if_quiet && (flags.probe.is_empty() || !client.is_ssh_session())) {
         return Ok(());
     }
     if flags.probe.is_empty() && !env.interactive {
@@ -263,13 +276,19 @@ fn trial(duration: Duration, changes: &[&Change]) -> Value {
 async fn decide_by_probes(
     env: &mut Environment,
     trial: &RunningTrial<'_>,
+    nodes: &Nodes,
     probes: &[String],
 ) -> Result<Ended, CommandError> {
-    for _ in 0..PROBE_ROUNDS {
-        if let Err(why) = probe::connect(probes).await {
-            return abort(env, trial, why).await;
-        }
+    if !nodes.refused.is_empty() || !nodes.skipped.is_empty() {
+        return abort(env, trial, "not all nodes can enforce the change").await;
     }
+    if !nodes.silent.is_empty() {
+        return abort(env, trial, "a probe proves nothing about a node that did not answer").await;
+    }
+    if let Err(why) = probe::repeat(probes).await {
+        return abort(env, trial, why).await;
+    }
+
     match trial.confirm().await {
         Ok(ended) => Ok(ended),
         Err(why) => abort(env, trial, why).await,

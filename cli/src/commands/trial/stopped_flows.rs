@@ -1,4 +1,5 @@
-//! The flows that worked before the open trial, and that it denies.
+//! The flows that worked before the open trial, and that its rules deny. Unlike [`super::watch`], this includes the clients that
+//! have not tried again.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::state::State;
+use super::watch::{self, Watch};
 use crate::client::Client;
 use crate::commands::login_check::{IMPACTS, PARTS_OF_TRIAL};
 use crate::environment::Environment;
@@ -22,10 +24,29 @@ const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// `None` if the node is older, or does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
-    let (limit, spec) =
-        (TIME_LIMIT.min(trial.spec.duration() / PARTS_OF_TRIAL), json!({"spec": {"trial": trial.name}}));
-    let response = timeout(limit, client.create(IMPACTS, &spec)).await.ok()?.ok()?;
+    let spec = json!({"spec": {"trial": trial.name}});
+    let response = timeout(time_limit(trial), client.create(IMPACTS, &spec)).await.ok()?.ok()?;
     Some(decode::<TrialImpact>(&response["status"]).ok()?.flows)
+}
+
+/// Prints the flows that the kernel has really dropped. Returns whether there are any.
+pub(super) async fn print_observed(env: &mut Environment, client: &Client, trial: &State) -> bool {
+    let mut watch = Watch::new(client, &trial.name);
+
+    match watch.ask(time_limit(trial)).await {
+        Ok(stopped) => {
+            watch::print(env, watch.new_lines(&stopped));
+            stopped.count() > 0
+        }
+        Err(why) => {
+            watch::print(env, watch.lines_about_failure(why));
+            false
+        }
+    }
+}
+
+fn time_limit(trial: &State) -> Duration {
+    TIME_LIMIT.min(trial.spec.duration() / PARTS_OF_TRIAL)
 }
 
 /// Prints a warning for each of the first flows, unless a terminal already shows them. Returns whether there are any.

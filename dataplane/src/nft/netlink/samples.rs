@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use appliance_host::netlink::wire::{Message, NLM_F_ACK, Writer, be32};
 use appliance_host::netlink::{Socket, async_socket, read_waiting, set_receive_buffer};
+use appliance_resources::packet::TCP;
 use appliance_resources::packet::live_trace::Flow;
 use appliance_resources::packet::stage::HookPoint;
 use rustix::net::netlink::NETFILTER;
@@ -39,6 +40,11 @@ const BUFFER_BYTES: usize = 1_024 * 1_024;
 /// Datagrams that one call reads, in case another program logs to our group.
 const READ_MAX: usize = 100;
 
+/// The place of the flags in a TCP header, and those that differ between the first packet and the later ones.
+const TCP_FLAGS_AT: usize = 13;
+const FIN_SYN_RST_ACK: u8 = 0x17;
+const SYN: u8 = 0x02;
+
 /// The headers of one packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
@@ -52,6 +58,8 @@ pub struct Sample {
     pub denied_by: Option<u32>,
     /// For such a new connection: whether DNAT has changed the destination.
     pub is_translated: bool,
+    /// Whether it cannot open a connection, like a FIN or an RST.
+    pub is_late: bool,
 }
 
 /// The reader of the samples.
@@ -108,8 +116,13 @@ fn sample(message: &Message<'_>) -> Option<Sample> {
     ];
     let prefix = message.attribute(PREFIX)?;
     let is_denied = prefix.starts_with(b"denied");
+    let header = transport(packet).unwrap_or_default();
+    let flow = trace::flow(packet, header)?;
+    let is_syn = header.get(TCP_FLAGS_AT).is_some_and(|flags| flags & FIN_SYN_RST_ACK == SYN);
+
     Some(Sample {
-        flow: trace::flow(packet, transport(packet).unwrap_or_default())?,
+        is_late: flow.protocol == TCP && !is_syn,
+        flow,
         hook: *hooks.get(usize::from(*message.attribute(HEADER)?.get(2)?))?,
         arriving: message.attribute(ARRIVING).and_then(be32),
         denied_by: is_denied.then(|| message.attribute(MARK).and_then(be32).unwrap_or(0)),

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use super::hosts::Hosts;
 use crate::api::Api;
 use crate::call::Call;
+use crate::request::options::confirms_as_quiet;
 
 /// Time limit for new connections to the other voters.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,6 +111,10 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Mess
             true => Ok(String::new()),
             false => Err(TOO_OLD.into()),
         };
+    }
+    // A script cannot log in again, so `ctl` has relied on the check for a lock-out.
+    if confirms_as_quiet(call.query) {
+        return Ok("kept by --keep-if-quiet, without a new login".to_owned());
     }
     let logins = call.possible_logins();
     // The connections of others must not stop an operator at the console.

@@ -1,0 +1,76 @@
+//! The flows that have worked in the last hour. Denied packets take no room here, so a flood of them cannot displace a client.
+
+use std::collections::BTreeMap;
+
+use appliance_analysis::traffic::Key;
+use appliance_dataplane::connections::Connection;
+
+use super::recent::SECONDS_KEPT;
+use crate::connections::messages::flow_key;
+
+/// The memory of one flow, with its share of the tree.
+const FLOW_BYTES: usize = 130;
+
+/// Times are seconds of the archive.
+pub(super) struct Worked {
+    /// The rules for forwarded packets see a flow after its translation, so a translated flow has two entries.
+    flows: BTreeMap<Key, Success>,
+    flows_max: usize,
+    /// When a flow was last omitted.
+    lost: Option<u32>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Success {
+    pub(super) last: u32,
+    /// The flow as its client sends it.
+    pub(super) before_nat: Key,
+}
+
+impl Worked {
+    pub(super) fn new(bytes: usize) -> Worked {
+        Worked { flows: BTreeMap::new(), flows_max: bytes / FLOW_BYTES, lost: None }
+    }
+
+    /// Strangers get only half of the room, so that they cannot hide the others.
+    pub(super) fn add(&mut self, now: u32, connection: &Connection, is_stranger: bool) {
+        let room = if is_stranger { self.flows_max / 2 } else { self.flows_max };
+        let before_nat = flow_key(connection);
+        let mut after_nat = Key { destination: connection.final_server.ip(), ..before_nat };
+        if connection.final_server.port() != connection.server.port() {
+            after_nat.port = connection.final_server.port();
+        }
+
+        for key in [before_nat, after_nat] {
+            if self.flows.len() < room || self.flows.contains_key(&key) {
+                self.flows.insert(key, Success { last: now, before_nat });
+            } else {
+                self.omit(now);
+            }
+        }
+    }
+
+    pub(super) fn omit(&mut self, now: u32) {
+        self.lost = Some(now);
+    }
+
+    pub(super) fn expire(&mut self, now: u32) {
+        let is_kept = |time: u32| now.saturating_sub(time) < SECONDS_KEPT;
+
+        self.flows.retain(|_, success| is_kept(success.last));
+        self.lost = self.lost.filter(|lost| is_kept(*lost));
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<Success> {
+        self.flows.get(key).copied()
+    }
+
+    /// The flows as their clients send them.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.flows.values().map(|success| success.before_nat)
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.lost.is_none()
+    }
+}

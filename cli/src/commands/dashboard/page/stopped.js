@@ -1,0 +1,71 @@
+// The connections that have stopped working during the open trial. The node decides which they are.
+
+/** @import {Flow} from './api.js' */
+/** @import {Content} from './dom.js' */
+
+import { orError, query } from './api.js';
+import { code, h } from './dom.js';
+import { many, some } from './format.js';
+import { portText } from './protocols.js';
+
+/** @typedef {{stoppedWorking?: {flows: {flow: Flow}[], moreFlows: number, unknown: Record<string, string>}}} ObservedImpact An older node lacks the field. */
+
+/** The pause between two queries. Each one reaches all hosts, so the pause grows with the cluster. */
+const PAUSE_MIN_MS = 2000;
+const PAUSE_PER_HOST_MS = 20;
+
+/** @type {{trial: string, impact: ObservedImpact | Error} | undefined} */
+let last;
+let nextQuery = 0;
+
+/**
+ * Asks the node, unless a query is running or has just ended.
+ * @param {string} trial
+ * @param {number} hosts
+ */
+export async function followStopped(trial, hosts) {
+  const isUnsupported = last?.trial === trial && !(last.impact instanceof Error) && !last.impact.stoppedWorking;
+  if (isUnsupported || document.hidden || performance.now() < nextQuery) return;
+
+  nextQuery = Infinity;
+  last = { trial, impact: await orError(query('impacts?observed=true', { trial })) };
+  nextQuery = performance.now() + Math.max(PAUSE_MIN_MS, hosts * PAUSE_PER_HOST_MS);
+}
+
+/**
+ * One paragraph for each of the first connections, and one for the hosts without a result.
+ * @param {string} trial
+ * @param {number} [limit]
+ * @returns {Content}
+ */
+export function stoppedWorking(trial, limit) {
+  if (last?.trial !== trial) return undefined;
+  if (last.impact instanceof Error) return notChecked(last.impact.message);
+  if (!last.impact.stoppedWorking) return undefined;
+
+  const { flows, moreFlows, unknown } = last.impact.stoppedWorking;
+  const listed = flows.slice(0, limit);
+  const more = flows.length + moreFlows - listed.length;
+  const reasons = Object.entries(unknown).map(([host, reason]) => `${host} ${reason}`);
+  return [
+    listed.map(({ flow }) => connection(flow)),
+    more > 0 && h('p.whole', h('b', 'Stopped working: '), many(more, listed.length > 0 ? 'more connection' : 'connection')),
+    reasons.length > 0 && notChecked(some(reasons)),
+  ];
+}
+
+/** @param {Flow} flow */
+function connection(flow) {
+  const commands = flow.advice ? [flow.advice, ...(flow.advice.further ?? [])] : [];
+
+  return h(
+    'p.whole',
+    h('b', 'Stopped working: '),
+    code(`${flow.sourceName ?? flow.source} → ${flow.destinationName ?? flow.destination} ${portText(flow)}`),
+    ` (${flow.host} dropped ${many(flow.count, 'packet')}).`,
+    commands.map(({ command }, index) => [index === 0 ? ' To allow it: ' : ' and ', code(`appliance ${command}`)]),
+  );
+}
+
+/** @param {string} why */
+const notChecked = why => h('p.whole', `Not checked for dropped connections: ${why}`);

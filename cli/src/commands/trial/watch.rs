@@ -1,0 +1,158 @@
+//! Asks which connections have stopped working during a trial, and prints each of them once.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use appliance_analysis::traffic::{Key, StoppedWorking};
+use appliance_protocol::queries::impact::ObservedImpact;
+use appliance_resources::Message;
+use appliance_resources::command::WarningReason;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::client::Client;
+use crate::commands::login_check::IMPACTS;
+use crate::environment::Environment;
+use crate::exit::CommandError;
+use crate::response::decode;
+use crate::views::stopped_working;
+
+/// The hosts have three seconds for their answers, and the node then tests its advice.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The pause between two queries. Each one reaches all hosts, so the pause grows with the cluster.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_PER_HOST: Duration = Duration::from_millis(10);
+
+/// Failed queries in a row, until the operator is told.
+const SILENT_FAILURES_MAX: u32 = 3;
+
+/// Upper limit for the connections that one command prints.
+const PRINTED_MAX: usize = 100;
+
+/// The response of the node, or why there is none.
+pub(super) type Observation = Result<StoppedWorking, Message>;
+
+pub(super) struct Watch<'a> {
+    client: &'a Client,
+    trial: &'a str,
+    pause: Duration,
+    next_query: Instant,
+    printed_flows: BTreeSet<(String, Key)>,
+    printed_hosts: BTreeSet<String>,
+    has_printed_rest: bool,
+    has_printed_failure: bool,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) fn new(client: &'a Client, trial: &'a str) -> Watch<'a> {
+        Watch {
+            client,
+            trial,
+            pause: PAUSE_MIN,
+            next_query: Instant::now() + PAUSE_MIN,
+            printed_flows: BTreeSet::new(),
+            printed_hosts: BTreeSet::new(),
+            has_printed_rest: false,
+            has_printed_failure: false,
+        }
+    }
+
+    pub(super) fn paced_for(self, hosts: usize) -> Watch<'a> {
+        let pause = PAUSE_PER_HOST.saturating_mul(hosts.try_into().unwrap_or(u32::MAX));
+        Watch { pause: pause.max(PAUSE_MIN), ..self }
+    }
+
+    /// Waits until there is something new to print.
+    pub(super) async fn news(&mut self) -> Vec<Message> {
+        // The query that meets the end of the trial fails too, so a single failure is no news.
+        let mut failures = 0;
+        while !self.client.has_older_node() {
+            let observation = self.next().await;
+            failures = if observation.is_ok() { 0 } else { failures + 1 };
+
+            let lines = match observation {
+                Ok(stopped) => self.new_lines(&stopped),
+                Err(why) if failures > SILENT_FAILURES_MAX => self.lines_about_failure(why),
+                Err(_) => Vec::new(),
+            };
+            if !lines.is_empty() {
+                return lines;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Asks after the pause. A slow query makes the next pause longer.
+    pub(super) async fn next(&mut self) -> Observation {
+        sleep_until(self.next_query).await;
+
+        let start = Instant::now();
+        let observation = self.ask(TIME_LIMIT).await;
+        self.next_query = Instant::now() + self.pause.max(start.elapsed());
+        observation
+    }
+
+    pub(super) async fn ask(&self, limit: Duration) -> Observation {
+        self.query("observed=true", limit).await
+    }
+
+    /// This query needs a quorum, and its unknown hosts are only those that the change concerns.
+    pub(super) async fn ask_for_decision(&self, limit: Duration) -> Observation {
+        self.query("observed=true&decisive=true", limit).await
+    }
+
+    async fn query(&self, parameters: &str, limit: Duration) -> Observation {
+        let path = format!("{IMPACTS}?{parameters}");
+        let body = json!({"spec": {"trial": self.trial}});
+
+        let response = timeout(limit, Box::pin(self.client.create(&path, &body))).await;
+        let response = response.map_err(|_| "the node has not answered in time")?;
+        let impact = response.and_then(|response| decode::<ObservedImpact>(&response["status"]));
+
+        let impact = impact.map_err(|error| CommandError::from(error).message)?;
+        impact.stopped_working.ok_or_else(|| "the node has an older version, or the trial has ended".into())
+    }
+
+    /// The lines about the connections and the hosts that no earlier call has had.
+    pub(super) fn new_lines(&mut self, stopped: &StoppedWorking) -> Vec<Message> {
+        let mut lines = Vec::new();
+        for flow in stopped.flows.iter().map(|stopped| &stopped.flow) {
+            if self.printed_flows.len() < PRINTED_MAX
+                && self.printed_flows.insert((flow.host.clone(), flow.key))
+            {
+                lines.extend(stopped_working::connection(flow));
+            }
+        }
+
+        if stopped.more_flows > 0 && !self.has_printed_rest {
+            self.has_printed_rest = true;
+            lines.push(stopped_working::unlisted(stopped.more_flows));
+        }
+
+        let mut unknown = stopped.unknown.clone();
+        unknown.retain(|host, _| self.printed_hosts.insert(host.clone()));
+        if !unknown.is_empty() {
+            lines.push(stopped_working::not_checked(stopped_working::unknown_hosts(&unknown)));
+        }
+        lines
+    }
+
+    /// Only the first failure gets a line. An older node does not know the query, which is no failure.
+    pub(super) fn lines_about_failure(&mut self, why: Message) -> Vec<Message> {
+        if self.has_printed_failure || self.client.has_older_node() {
+            return Vec::new();
+        }
+
+        self.has_printed_failure = true;
+        vec![stopped_working::not_checked(why)]
+    }
+}
+
+/// Prints to standard error. With `--json`, the lines are also among the warnings.
+pub(super) fn print(env: &mut Environment, lines: Vec<Message>) {
+    for line in lines {
+        env.console.outcome().record().note_warning(WarningReason::Other, line.to_string().trim_start());
+        env.console.err(line.printable().then("\n"));
+    }
+}

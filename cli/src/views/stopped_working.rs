@@ -1,0 +1,40 @@
+//! The lines about the connections that have stopped working during a trial. They arrive one by one, so they form no table.
+
+use std::collections::BTreeMap;
+
+use appliance_analysis::traffic::{Direction, Flow};
+use appliance_resources::Message;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+
+use super::flows::{client, port, server};
+use super::words::many;
+
+/// One line for the connection, and one for each command that it needs.
+pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
+    let version = if flow.key.source.is_ipv6() { " (IPv6)" } else { "" };
+    let way = if flow.direction == Direction::Outgoing { " on the way out" } else { "" };
+    let ends = format!("{}{version} from {} to {}", port(flow), client(flow), server(flow));
+    let packets = many(flow.count, "packet", "packets");
+    let mut lines = vec![format!("Stopped working: {ends} ({} dropped {packets}{way})", flow.host).into()];
+
+    let commands = flow.description.advice.iter().flat_map(|advice| advice.commands());
+    for (index, remedy) in commands.enumerate() {
+        let start = if index == 0 { "  To allow it: " } else { "  and: " };
+        lines.push(Message::from(start).ctl(&remedy.command));
+    }
+    lines
+}
+
+pub(crate) fn unlisted(count: usize) -> Message {
+    format!("Stopped working: {} not listed", many(count, "connection that is", "connections that are"))
+        .into()
+}
+
+pub(crate) fn not_checked(why: impl Into<Message>) -> Message {
+    Message::from("Not checked for dropped connections: ").then(why)
+}
+
+/// `db1 does not answer, web1 is disarmed`.
+pub(crate) fn unknown_hosts(unknown: &BTreeMap<String, String>) -> String {
+    first_names(unknown.iter().map(|(host, reason)| format!("{host} {reason}")), NAMED_MAX)
+}

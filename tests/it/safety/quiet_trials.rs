@@ -1,0 +1,179 @@
+//! What a trial really breaks, and `--keep-if-quiet`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::thread;
+
+use appliance_tests::closed_port::CLOSED;
+use appliance_tests::ctl::CommandOutput;
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::netns::Host;
+use appliance_tests::node::Node;
+use appliance_tests::packets;
+use appliance_tests::testbed::{Testbed, policy};
+use appliance_tests::trials::{Hosts, TRIED};
+use socket2::{Domain, Socket, Type};
+
+use crate::firewall::{assert_has, change, ctl, protected};
+
+const TCP: i32 = 6;
+const VRRP: i32 = 112;
+
+/// For a trial that must revert long before its end, and for one that runs to its end.
+const LONG: &str = "--confirm 2m --keep-if-quiet";
+const SHORT: &str = "--confirm 15s --keep-if-quiet";
+
+/// Repeats the traffic from the moment at which the node enforces the trial of a command, until that command ends.
+fn during_trial(
+    node: &Node,
+    command: impl FnOnce() -> CommandOutput + Send,
+    traffic: impl Fn(),
+) -> CommandOutput {
+    eventually_true("no trial", || node.report()["status"]["trial"]["state"] != "InForce");
+
+    thread::scope(|scope| {
+        let command = scope.spawn(command);
+        eventually_true("the trial", || {
+            command.is_finished() || node.report()["status"]["trial"]["state"] == "InForce"
+        });
+        eventually_true("the decision", || {
+            traffic();
+            command.is_finished()
+        });
+        command.join().unwrap()
+    })
+}
+
+fn send_raw(from: &Host, to: IpAddr, protocol: i32, payload: &[u8]) {
+    let to = SocketAddr::new(to, 0);
+    let socket = from
+        .namespace
+        .inside(|| Socket::new(Domain::for_address(to), Type::RAW, Some(protocol.into())).unwrap());
+
+    socket.bind_device(Some(b"eth0")).unwrap();
+    socket.send_to(payload, &to.into()).unwrap();
+}
+
+#[track_caller]
+fn assert_reverted(output: &CommandOutput, expected: &[&str]) {
+    assert_eq!(output.code, 3, "{output:?}");
+    assert_has(&output.err, expected);
+}
+
+#[test]
+fn client_that_worked_a_moment_ago_reverts_the_change_and_gets_its_command() {
+    let testbed = Testbed::new();
+    let node = &testbed.node;
+    assert!(testbed.reaches(8055));
+
+    let protect = || ctl(node, &format!("protect --yes --ssh-port 22 {LONG}"));
+    let reverted = during_trial(node, protect, || _ = testbed.reaches(8055));
+    assert_reverted(&reverted, &["Stopped working: 8055/tcp from 172.17.0.9 to h1", "does not name"]);
+    eventually_true("the earlier rules", || testbed.reaches(8055));
+
+    let advice = reverted.err.lines().find_map(|line| line.split_once("To allow it: appliance ")).unwrap().1;
+    change(node, advice);
+    change(node, "protect --yes --ssh-port 22");
+    assert!(testbed.reaches(8055));
+}
+
+#[test]
+fn vrrp_has_worked_without_an_answer() {
+    let testbed = Testbed::new();
+    let node = &testbed.node;
+    // The host is a member of these groups without any program.
+    let advertise = || {
+        for group in ["224.0.0.1", "ff02::1"] {
+            send_raw(&testbed.h2, group.parse().unwrap(), VRRP, &[0; 8]);
+        }
+    };
+    advertise();
+
+    change(node, "protect --yes --ssh-port 22 --confirm 1h --detach");
+    let status = || {
+        advertise();
+        ctl(node, "trial status").err
+    };
+    eventually("both flows", status, |text| text.matches("To allow it").count() == 2);
+
+    let confirmed = ctl(node, "trial confirm --at-console");
+    assert_has(&confirmed.err, &["Stopped working: vrrp from", "Stopped working: vrrp (IPv6) from"]);
+}
+
+#[test]
+fn named_clients_late_packets_and_strangers_keep_the_change() {
+    let testbed = protected();
+    let node = &testbed.node;
+    for port in [8055, 8056, 8057] {
+        change(node, &format!("allow {port}/tcp"));
+        assert!(testbed.reaches(port));
+    }
+    change(node, "allow 8057/tcp --remove");
+
+    // The file names 8055, and forgets 8056. The port 8057 is closed without it too.
+    let rules = "protect h1 --ssh-port 22\ndeny 8055/tcp --to h1\n";
+    let line = format!("sync -f - {SHORT}");
+    let sync = || node.ctl_with(&Vec::from_iter(line.split(' ')), rules);
+    let fin = [&[0x9c, 0x40], &8056_u16.to_be_bytes()[..], &[0; 8], &[0x50, 0x11], &[0; 6]].concat();
+    let kept = during_trial(node, sync, || {
+        send_raw(&testbed.x, testbed.h1.ipv4.into(), TCP, &fin);
+        assert!(!testbed.reaches(8055) && !testbed.reaches(8057) && !testbed.h2_reaches(8056));
+    });
+
+    assert_eq!(kept.code, 0, "{kept:?}");
+    assert_eq!(kept.err.matches("Stopped working").count(), 1, "{kept:?}");
+    let drops = ctl(node, "drops --port 8056").success();
+    assert!(drops.contains("172.17.0.9") && !drops.contains("it worked"), "{drops}");
+}
+
+#[test]
+fn forgotten_rule_bare_deny_and_undo_name_no_connection() {
+    let testbed = protected();
+    let node = &testbed.node;
+    let _ = ctl(node, "allow 8055/tcp --wait").success();
+    let closing = policy("closing", "order: -1, selector: all(), ingress: [{action: Deny}]");
+
+    for (command, input) in
+        [("undo", ""), ("sync -f -", "protect h1 --ssh-port 22\n"), ("apply -f -", &closing)]
+    {
+        eventually_true("the earlier rules", || testbed.reaches6(8055));
+
+        let line = format!("{command} {LONG}");
+        let command = || node.ctl_with(&Vec::from_iter(line.split(' ')), input);
+        let reverted = during_trial(node, command, || _ = testbed.reaches6(8055));
+        assert_reverted(&reverted, &["Stopped working: 8055/tcp (IPv6)"]);
+    }
+}
+
+#[test]
+fn ssh_session_keeps_the_removal_of_a_used_rule_but_no_lock_out() {
+    let testbed = protected();
+    let node = &testbed.node;
+    let session = packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), 22).unwrap();
+    let run = |line: String| node.ctl_in_session(&session, &Vec::from_iter(line.split(' ')));
+    change(node, "allow 8055/tcp");
+    assert!(testbed.reaches(8055));
+
+    let reverted = run(format!("protect --yes --ssh-port 22 --ssh-from 192.0.2.1 {LONG}"));
+    assert_reverted(&reverted, &["it can lock you out, and no --probe has succeeded"]);
+
+    let kept =
+        during_trial(node, || run(format!("allow 8055/tcp --remove {SHORT}")), || _ = testbed.reaches(8055));
+    assert_has(&kept.err, &["Stopped working: 8055/tcp"]);
+    assert_has(&kept.success(), &["Kept"]);
+}
+
+#[test]
+fn drop_at_another_host_reverts_and_so_does_a_silent_host() {
+    let mut hosts = Hosts::new();
+    let apply = |node: &Node, flags: &str| {
+        node.ctl_with(&Vec::from_iter(format!("apply -f - {flags}").split(' ')), TRIED)
+    };
+
+    let node = &hosts.cluster.nodes[0];
+    let connect = || _ = packets::tcp(&hosts.outsider.namespace, hosts.addresses[1], CLOSED);
+    assert_reverted(&during_trial(node, || apply(node, LONG), connect), &["(h2 dropped"]);
+
+    hosts.cluster.nodes[2].stop();
+    hosts.cluster.wait_leader(&[0, 1]);
+    assert_reverted(&apply(&hosts.cluster.nodes[0], SHORT), &["its effect is unknown"]);
+}
