@@ -157,6 +157,21 @@ tests:
           - {labels: '{alertname="ApplianceDiskNearlyFull", instance="full"}', value: 1}
           - {labels: '{alertname="ApplianceCertificateExpiring", instance="old"}', value: 1}
 
+  - name: another program drops allowed connections
+    interval: 1m
+    input_series:
+      - {series: 'appliance_host_info{job="appliance", instance="a", host="scraped"}', values: 1x3}
+      - {series: 'appliance_foreign_drop_problems{job="appliance", instance="a"}', values: 2x3}
+      - {series: 'appliance_member_foreign_drop_problems{job="appliance", instance="a", host="scraped"}', values: 2x3}
+      - {series: 'appliance_member_foreign_drop_problems{job="appliance", instance="a", host="device"}', values: 1x3}
+      - {series: 'appliance_member_foreign_drop_problems{job="appliance", instance="a", host="healthy"}', values: 0x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="ApplianceAllowedButDropped", instance="a"}', value: 1}
+          - {labels: '{alertname="ApplianceAllowedButDropped", instance="device"}', value: 1}
+
   - name: lost changes are reported at once, and once for the cluster
     interval: 1m
     input_series:

@@ -90,6 +90,14 @@ groups:
           summary: Another program keeps changing the rules of {{ $labels.instance }}.
           remedy: appliance ctl describe nodereport NAME
 
+      - alert: ApplianceAllowedButDropped
+        expr: appliance_foreign_drop_problems > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Another program on {{ $labels.instance }} drops the connections that a rule allows.
+          remedy: appliance ctl cluster check
+
       - alert: ApplianceDataDirectoryLost
         expr: appliance_data_directory_lost == 1
         labels: {severity: critical}
@@ -165,6 +173,16 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.host }} expires within 14 days, and was not renewed."
           remedy: timedatectl; journalctl -u appliance
+
+      - alert: ApplianceAllowedButDropped
+        expr: |
+          group by (job, host) (appliance_member_foreign_drop_problems > 0)
+          unless on (job, host) appliance_host_info
+        for: 1m
+        labels: {severity: warning, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: Another program on {{ $labels.host }} drops the connections that a rule allows.
+          remedy: appliance ctl cluster check
 
       - alert: ApplianceDiskNearlyFull
         expr: |

@@ -17,6 +17,8 @@ use appliance_resources::{
 use appliance_storage::{Key, Reader};
 use serde_json::Value;
 
+use crate::traffic::DropProblems;
+
 /// The kinds with which a trial can change the state of a host.
 const KINDS: [Kind; 3] = [Kind::HostEndpoint, Kind::FelixConfiguration, Kind::Node];
 
@@ -32,14 +34,19 @@ pub struct LocalHost<'a> {
 
 impl LocalHost<'_> {
     /// The state now. A node without a quorum does not learn of changes.
-    pub fn state(&self, raft: &Raft) -> HostState {
-        let mut state = self.reported_state();
+    pub fn state(&self, raft: &Raft, drop_problems: &DropProblems) -> HostState {
+        let mut state = self.reported_state(drop_problems);
         state.policy_may_be_old |= !raft.status().has_quorum();
         state
     }
 
     /// The state for the NodeReport. It does not depend on the quorum, because the report is sent only when it changes.
-    pub(crate) fn reported_state(&self) -> HostState {
+    pub(crate) fn reported_state(&self, drop_problems: &DropProblems) -> HostState {
+        let drop_problems = drop_problems.borrow().clone();
+        HostState { drop_problems, ..self.state_of_protection() }
+    }
+
+    fn state_of_protection(&self) -> HostState {
         let stored = self.stored_coverage();
         let Some(trial) = self.trial() else { return stored.state() };
         match self.tried_coverage(trial) {
@@ -76,7 +83,8 @@ impl LocalHost<'_> {
     /// The endpoint of `protect`, if an older version has written it. Then the state depends on the network of the host too.
     pub(crate) fn older_endpoint(&self) -> Option<HostEndpoint> {
         let own = self.endpoint(&protection::endpoint_key(self.name).name)?;
-        if Scope::of(&own)?.filters_guests { None } else { Some(own) }
+        let scope = Scope::of(&own)?;
+        if scope.filters_guests && scope.finds_bridges { None } else { Some(own) }
     }
 
     fn endpoint(&self, name: &str) -> Option<HostEndpoint> {

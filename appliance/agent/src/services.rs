@@ -18,6 +18,7 @@ use crate::connections::local::LocalConnections;
 use crate::host_state::{self, LocalHost};
 use crate::listeners;
 use crate::own_network;
+use crate::traffic::DropProblems;
 
 /// How long the answers of the nodes may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(4);
@@ -65,7 +66,7 @@ pub struct Reply {
 
 impl Reply {
     /// `None` if this node is busy with other such questions.
-    pub async fn new(local: LocalConnections, request: Request) -> Option<Reply> {
+    pub async fn new(local: LocalConnections, drops: DropProblems, request: Request) -> Option<Reply> {
         // A question directly after a write must not get the state before it.
         let enforcement = local.report.borrow().state;
         let is_behind = matches!(enforcement, EnforcementState::Enforcing | EnforcementState::WaitingForSync)
@@ -73,15 +74,15 @@ impl Reply {
         let permit = tokio::time::timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
         let read = move || {
             let _permit = permit;
-            Reply::read(&local, &request, is_behind)
+            Reply::read(&local, &drops, &request, is_behind)
         };
         spawn_blocking(read).await.ok()
     }
 
-    fn read(local: &LocalConnections, request: &Request, is_behind: bool) -> Reply {
+    fn read(local: &LocalConnections, drops: &DropProblems, request: &Request, is_behind: bool) -> Reply {
         let report = local.report.borrow().clone();
         let own = LocalHost { name: &local.node_name, report: &report, reader: local.registry.reader() };
-        let mut state = own.state(local.registry.raft());
+        let mut state = own.state(local.registry.raft(), drops);
         state.policy_may_be_old |= is_behind;
         let mut problems = problems(&state);
         let inventory = inventory(local)

@@ -1,5 +1,6 @@
 //! How well a host is protected. Its node calculates this, and all clients only show it.
 
+use super::drop_problem::DropProblem;
 use crate::message::Message;
 use crate::schema::{object, string_enum};
 
@@ -16,6 +17,8 @@ object! {
         "trial" => trial: Option<String>,
         /// Whether the host may have missed a change of policy.
         "policyMayBeOld" => policy_may_be_old: bool,
+        /// The rules that have no effect, because another program drops their connections.
+        "dropProblems" => drop_problems: Vec<DropProblem>,
     }
 
     /// Something that a host does not filter, or does not enforce as written.
@@ -25,7 +28,8 @@ object! {
         /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
         /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
         /// further sources), LocalRule (root has added a rule without the cluster), DnsName (a rule by name
-        /// does not follow DNS), LostChanges (the cluster has lost changes that the host has enforced) or Other.
+        /// does not follow DNS), PastDocker (the node cannot change iptables for --past-docker),
+        /// LostChanges (the cluster has lost changes that the host has enforced) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -73,7 +77,7 @@ string_enum! {
         Disarmed,
         /// The node runs with `--no-enforce`.
         Disabled,
-        /// An older version has protected the host, so its guests reach published ports or containers without a rule.
+        /// An older version has protected the host, so guests or neighbours reach published ports or containers without a rule.
         Guests,
         /// A Deny rule or a failsafe port no longer matches an interface, because that has another name.
         RenamedInterface,
@@ -83,6 +87,8 @@ string_enum! {
         LocalRule,
         /// The host cannot learn the addresses of the names in its rules, or keeps old ones because a lookup fails.
         DnsName,
+        /// The node cannot add or remove its rules in iptables for `--past-docker`.
+        PastDocker,
         /// The host keeps its last rules, because the cluster has lost changes that the host has enforced.
         LostChanges,
         /// A node of another version has reported the gap.
@@ -149,7 +155,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 13] = [
+    pub const ALL: [GapKind; 14] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -161,6 +167,7 @@ impl GapKind {
         GapKind::FullLimit,
         GapKind::LocalRule,
         GapKind::DnsName,
+        GapKind::PastDocker,
         GapKind::LostChanges,
         GapKind::Other,
     ];
@@ -173,6 +180,8 @@ impl GapKind {
             GapKind::Guests | GapKind::RenamedInterface | GapKind::LocalRule => false,
             // Limits and names apply only to ports that are open.
             GapKind::FullLimit | GapKind::DnsName => false,
+            // No rule of iptables can accept what the policy drops.
+            GapKind::PastDocker => false,
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated

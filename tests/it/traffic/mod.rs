@@ -1,6 +1,7 @@
 //! What the firewall does, as `drops`, `flows`, `suggest` and `unused` show it.
 
 mod drops;
+mod foreign_drops;
 mod interfaces;
 mod observe;
 mod records;

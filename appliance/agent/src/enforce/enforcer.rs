@@ -16,6 +16,7 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_dataplane::dns::Names;
+use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::traffic::RuleNames;
@@ -250,6 +251,7 @@ impl Enforcer {
     pub fn start(context: &EnforcerContext<'_>, registry: &Registry, tasks: &mut Tasks) -> Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());
         let (refusals_sender, refusals) = watch::channel(Refusals::new());
+        let (packet_sender, first_packets) = mpsc::channel(traffic::FIRST_PACKETS_MAX);
         let (enforcement, traffic) = if context.settings.enforce {
             let local = LocalConnections {
                 registry: registry.clone(),
@@ -267,7 +269,7 @@ impl Enforcer {
                 names.subscribe(),
                 context.kernel.samples,
             );
-            (start_tasks(context, registry, report_sender, refusals_sender, names), traffic)
+            (start_tasks(context, registry, report_sender, refusals_sender, names, packet_sender), traffic)
         } else {
             report_sender.send_replace(switched_off());
             (Enforcement::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
@@ -284,9 +286,10 @@ impl Enforcer {
             refusals,
             reports: context.reports.clone(),
             alarms: context.alarms.clone(),
+            drop_problems: traffic.drop_problems.clone(),
         };
         tasks.spawn("status writer", writer.run());
-        tasks.spawn("traffic recorder", traffic.clone().run());
+        tasks.spawn("traffic recorder", traffic.clone().run(first_packets));
         Enforcer { enforcement, report, traffic, dns: context.dns.clone(), trial }
     }
 
@@ -327,17 +330,20 @@ fn start_tasks(
     report: watch::Sender<NodeReportStatus>,
     refusals: watch::Sender<Refusals>,
     rule_names: watch::Sender<RuleNames>,
+    first_packets: mpsc::Sender<FirstPacket>,
 ) -> Enforcement {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
     context.tracer.connect(&inputs);
     let shutdown = CancellationToken::new();
+    let traffic = context.settings.traffic;
     let options = Options {
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
         always_open: context.always_open.clone(),
         local_rules: registry.local_rules().subscribe(),
         labels: context.kernel.labels,
-        samples: context.kernel.samples && context.settings.traffic.bytes > 0,
+        samples: context.kernel.samples && traffic.bytes > 0,
+        first_packets: (traffic.foreign_drops && traffic.bytes > 0).then_some(first_packets),
         rule_names,
         dns_names: context.dns.clone(),
         ..Options::new(context.member.name)

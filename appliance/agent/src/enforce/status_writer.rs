@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::enforce::translator::Refusals;
 use crate::host_state::LocalHost;
+use crate::traffic::DropProblems;
 
 /// The time between two reports during a stream of changes, and before a retry.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +47,7 @@ pub(crate) struct StatusWriter {
     pub(crate) refusals: watch::Receiver<Refusals>,
     pub(crate) reports: NodeReports,
     pub(crate) alarms: Alarms,
+    pub(crate) drop_problems: DropProblems,
 }
 
 impl StatusWriter {
@@ -57,7 +59,7 @@ impl StatusWriter {
             alarms.mark_unchanged();
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
             let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
-            let host_state = Some(host.reported_state());
+            let host_state = Some(host.reported_state(&self.drop_problems));
             let depends_on_network = host.older_endpoint().is_some();
             let alarm_parts = self.alarms.messages();
             let status = NodeReportStatus {
@@ -83,6 +85,7 @@ impl StatusWriter {
                 tokio::select! {
                     Ok(()) = self.report.changed() => {}
                     Ok(()) = self.refusals.changed() => {}
+                    Ok(()) = self.drop_problems.changed() => {}
                     _ = alarms.changed() => {}
                     () = tokio::time::sleep(NETWORK_INTERVAL), if depends_on_network => {}
                 }

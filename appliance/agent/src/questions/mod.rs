@@ -74,7 +74,7 @@ pub async fn run(
                 answer(serde_json::to_vec(&why).unwrap_or_default());
             }
             Ok(Question::Services(request)) if request.nodes.contains(&connections.node_name) => {
-                let reply = services::Reply::new(connections.clone(), request);
+                let reply = services::Reply::new(connections.clone(), traffic.drop_problems.clone(), request);
                 tokio::spawn(async move {
                     reply.await.map(|reply| answer(serde_json::to_vec(&reply).unwrap_or_default()))
                 });

@@ -45,6 +45,13 @@ struct Seen {
     decided: Option<Decided>,
 }
 
+impl Listing {
+    /// One connection of each flow that has new ones.
+    pub(super) fn new_connections(&self) -> impl Iterator<Item = &Connection> {
+        self.flows.values().filter(|seen| seen.counts.connections > 0).map(|seen| &seen.connection)
+    }
+}
+
 impl ConnectionTracker {
     pub(super) fn new(ids_max: usize) -> ConnectionTracker {
         ConnectionTracker {
@@ -80,7 +87,7 @@ impl ConnectionTracker {
         let is_new = !was_answered && self.ids.binary_search(&marked_id(id, false)).is_err();
         let is_newly_answered = is_answered && !was_answered;
         let is_open = is_open && is_answered;
-        if !is_new && !is_newly_answered && !is_open {
+        if !is_new && !is_newly_answered && !is_open && !key.needs_no_answer() {
             return;
         }
         if !listing.flows.contains_key(&key) && !records.recent.has_room(listing.flows.len(), is_stranger) {
@@ -125,10 +132,17 @@ impl ConnectionTracker {
         }
         if omitted > 0 {
             records.recent.omit(now, omitted);
+            records.worked.omit(now);
         }
         self.open.clear();
         records.recent.open.clear();
-        for mut seen in flows.into_values() {
+        for (key, mut seen) in flows {
+            if seen.counts.answered + seen.open > 0 || key.needs_no_answer() {
+                let is_remote_stranger = |end| records.is_stranger(end) && !records.network.is_own(end);
+                let is_stranger = is_remote_stranger(key.source) || is_remote_stranger(key.destination);
+                records.worked.add(now, &seen.connection, is_stranger);
+            }
+
             let Some(mut decided) = seen.decided.take() else { continue };
             // The connection began just after the change, or before the node has seen it.
             if decided.decision.verdict == Outcome::Deny {

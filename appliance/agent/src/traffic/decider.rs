@@ -7,23 +7,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host, KernelForwarding};
+use appliance_analysis::tracer::Tracer;
 use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
 use appliance_registry::policy_cache::prepared::{self, Prepared};
+use appliance_resources::host::drop_problem::{DropProblem, NamedConnections};
 use appliance_resources::host::state::Gap;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::stage::HookPoint;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{NodeReportStatus, TrialState};
+use appliance_resources::{AnyResource, Kind, NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 
 use super::PendingChange;
-use super::decisions::{Decided, SharedDecisions};
+use super::decisions::{Decided, SharedDecisions, TrialEffect};
 use super::own_policies::OwnPolicies;
 use super::paths::Paths;
 use crate::connections::changed_host::ChangedHost;
@@ -66,6 +68,8 @@ pub(super) struct Decider {
     known_max: usize,
     decisions: SharedDecisions,
     evaluators: Option<Evaluators>,
+    /// `None` after a change of the policy or of the network.
+    predicted: Option<Vec<DropProblem>>,
     /// It outlives the evaluators, so that the registry decodes only the changes for the next revision.
     prepared: Arc<Prepared>,
     used: Instant,
@@ -101,6 +105,7 @@ impl Decider {
             known_max,
             decisions: SharedDecisions::default(),
             evaluators: None,
+            predicted: None,
             prepared: Arc::default(),
             used: Instant::now(),
         })
@@ -129,6 +134,7 @@ impl Decider {
             self.can_deny = names.has_endpoints() || names.has_nat();
             self.has_preview = names.has_preview();
             self.known.clear();
+            self.predicted = None;
         }
         if self.used.elapsed() > POLICY_KEPT {
             (self.evaluators, self.prepared) = (None, Arc::default());
@@ -140,8 +146,10 @@ impl Decider {
     pub(super) fn follow_network(&mut self) -> Arc<HostNetwork> {
         if let Some(earlier) = self.paths.refresh() {
             self.known.clear();
+            self.predicted = None;
             let (earlier, now) = (earlier.summary(), self.paths.network.summary());
             if earlier.links().ne(now.links())
+                || earlier.found_bridges() != now.found_bridges()
                 || earlier.resolvers != now.resolvers
                 || KernelForwarding::of(&earlier) != KernelForwarding::of(&now)
             {
@@ -193,19 +201,12 @@ impl Decider {
         if flows.is_empty() {
             return Ok(flows);
         }
-        self.follow_network();
         let registry = &self.local.registry;
         let changes = match change {
             PendingChange::Objects { objects, delete } => changes::of_request(objects, delete),
             PendingChange::Trial(name) => registry.trial_changes(name),
         };
-        let change =
-            changes.and_then(|changes| registry.expand(changes)).map_err(|error| error.to_string())?;
-
-        // The policy is not kept: most hosts need all of it only for this answer.
-        let stored = registry.temporary_policy().map_err(|error| error.to_string())?;
-        let host =
-            ChangedHost::new(&change.states(&stored.tracer), self.host(&change.changes), &self.paths.network);
+        let host = self.changed_host(changes.map_err(|error| error.to_string())?)?;
 
         let mut denied = Vec::new();
         for flow in flows {
@@ -217,6 +218,36 @@ impl Decider {
             }
         }
         Ok(denied)
+    }
+
+    /// What the open trial does to each flow.
+    pub(super) fn trial_effects(&mut self, flows: &[Flow]) -> Result<Vec<TrialEffect>, String> {
+        let changes = self.local.registry.open_trial_changes().map_err(|error| error.to_string())?;
+        let changes_only_lists = changes.keys().all(|key| key.kind == Kind::GlobalNetworkSet);
+        let host = self.changed_host(changes.clone())?;
+        let ends_pass = changes.keys().any(|key| host.loses_past_docker(key));
+
+        let effect = |flow| {
+            let packets = self.first_packets(flow, &host.network_before);
+            match packets.iter().find(|packet| host.allowed_before(packet)) {
+                Some(packet) if host.denial(packet).is_some() => {
+                    TrialEffect::Stops(host.cause(packet, changes_only_lists))
+                }
+                Some(Packet { path: Path::Through { .. }, .. }) if ends_pass => TrialEffect::PassesOwnTable,
+                None if !packets.is_empty() => TrialEffect::DeniedAnyway,
+                _ => TrialEffect::Passes,
+            }
+        };
+        Ok(flows.iter().map(effect).collect())
+    }
+
+    fn changed_host(&mut self, changes: Changes) -> Result<ChangedHost, String> {
+        self.follow_network();
+        let change = self.local.registry.expand(changes).map_err(|error| error.to_string())?;
+
+        // The policy is not kept: most hosts need all of it only for this answer.
+        let stored = self.local.registry.temporary_policy().map_err(|error| error.to_string())?;
+        Ok(ChangedHost::new(&change.states(&stored.tracer), self.host(&change.changes), &self.paths.network))
     }
 
     /// The packets are translated by the DNAT rules of `network`.
@@ -243,7 +274,7 @@ impl Decider {
         packets
     }
 
-    fn named_packets(&mut self, connection: &Connection) -> Vec<Packet> {
+    pub(super) fn named_packets(&mut self, connection: &Connection) -> Vec<Packet> {
         let mut packets = self.paths.first_packets(connection);
         self.local.dns.add_to(&mut packets);
         packets
@@ -278,10 +309,7 @@ impl Decider {
         }
 
         let direction = denied::direction(first, &self.paths.network);
-        if self.can_deny && self.evaluators.is_none() {
-            self.evaluators =
-                self.load().inspect_err(|error| tracing::debug!("cannot read the policy: {error}")).ok();
-        }
+        self.load_if_needed();
         let Some(Evaluators { enforced, preview }) = &self.evaluators else {
             let decision = Decision::by(
                 Outcome::Allow,
@@ -289,7 +317,6 @@ impl Decider {
             );
             return Some(Decided { direction, decision: self.decisions.share(decision), rule: None });
         };
-        self.used = Instant::now();
         let packet =
             packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(first);
         let (now, later) =
@@ -304,7 +331,52 @@ impl Decider {
         Some(Decided { direction, decision: self.decisions.share(decision), rule })
     }
 
-    fn load(&mut self) -> Result<Evaluators, String> {
+    /// Whether any rule applies to this host.
+    pub(super) fn has_rules(&self) -> bool {
+        self.can_deny
+    }
+
+    /// `None` without any rule, and if the policy cannot be read.
+    pub(super) fn enforced(&mut self) -> Option<&Evaluator> {
+        self.load_if_needed();
+        Some(&self.evaluators.as_ref()?.enforced)
+    }
+
+    pub(super) fn named_connections(&mut self, first: &Packet) -> Option<NamedConnections> {
+        self.enforced()?.named_connections(first)
+    }
+
+    /// The rules that the forward chain of another table stops. `None` if the policy cannot be read.
+    pub(super) fn predicted_problems(&mut self) -> Option<&[DropProblem]> {
+        if !self.can_deny || self.follow_network().forward_policies.is_empty() {
+            return Some(&[]);
+        }
+
+        if self.predicted.is_none() {
+            let network = Arc::clone(&self.paths.network);
+            self.predicted =
+                self.with_policy(|tracer, host, _| tracer.predicted_problems(&host.name, &network)).ok();
+        }
+        self.predicted.as_deref()
+    }
+
+    fn load_if_needed(&mut self) {
+        self.used = Instant::now();
+        if !self.can_deny || self.evaluators.is_some() {
+            return;
+        }
+
+        let has_preview = self.has_preview;
+        let loaded = self.with_policy(|tracer, host, staged| Evaluators {
+            preview: has_preview.then(|| tracer.as_if_enforced(staged).evaluator_for(host.clone())),
+            enforced: tracer.evaluator_for(host),
+        });
+        self.evaluators = loaded.inspect_err(|error| tracing::debug!("cannot read the policy: {error}")).ok();
+    }
+
+    /// Calls `work` with the policy in the kernel, this host, and the staged policies.
+    fn with_policy<T>(&mut self, work: impl FnOnce(&Tracer, Host, &[AnyResource]) -> T) -> Result<T, String> {
+        self.used = Instant::now();
         let HostPolicy { prepared, staged } =
             self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
         self.prepared = prepared;
@@ -316,14 +388,14 @@ impl Decider {
         let host = self.host(&changes);
         let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
         let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
-        let preview = self.has_preview.then(|| tracer.as_if_enforced(&staged).evaluator_for(host.clone()));
-        Ok(Evaluators { enforced: tracer.evaluator_for(host), preview })
+        Ok(work(tracer, host, &staged))
     }
 
     fn host(&self, changes: &Changes) -> Host {
         let mut host = Host {
             name: self.local.node_name.clone(),
             interfaces: self.paths.network.addresses(),
+            found_bridges: self.paths.network.found_bridges(),
             protected: protected_interfaces(&self.local.report.borrow(), changes),
             always_open: self.local.always_open.borrow().clone(),
             forwarding: KernelForwarding::for_open_connections(&self.paths.network),

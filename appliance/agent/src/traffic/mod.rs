@@ -9,13 +9,17 @@
 //! The [`recorder`] reads the kernel and the clock when the [`schedule`] says so, and the [`decider`] finds the rule of a
 //! connection. The parts in the middle get a listing, a time and these decisions, so their tests need no kernel.
 //!
+//! During a trial, [`stopped_working`] compares the flows that have [`worked`] with the [`trial_drops`].
+//!
 //! Only denied packets need samples. For allowed ones, the node lists the connections of the kernel, and the evaluator names their rules.
+//! The packets that other tables drop come from the dataplane, and go through [`foreign_drops`].
 
 mod archive;
 mod connections;
 mod counters;
 mod decider;
 mod decisions;
+mod foreign_drops;
 mod own_policies;
 mod paths;
 mod recent;
@@ -23,21 +27,26 @@ mod recorder;
 mod records;
 mod sampler;
 mod schedule;
+mod stopped_working;
 #[cfg(test)]
 mod testing;
+mod trial_drops;
+mod worked;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{Filter, HostTraffic, Observation};
+use appliance_analysis::traffic::{Filter, HostTraffic, Observation, StoppedWorking};
+use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::traffic::RuleNames;
 use appliance_registry::options::Freshness;
 use appliance_resources::TrialDeletion;
+use appliance_resources::host::drop_problem::DropProblem;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -52,6 +61,9 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(3);
 /// The pause after each step. The kernel sends its samples in this interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// Samples of first packets that may wait for the recorder. The dataplane discards further ones.
+pub(crate) const FIRST_PACKETS_MAX: usize = 2_048;
+
 /// What a node records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Settings {
@@ -59,6 +71,8 @@ pub struct Settings {
     pub bytes: usize,
     /// How many denied flows go to the log in a second.
     pub log_rate: u32,
+    /// Whether the node looks for connections that other tables drop.
+    pub foreign_drops: bool,
 }
 
 /// The question. Only the nodes that it names answer.
@@ -87,6 +101,11 @@ pub enum Subject {
         /// The maximum number of flows.
         limit: usize,
     },
+    /// The flows that have stopped working during the open trial, which the revision `created` has begun.
+    StoppedWorking {
+        created: u64,
+        limit: usize,
+    },
 }
 
 /// A change that is not stored.
@@ -103,6 +122,7 @@ pub enum Reply {
     Flows(HostTraffic),
     Observation(Observation),
     Usage(Vec<RuleUse>),
+    StoppedWorking(StoppedWorking),
     /// Why the node has no answer.
     Problem(String),
 }
@@ -110,12 +130,16 @@ pub enum Reply {
 /// The packets by policy and by whether they were denied, since the start of the node.
 pub type PolicyPackets = BTreeMap<(String, bool), u64>;
 
+/// The rules of this host whose connections another program drops.
+pub type DropProblems = watch::Receiver<Vec<DropProblem>>;
+
 /// The records of this host. Clones share them.
 #[derive(Clone)]
 pub struct Traffic {
     /// The error says why nothing is recorded.
     recorder: Arc<Mutex<Result<Recorder, String>>>,
     pub packets: watch::Receiver<PolicyPackets>,
+    pub drop_problems: DropProblems,
 }
 
 impl Traffic {
@@ -124,6 +148,7 @@ impl Traffic {
         Traffic {
             recorder: Arc::new(Mutex::new(Err(reason.to_owned()))),
             packets: watch::Sender::default().subscribe(),
+            drop_problems: watch::Sender::default().subscribe(),
         }
     }
 
@@ -140,9 +165,11 @@ impl Traffic {
             return Traffic::off("records no traffic, because its traffic-memory is 0");
         }
         match Recorder::open(settings, file, local, names, has_samples) {
-            Ok(recorder) => {
-                Traffic { packets: recorder.packets(), recorder: Arc::new(Mutex::new(Ok(recorder))) }
-            }
+            Ok(recorder) => Traffic {
+                packets: recorder.packets(),
+                drop_problems: recorder.drop_problems(),
+                recorder: Arc::new(Mutex::new(Ok(recorder))),
+            },
             Err(error) => {
                 tracing::warn!("cannot record the traffic: {error}");
                 Traffic::off(&format!("cannot record its traffic: {error}"))
@@ -151,7 +178,7 @@ impl Traffic {
     }
 
     /// Runs until it is aborted, also if nothing is recorded. It returns only if the recorder has failed.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, mut first_packets: mpsc::Receiver<FirstPacket>) {
         let inputs = match &*self.recorder.lock().await {
             Ok(recorder) => Some((recorder.readiness(), recorder.local().report.clone())),
             Err(_) => None,
@@ -159,12 +186,14 @@ impl Traffic {
         let Some((samples, mut report)) = inputs else { return std::future::pending().await };
         let mut next = Instant::now();
         loop {
+            let mut received = Vec::new();
             tokio::select! {
+                1.. = first_packets.recv_many(&mut received, FIRST_PACKETS_MAX) => {}
                 Some(Ok(mut ready)) = async { Some(samples.as_ref()?.readable().await) } => ready.clear_ready(),
                 Ok(()) = report.changed() => {}
                 () = sleep_until(next) => {}
             }
-            let Ok(due) = self.with_recorder(Recorder::step).await else { return };
+            let Ok(due) = self.with_recorder(|recorder| recorder.step(received)).await else { return };
             next = due.into();
             sleep(PAUSE).await;
         }

@@ -9,10 +9,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use appliance_analysis::traffic::{Filter, Flow, HostTraffic, Observation, Outcome};
+use appliance_analysis::traffic::{Filter, Flow, HostTraffic, Observation, Outcome, StoppedWorking};
 use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Connections};
+use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::traffic::{Counters, RuleNames, Sample, Samples};
+use appliance_registry::open_trial;
 use appliance_resources::packet::check::Check;
 use time::OffsetDateTime;
 use tokio::io::unix::AsyncFd;
@@ -22,11 +24,16 @@ use super::archive::Archive;
 use super::connections::{ConnectionTracker, Listing};
 use super::counters::RuleCounters;
 use super::decider::Decider;
+use super::foreign_drops::{ForeignDrops, REVIEW_INTERVAL};
 use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
 use super::schedule::{Reading, Schedule};
-use super::{PendingChange, PolicyPackets, Reply, Settings, Subject, sampler};
+use super::stopped_working::{Finding, TrialJudge};
+use super::trial_drops::TrialDrops;
+use super::worked::Worked;
+use super::{DropProblems, PendingChange, PolicyPackets, Reply, Settings, Subject, sampler};
 use crate::connections::local::LocalConnections;
+use crate::trials::in_force::why_not_tried;
 
 const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 
@@ -46,7 +53,9 @@ pub(super) struct Recorder {
     changed: u32,
     counters: RuleCounters,
     connections: ConnectionTracker,
+    foreign_drops: ForeignDrops,
     records: Records,
+    trial_judge: TrialJudge,
     file: PathBuf,
 }
 
@@ -87,12 +96,15 @@ impl Recorder {
             records: Records::new(
                 recent,
                 archive,
+                Worked::new(tenth),
                 local.always_open.clone(),
                 local.dns.clone(),
                 settings.log_rate,
             ),
             decider: Decider::new(local, tenth / 400)?,
             changed: now,
+            foreign_drops: ForeignDrops::open()?,
+            trial_judge: TrialJudge::default(),
             counters: RuleCounters::default(),
             connections: ConnectionTracker::new(tenth / (2 * size_of::<u32>())),
             file,
@@ -111,8 +123,14 @@ impl Recorder {
         self.counters.packets.subscribe()
     }
 
+    pub(super) fn drop_problems(&self) -> DropProblems {
+        self.foreign_drops.published.subscribe()
+    }
+
     /// Does what is due, and returns the time of the next step.
-    pub(super) fn step(&mut self) -> Instant {
+    pub(super) fn step(&mut self, first_packets: Vec<FirstPacket>) -> Instant {
+        self.follow_trial();
+
         let has_policy_changed = self.decider.is_behind();
         if self.schedule.counters_due(has_policy_changed) <= Instant::now() {
             self.read_counters();
@@ -121,12 +139,31 @@ impl Recorder {
             }
             self.follow();
             self.records.recent.expire(self.clock.now());
+            self.records.worked.expire(self.clock.now());
         }
         self.read_samples();
+        self.follow_other_tables(first_packets);
         if self.schedule.is_save_due(Instant::now(), self.kernel.names().has_preview()) {
             self.save();
         }
-        self.schedule.counters_due(self.decider.is_behind())
+
+        let due = self.schedule.counters_due(self.decider.is_behind());
+        if self.foreign_drops.needs_review() { due.min(Instant::now() + REVIEW_INTERVAL) } else { due }
+    }
+
+    fn follow_other_tables(&mut self, first_packets: Vec<FirstPacket>) {
+        for first in first_packets {
+            self.records.network = self.decider.follow_network();
+            self.foreign_drops.add(self.clock.now(), first, &mut self.decider, &mut self.records);
+        }
+
+        if self.foreign_drops.has_suspects()
+            && !self.decider.is_behind()
+            && self.schedule.may_list_for_suspects(Instant::now())
+        {
+            self.read_connections();
+        }
+        self.foreign_drops.review(self.clock.now(), &mut self.decider);
     }
 
     /// Continues with the policy that the kernel has now.
@@ -134,19 +171,48 @@ impl Recorder {
         if self.decider.is_behind() {
             self.changed = self.clock.now();
             self.counters.policy_changed();
+            self.trial_judge = TrialJudge::default();
         }
         self.decider.follow(&self.kernel.names());
+        self.foreign_drops.follow_policy(&mut self.decider);
+    }
+
+    /// The store has a trial before the kernel does, so no drop is missed.
+    fn follow_trial(&mut self) {
+        let Ok(open) = open_trial::read(self.local().registry.reader()) else { return };
+        let created = open.map(|open| open.revision.0);
+        if created != self.records.trial.as_ref().map(|drops| drops.created) {
+            self.records.trial = created.map(TrialDrops::new);
+        }
+
+        if self.lacks_listing_for_trial() {
+            self.schedule.packets_passed();
+        }
+    }
+
+    fn lacks_listing_for_trial(&self) -> bool {
+        let enforced = self.local().report.borrow().revision;
+        self.records.trial.as_ref().is_some_and(|drops| !drops.has_listing && enforced >= drops.created)
     }
 
     pub(super) fn answer(&mut self, subject: &Subject) -> Reply {
+        self.follow_trial();
+
         let only_denied = match subject {
             Subject::Flows(filter) => {
                 !filter.verdicts.is_empty() && !filter.verdicts.contains(&Outcome::Allow)
             }
+            Subject::StoppedWorking { .. } => true,
             _ => false,
         };
-        self.read_counters();
-        let needs_connections = !only_denied || self.decider.is_behind() || self.kernel.names().has_preview();
+        // A waiting command asks each second, and needs no totals.
+        if !matches!(subject, Subject::StoppedWorking { .. }) {
+            self.read_counters();
+        }
+        let needs_connections = !only_denied
+            || self.decider.is_behind()
+            || self.kernel.names().has_preview()
+            || self.lacks_listing_for_trial();
         if needs_connections && self.schedule.may_list_for_query(Instant::now()) {
             self.read_connections();
         }
@@ -164,11 +230,43 @@ impl Recorder {
             }
             Subject::Observation(seconds) => Reply::Observation(self.observation(now, *seconds)),
             Subject::Usage { ids, .. } => Reply::Usage(self.records.archive.usage(now, ids.as_deref())),
+            Subject::StoppedWorking { created, limit } => {
+                self.stopped_working(now, *created, *limit).map_or_else(Reply::Problem, Reply::StoppedWorking)
+            }
             Subject::Stopped { change, limit, .. } => match self.stopped(now, change, *limit) {
                 Ok(traffic) => Reply::Flows(traffic),
                 Err(why) => Reply::Problem(format!("cannot read the change: {why}")),
             },
         }
+    }
+
+    fn stopped_working(&mut self, now: u32, created: u64, limit: usize) -> Result<StoppedWorking, String> {
+        let not_tried = why_not_tried(&self.local().report.borrow(), created);
+        let Some(mut drops) =
+            self.records.trial.take_if(|drops| drops.created == created && drops.has_listing)
+        else {
+            return Err(not_tried.unwrap_or_else(|| "has not listed its connections yet".to_owned()));
+        };
+
+        let evaluate = |flows: &[Flow]| self.decider.trial_effects(flows);
+        let finding = self.trial_judge.find(now, &mut drops, &self.records, evaluate);
+        self.records.trial = Some(drops);
+        let Finding { mut flows, doubt } = finding.map_err(|why| format!("cannot read the change: {why}"))?;
+
+        // The operator can have followed the advice.
+        if self.local().report.borrow().revision > created {
+            for stopped in flows.iter_mut().filter(|stopped| !stopped.flow.decision.is(Check::Blocked)) {
+                self.mark_allowed(now, std::slice::from_mut(&mut stopped.flow));
+            }
+            flows.retain(|stopped| !stopped.flow.allowed_now);
+        }
+
+        let mut stopped = StoppedWorking { flows, ..StoppedWorking::default() };
+        stopped.keep_first(limit);
+        if let Some(why) = not_tried.as_deref().or(doubt) {
+            stopped.unknown.insert(self.local().node_name.clone(), why.to_owned());
+        }
+        Ok(stopped)
     }
 
     fn stopped(&mut self, now: u32, change: &PendingChange, limit: usize) -> Result<HostTraffic, String> {
@@ -204,7 +302,7 @@ impl Recorder {
     /// Finds the denied flows that a change of policy has allowed since.
     fn mark_allowed(&mut self, now: u32, flows: &mut [Flow]) {
         self.decider.follow_network();
-        for flow in flows {
+        for flow in flows.iter_mut().filter(|flow| flow.decision.foreign.is_none()) {
             let is_seen_since = now.saturating_sub(flow.last_seconds_ago) > self.changed;
             let depends_on_other_packets =
                 matches!(flow.decision.check, Some(Check::Limit | Check::ConnectionTracking));
@@ -261,6 +359,7 @@ impl Recorder {
         }
         let network = self.decider.follow_network();
         self.records.network = Arc::clone(&network);
+        self.foreign_drops.add_own_drops(self.clock.now(), &samples);
         let see = |sample: &Sample| self.decider.see(sample);
         sampler::add(self.clock.now(), &samples, &network, &mut self.counters, see, &mut self.records);
     }
@@ -270,6 +369,7 @@ impl Recorder {
             self.follow();
         }
 
+        let is_first_of_trial = self.lacks_listing_for_trial();
         let count = connection_count();
         let (listed, reading) = Reading::measure(|| self.list_connections());
         self.schedule.connections_read(reading, count);
@@ -280,8 +380,12 @@ impl Recorder {
                 let now = self.clock.now();
                 self.connections.decide(&mut listing, |connection| self.decider.decide(connection));
                 self.follow();
+                self.foreign_drops.add_connections(now, listing.new_connections(), &mut self.decider);
                 let new_policy = |connection: &Connection| self.decider.decide(connection);
                 self.connections.record(now, listing, new_policy, &mut self.records);
+                if let Some(drops) = &mut self.records.trial {
+                    drops.has_listing |= is_first_of_trial;
+                }
             }
             Err(error) => tracing::debug!("cannot list the connections: {error}"),
         }

@@ -8,15 +8,21 @@ use appliance_dataplane::dns::Names;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::TCP;
 use appliance_resources::packet::always_open::AlwaysOpen;
+use appliance_resources::packet::check::Check;
 use tokio::sync::watch;
 
 use super::archive::Archive;
 use super::recent::{Counts, Recent, Row};
+use super::trial_drops::TrialDrops;
+use super::worked::Worked;
 
 /// Times are seconds of the archive.
 pub(super) struct Records {
     pub(super) recent: Recent,
     pub(super) archive: Archive,
+    pub(super) worked: Worked,
+    /// `None` unless a trial is open.
+    pub(super) trial: Option<TrialDrops>,
     /// It tells which addresses are those of broadcasts.
     pub(super) network: Arc<HostNetwork>,
     always_open: watch::Receiver<AlwaysOpen>,
@@ -35,6 +41,7 @@ impl Records {
     pub(super) fn new(
         recent: Recent,
         archive: Archive,
+        worked: Worked,
         always_open: watch::Receiver<AlwaysOpen>,
         dns: Names,
         log_rate: u32,
@@ -42,6 +49,8 @@ impl Records {
         Records {
             recent,
             archive,
+            worked,
+            trial: None,
             network: Arc::default(),
             always_open,
             dns,
@@ -62,6 +71,8 @@ impl Records {
                 others.for_each(|name| self.archive.add_named(now, &name, row, counts));
             }
         }
+        self.add_to_trial(now, row, counts);
+
         let is_new = self.recent.add(now, row, counts);
         // Each neighbour repeats its broadcasts for ever, so they would fill the log.
         if is_new && row.decision.verdict == Outcome::Deny && !row.is_broadcast && self.log.take_line(now) {
@@ -70,11 +81,30 @@ impl Records {
         }
     }
 
+    fn add_to_trial(&mut self, now: u32, row: &Row, counts: Counts) {
+        let (Some(trial), Outcome::Deny) = (&mut self.trial, row.decision.verdict) else { return };
+
+        if row.decision.foreign.is_none() {
+            trial.count_samples(now, row.key.source, counts.samples);
+        }
+        // A flow with a rate limit still works.
+        if counts.attempts() > 0 && !row.decision.is(Check::Limit) {
+            trial.add_attempts(now, row, counts.attempts());
+        }
+    }
+
+    /// How many seconds ago a denied flow has last worked.
+    pub(super) fn last_worked(&self, now: u32, row: &Row) -> Option<u32> {
+        let in_last_hour = self.worked.get(&row.key).map(|success| now.saturating_sub(success.last));
+        in_last_hour.or_else(|| self.archive.answered(now, row))
+    }
+
     /// The recent flows. A denied one also says when it has last worked.
     pub(super) fn select(&self, now: u32, filter: &Filter) -> HostTraffic {
         let answered = |row: &Row| match row.decision.verdict {
             Outcome::Allow => None,
-            _ => self.archive.answered(now, row),
+            Outcome::WouldDeny => self.archive.answered(now, row),
+            Outcome::Deny => self.last_worked(now, row),
         };
         self.recent.select(now, filter, &answered)
     }

@@ -16,6 +16,10 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// After a listing comes a pause that is this many times its cost.
 const PAUSE_FACTOR: u32 = 25;
 
+/// The interval and the pause for the further listings that show whether any connection gets past another table.
+const SUSPECT_INTERVAL: Duration = Duration::from_secs(2);
+const SUSPECT_PAUSE_FACTOR: u32 = 200;
+
 /// A cheaper listing is repeated for each query, without a pause.
 const CHEAP_LISTING: Duration = Duration::from_millis(50);
 
@@ -64,6 +68,10 @@ impl Schedule {
             Some(earlier) => earlier != count || now >= self.connections.end + IDLE_INTERVAL,
         };
         may_have_new && now >= self.connections.pause_end()
+    }
+
+    pub(super) fn may_list_for_suspects(&self, now: Instant) -> bool {
+        now >= self.connections.end + SUSPECT_INTERVAL.max(self.connections.cost * SUSPECT_PAUSE_FACTOR)
     }
 
     pub(super) fn may_list_for_query(&self, now: Instant) -> bool {

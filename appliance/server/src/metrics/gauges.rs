@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use appliance_agent::dns_names::Names;
 use appliance_agent::host_state::LocalHost;
-use appliance_agent::traffic::PolicyPackets;
+use appliance_agent::traffic::{DropProblems, PolicyPackets};
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::recovery::{lost_data, periodic_snapshots};
 use appliance_cluster::status::disk_space::DiskSpace;
@@ -30,6 +30,7 @@ pub struct NodeGauges {
     pub history: History,
     pub report: watch::Receiver<NodeReportStatus>,
     pub packets: watch::Receiver<PolicyPackets>,
+    pub drop_problems: DropProblems,
     pub dns: Names,
     pub load: Arc<Load>,
     pub start: SystemTime,
@@ -49,7 +50,7 @@ impl Collector for NodeGauges {
         let (status, report) = (self.cluster.records.raft().status(), self.report.borrow().clone());
         let records = &self.cluster.records;
         let host = LocalHost { name: &self.cluster.node_name, report: &report, reader: records.reader() };
-        let state = host.state(records.raft());
+        let state = host.state(records.raft(), &self.drop_problems);
         let gauges = [
             raft(&status),
             self.node(),
@@ -272,6 +273,11 @@ fn enforcement(report: &NodeReportStatus, host: &HostState) -> Vec<Gauge> {
         ("endpoints_down", "Endpoints of this node in state down", in_state(EndpointState::Down)),
         ("endpoints_error", "Endpoints of this node in state error", in_state(EndpointState::Error)),
         ("refusals", "Objects that the dataplane could not enforce", count(&report.refusals)),
+        (
+            "foreign_drop_problems",
+            "Allowed ports and paths whose connections another program drops",
+            count(&host.drop_problems),
+        ),
     ]
 }
 

@@ -35,7 +35,7 @@ struct Member {
 /// The name, the text of the `# HELP` line, and the value if it is known.
 type Gauge = (&'static str, &'static str, fn(&Member) -> Option<f64>);
 
-const GAUGES: [Gauge; 6] = [
+const GAUGES: [Gauge; 7] = [
     ("member_connected", "1 if the host is connected to the cluster", |member| {
         Some(flag(member.report.as_ref().is_some_and(|report| report.connected)))
     }),
@@ -59,6 +59,11 @@ const GAUGES: [Gauge; 6] = [
     ("member_unprotected", "1 if the host has no HostEndpoint, or is observed or disarmed", |member| {
         Some(flag(member.state.is_unprotected()))
     }),
+    (
+        "member_foreign_drop_problems",
+        "Allowed ports and paths of the host whose connections another program drops",
+        |member| member.report.is_some().then(|| number(member.state.drop_problems.len() as u64)),
+    ),
     ("member_disk_low", "1 if the disk of the host is nearly full", |member| {
         Some(flag(member.record.disk_low))
     }),

@@ -4,8 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use appliance_resources::ProtocolName;
+pub use appliance_resources::host::drop_problem::Direction;
+use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::live_trace;
@@ -30,17 +33,6 @@ pub struct Key {
     pub protocol: u8,
     /// The port of the server, or the type of an ICMP message.
     pub port: u16,
-}
-
-/// Where a flow goes, seen from the host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Direction {
-    /// To the host, or to a port that it publishes.
-    Incoming,
-    /// From the host.
-    Outgoing,
-    /// Through the host.
-    Forwarded,
 }
 
 /// What happened to a flow.
@@ -73,6 +65,9 @@ pub struct Decision {
     /// What has decided instead of a rule, for example `end of tier`. Beside a rule, `limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
+    /// The rule of another program that has dropped the flow.
+    #[serde(flatten, with = "super::foreign_fields")]
+    pub foreign: Option<Arc<ForeignDrop>>,
 }
 
 /// One flow with one decision.
@@ -105,7 +100,7 @@ pub struct Flow {
     pub first_seconds_ago: u32,
     /// When it was last seen.
     pub last_seconds_ago: u32,
-    /// For a denied flow: when it was last answered.
+    /// For a flow whose new connections are denied: until when it has worked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_seconds_ago: Option<u32>,
     /// For a denied flow: whether a later policy allows it.
@@ -245,6 +240,11 @@ impl Key {
         service(self.protocol, self.port)
     }
 
+    /// Whether the flow works without any answer, as those of VRRP and OSPF do.
+    pub fn needs_no_answer(&self) -> bool {
+        has_no_ports(self.protocol)
+    }
+
     /// Whether the packets go to all hosts of a link or of a multicast group, as those of NetBIOS, mDNS and SSDP do. A protocol without
     /// ports does not count, because a denied packet of VRRP or OSPF breaks a service of the host.
     pub fn is_broadcast(&self, network: &HostNetwork) -> bool {
@@ -271,7 +271,7 @@ pub(super) fn has_no_ports(protocol: u8) -> bool {
     ProtocolName::ALL.iter().all(|known| known.number() != protocol)
 }
 
-pub(super) fn service(protocol: u8, port: u16) -> String {
+pub(crate) fn service(protocol: u8, port: u16) -> String {
     match ProtocolName::ALL
         .iter()
         .find(|known| known.number() == protocol)
@@ -287,9 +287,14 @@ impl Decision {
     /// What has decided in an evaluation.
     pub fn of(verdict: Outcome, evaluation: &Evaluation<'_>) -> Decision {
         match evaluation.decided_by().and_then(|stage| steps(stage, false).pop()) {
-            Some(step) => {
-                Decision { verdict, tier: step.tier, policy: step.policy, rule: step.rule, check: step.check }
-            }
+            Some(step) => Decision {
+                verdict,
+                tier: step.tier,
+                policy: step.policy,
+                rule: step.rule,
+                check: step.check,
+                foreign: None,
+            },
             None => Decision::by(verdict, Check::NoPolicy),
         }
     }
@@ -299,9 +304,22 @@ impl Decision {
         Decision { verdict, check: Some(check), ..Decision::default() }
     }
 
+    /// The decision of another program. Older members pass on only `check`, and older clients display it, so it has the whole text.
+    pub fn of_foreign(drop: ForeignDrop) -> Decision {
+        let check = Check::Other(drop.to_string());
+        Decision { foreign: Some(Arc::new(drop)), ..Decision::by(Outcome::Deny, check) }
+    }
+
     /// The decision of a rule in the kernel.
     pub fn of_step(verdict: Outcome, step: live_trace::Step) -> Decision {
-        Decision { verdict, tier: step.tier, policy: step.policy, rule: step.rule, check: step.check }
+        Decision {
+            verdict,
+            tier: step.tier,
+            policy: step.policy,
+            rule: step.rule,
+            check: step.check,
+            foreign: None,
+        }
     }
 
     /// The same for its wording, without what only the policy knows.

@@ -116,6 +116,7 @@ const NAMES: &[Limit] = &[
 const TRAFFIC: &[Limit] = &[
     limit("age of a flow in `drops` and `flows`", "appliance/agent/src/traffic/recent.rs SECONDS_KEPT", Seconds, "it is forgotten"),
     limit("flows in one answer", "appliance/server/src/queries/traffic.rs FLOWS_MAX", Count, "use a filter"),
+    limit("reported ports and paths of a host that another program closes", "resources/src/host/drop_problem.rs DROP_PROBLEMS_MAX", Count, "`drops` has the flows of the others"),
     limit("policies with a metric of their own", "appliance/agent/src/traffic/counters.rs POLICIES_MAX", Count, "the others count as `other`"),
 ];
 
@@ -208,6 +209,9 @@ const CALCULATIONS: &[Limit] = &[
     limit("size of the objects in a trial", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
         .past(|bytes| trial(vec![large_policy("a", bytes / 2), large_policy("b", bytes / 2)])),
     limit("duration of a trial", "resources/src/kinds/trial.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("listed connections that a trial has stopped", "appliance/server/src/queries/stopped_working.rs FLOWS_MAX", Count, "the others are counted"),
+    limit("dropped flows that a host keeps for a trial", "appliance/agent/src/traffic/trial_drops.rs FLOWS_MAX", Count, "the result is unknown, so `--keep-if-quiet` reverts"),
+    limit("values in the accepting rules of another table's forward chain", "resources/src/network/forward_policy.rs STORED_VALUES_MAX", Count, "fewer drops are known before the first packet"),
     limit("suggested commands for one connection", "resources/analysis/src/traffic/advice/mod.rs COMMANDS_MAX", Count, "there is no suggestion"),
     limit("suggested commands that one response tests, times the objects", "resources/analysis/src/traffic/advice/mod.rs TESTED_OBJECTS_MAX", Count, "later flows get no suggestion; select them with `--port` or `--address`"),
     limit("duration of a live trace", "resources/src/packet/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),

@@ -1,0 +1,313 @@
+//! Decides when the drops of another program are a problem: a rule of ours names the connections, a client keeps trying, and no
+//! new connection gets through. Bans, scans and the isolation of containers are intended.
+//!
+//! Nothing here reads the kernel or a clock. Times are seconds of the recorder.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_analysis::traffic::{Direction, Key};
+use appliance_resources::address::Family;
+use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem, NamedConnections};
+use appliance_resources::host::other_firewalls::{DOCKER, ForeignDrop};
+use appliance_resources::packet::Packet;
+
+use super::scanners::Scanners;
+
+/// A client keeps trying if it loses so many packets, over at least so many seconds.
+const ATTEMPTS_MIN: u32 = 3;
+const ATTEMPTS_SECONDS_MIN: u32 = 2;
+
+/// After a pause of this length, the attempts of a client are counted from zero.
+const PAUSE_SECONDS: u32 = 60;
+
+/// For how long a problem lasts without a further drop, and for how long a connection that has passed prevents one.
+const EVIDENCE_SECONDS: u32 = 15 * 60;
+
+/// A sample can arrive so long after its packet.
+const DELAY_SECONDS: u32 = 2;
+
+/// A change of the other table counts as the cure if no drop follows within this time. So a reload does not interrupt a problem.
+const CURE_SECONDS: u32 = 6;
+
+/// If several rules drop the connections, a problem names the same one until that has dropped nothing for this time.
+const CAUSE_SECONDS: u32 = 10;
+
+/// Upper limits for the suspects, and for the clients of each.
+const SUSPECTS_MAX: usize = 64;
+const CLIENTS_MAX: usize = 32;
+
+/// The programs whose own rules drop packets only to isolate containers.
+const CONTAINER_PROGRAMS: [&str; 3] = [DOCKER, "Podman", "Kubernetes"];
+
+/// The connections of our rules of which another program has dropped some.
+#[derive(Default)]
+pub(super) struct Problems {
+    suspects: BTreeMap<NamedConnections, Suspect>,
+    scanners: Scanners,
+}
+
+/// A first packet that another program has dropped.
+pub(super) struct Attempt {
+    pub(super) flow: Key,
+    pub(super) packet: Packet,
+    pub(super) by: ForeignDrop,
+    pub(super) is_ban: bool,
+}
+
+/// What the kernel has of a rule that has dropped packets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RuleState {
+    Gone,
+    /// The rule exists, in a table with this fingerprint.
+    InTable(u64),
+}
+
+struct Suspect {
+    state: State,
+    cause: Cause,
+    /// A dropped packet, which finds its rule again after a change of policy.
+    example: Packet,
+    first_drop: u32,
+    last_drop: u32,
+}
+
+enum State {
+    /// No client has tried often enough.
+    Counting(BTreeMap<IpAddr, Client>),
+    Problem,
+    /// This flow has got through, so the other program drops only a part of the connections.
+    Passing {
+        flow: Key,
+        seen: u32,
+    },
+}
+
+/// The dropped packets of one client. The lowest value is the furthest from a problem.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Client {
+    attempts: u32,
+    last: u32,
+    first: u32,
+}
+
+struct Cause {
+    by: ForeignDrop,
+    last_drop: u32,
+    /// `None` until it has been read.
+    rule: Option<RuleState>,
+    /// When its table has changed, unless it has dropped a packet since.
+    changed: Option<u32>,
+}
+
+impl Problems {
+    /// The present problems.
+    pub(super) fn list(&self) -> Vec<DropProblem> {
+        self.suspects
+            .iter()
+            .filter(|(_, suspect)| suspect.is_problem())
+            .map(|(named, suspect)| DropProblem {
+                connections: named.clone(),
+                by: suspect.cause.by.clone(),
+                is_predicted: false,
+            })
+            .take(DROP_PROBLEMS_MAX)
+            .collect()
+    }
+
+    pub(super) fn has_suspects(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    /// Notes a packet that any table has dropped, also ours. Returns whether it belongs to a scan.
+    pub(super) fn note_closed_port(&mut self, now: u32, flow: Key) -> bool {
+        if !self.scanners.add(now, flow) {
+            return false;
+        }
+
+        for suspect in self.suspects.values_mut() {
+            if let State::Counting(clients) = &mut suspect.state {
+                clients.remove(&flow.source);
+            }
+        }
+        true
+    }
+
+    /// Notes a packet that another program has dropped. Returns whether the drop is against a rule of ours, which `name` finds.
+    pub(super) fn dropped(
+        &mut self,
+        now: u32,
+        attempt: Attempt,
+        name: impl FnOnce(&Packet) -> Option<NamedConnections>,
+    ) -> bool {
+        if attempt.is_ban || self.note_closed_port(now, attempt.flow) {
+            return false;
+        }
+        let Some(named) = name(&attempt.packet) else { return false };
+        if is_isolation(&attempt.by, &named) {
+            return false;
+        }
+
+        if !self.suspects.contains_key(&named) {
+            self.make_room();
+        }
+        self.suspects.entry(named).or_insert_with(|| Suspect::new(now, &attempt)).add(now, attempt);
+        true
+    }
+
+    /// Whether [`Problems::passed`] can have an effect for this flow. This is cheaper than the search for its rule.
+    pub(super) fn concerns(&self, flow: Key) -> bool {
+        let version = Family::of_address(flow.source).version();
+        self.suspects
+            .keys()
+            .any(|named| named.ip_version == version && named.port.is_none_or(|port| port == flow.port))
+    }
+
+    /// Notes a connection that has passed all tables at the time `earliest` or later. One from before the drops proves nothing.
+    pub(super) fn passed(&mut self, earliest: u32, named: &NamedConnections, flow: Key) {
+        if let Some(suspect) = self.suspects.get_mut(named)
+            && earliest >= suspect.first_drop
+        {
+            suspect.state = State::Passing { flow, seen: earliest };
+        }
+    }
+
+    /// Continues with another policy. A problem ends with its rule, or moves to the rule that has taken its place.
+    pub(super) fn follow_policy(&mut self, name: impl Fn(&Packet) -> Option<NamedConnections>) {
+        let suspects = std::mem::take(&mut self.suspects).into_values();
+        self.suspects = suspects.filter_map(|suspect| Some((name(&suspect.example)?, suspect))).collect();
+    }
+
+    /// Ends the problems that are old, or whose cause is gone. `read` returns `None` if the kernel does not respond.
+    pub(super) fn review(&mut self, now: u32, mut read: impl FnMut(&ForeignDrop) -> Option<RuleState>) {
+        self.suspects.retain(|_, suspect| {
+            if let Some(rule) = read(&suspect.cause.by) {
+                suspect.follow_table(now, rule);
+            }
+            !suspect.is_over(now)
+        });
+    }
+
+    fn make_room(&mut self) {
+        if self.suspects.len() < SUSPECTS_MAX {
+            return;
+        }
+
+        let weakest =
+            self.suspects.iter().min_by_key(|(_, suspect)| (suspect.is_problem(), suspect.last_drop));
+        if let Some(named) = weakest.map(|(named, _)| named.clone()) {
+            self.suspects.remove(&named);
+        }
+    }
+}
+
+/// The policy of Docker's FORWARD chain is no isolation, because it also drops what has nothing to do with containers. And the user
+/// of a port forward has asked for exactly this target.
+fn is_isolation(by: &ForeignDrop, named: &NamedConnections) -> bool {
+    let is_of_containers = by.program.as_deref().is_some_and(|program| CONTAINER_PROGRAMS.contains(&program));
+    let is_port_forward = named.rule.is_none() && named.direction == Direction::Incoming;
+
+    is_of_containers && by.handle.is_some() && !is_port_forward
+}
+
+impl Suspect {
+    fn new(now: u32, attempt: &Attempt) -> Suspect {
+        Suspect {
+            state: State::Counting(BTreeMap::new()),
+            cause: Cause::new(now, attempt.by.clone()),
+            example: attempt.packet.clone(),
+            first_drop: now,
+            last_drop: now,
+        }
+    }
+
+    fn is_problem(&self) -> bool {
+        matches!(self.state, State::Problem)
+    }
+
+    fn add(&mut self, now: u32, attempt: Attempt) {
+        self.last_drop = now;
+        self.example = attempt.packet;
+        self.cause.add(now, attempt.by);
+
+        if matches!(self.state, State::Passing { flow, .. } if flow == attempt.flow) {
+            self.count_again(now);
+        }
+        if let State::Counting(clients) = &mut self.state
+            && count(clients, now, attempt.flow.source).keeps_trying()
+        {
+            self.state = State::Problem;
+        }
+    }
+
+    fn follow_table(&mut self, now: u32, rule: RuleState) {
+        let earlier = self.cause.rule.replace(rule);
+        let has_changed = earlier.map_or(rule == RuleState::Gone, |earlier| earlier != rule);
+        if !has_changed {
+            return;
+        }
+
+        self.cause.changed = Some(now);
+        // The changed table may drop the flow that has passed.
+        if matches!(self.state, State::Passing { .. }) {
+            self.count_again(now);
+        }
+    }
+
+    fn count_again(&mut self, now: u32) {
+        self.state = State::Counting(BTreeMap::new());
+        self.first_drop = now;
+    }
+
+    fn is_over(&self, now: u32) -> bool {
+        let end = match self.state {
+            State::Counting(_) => self.last_drop + PAUSE_SECONDS,
+            // Only further drops show that a filter without a table still exists.
+            State::Problem if self.cause.by.table.is_empty() => self.last_drop + PAUSE_SECONDS,
+            State::Problem => self.last_drop + EVIDENCE_SECONDS,
+            State::Passing { seen, .. } => seen.min(self.last_drop) + EVIDENCE_SECONDS,
+        };
+        let is_cured = self.cause.changed.is_some_and(|changed| now >= changed + CURE_SECONDS);
+
+        is_cured || now >= end
+    }
+}
+
+/// Adds an attempt of a client. A flood from many addresses does not displace a client that has repeated its attempt.
+fn count(clients: &mut BTreeMap<IpAddr, Client>, now: u32, address: IpAddr) -> Client {
+    clients.retain(|_, client| now < client.last + PAUSE_SECONDS);
+    let earlier = clients.remove(&address).unwrap_or(Client { attempts: 0, first: now, last: now });
+
+    if clients.len() >= CLIENTS_MAX
+        && let Some((&weakest, _)) = clients.iter().min_by_key(|(_, client)| **client)
+    {
+        clients.remove(&weakest);
+    }
+
+    let client = Client { attempts: earlier.attempts + 1, last: now, ..earlier };
+    clients.insert(address, client);
+    client
+}
+
+impl Client {
+    fn keeps_trying(self) -> bool {
+        self.attempts >= ATTEMPTS_MIN && self.last >= self.first + ATTEMPTS_SECONDS_MIN
+    }
+}
+
+impl Cause {
+    fn new(now: u32, by: ForeignDrop) -> Cause {
+        Cause { by, last_drop: now, rule: None, changed: None }
+    }
+
+    fn add(&mut self, now: u32, by: ForeignDrop) {
+        if by == self.by {
+            self.last_drop = now;
+            if self.rule != Some(RuleState::Gone) {
+                self.changed.take_if(|changed| now > *changed + DELAY_SECONDS);
+            }
+        } else if self.changed.is_some() || now >= self.last_drop + CAUSE_SECONDS {
+            *self = Cause::new(now, by);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Finds the rule with which a user has asked for a connection. Defaults, such as open outgoing traffic, ask for none.
+
+use appliance_resources::address::Family;
+use appliance_resources::host::drop_problem::{Direction, NamedConnections};
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::nat::{Nat, admission};
+use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::{Packet, Path};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Action, Kind, ResourceKey};
+
+use super::Evaluator;
+use super::forwarding::OwnTranslation;
+use super::trace::Reason;
+use crate::words::Author;
+
+/// A policy, and the index of a rule in it. NAT has no index.
+type NamingRule = (ResourceKey, Option<usize>);
+
+impl Evaluator {
+    /// The connections that a rule allows together with this one. `None` if the policy denies it, or allows it only by default.
+    /// The packet must have its translation.
+    pub fn named_connections(&self, first: &Packet) -> Option<NamedConnections> {
+        let direction = match first.path {
+            Path::Loopback => return None,
+            Path::Out { .. } => Direction::Outgoing,
+            Path::Through { .. } if !self.host.has_address(first.destination.ip()) => Direction::Forwarded,
+            Path::In { .. } | Path::Through { .. } => Direction::Incoming,
+        };
+
+        let rule = self.naming_rule(first)?;
+        let names_ports = self.naming_rule(&without_port(first)).as_ref() != Some(&rule);
+        let (policy, index) = rule;
+
+        Some(NamedConnections {
+            kind: policy.kind.name().to_owned(),
+            namespace: policy.namespace,
+            name: policy.name,
+            rule: index.and_then(|index| u32::try_from(index + 1).ok()),
+            direction,
+            ip_version: Family::of_address(first.source.ip()).version(),
+            protocol: names_ports.then_some(first.protocol),
+            port: names_ports.then_some(first.destination.port()),
+        })
+    }
+
+    fn naming_rule(&self, first: &Packet) -> Option<NamingRule> {
+        let evaluation = self.evaluate_connection(first).request;
+        if evaluation.verdict == Verdict::Deny {
+            return None;
+        }
+
+        // NAT also applies on a host without an endpoint, where no stage has a rule for it.
+        if let Some(nat) = self.translating_nat(first) {
+            return Some((admission::key(&ResourceKey::global(Kind::NatPolicy, &nat.name))?, None));
+        }
+
+        evaluation.stages.iter().filter(|stage| stage.reason == Reason::Rule).find_map(|stage| {
+            let step = stage.steps.last().filter(|step| !is_default(step.policy))?;
+            let rule = step.rule.filter(|rule| rule.action == Action::Allow)?;
+            Some((step.policy.clone(), Some(rule.index)))
+        })
+    }
+
+    fn translating_nat(&self, first: &Packet) -> Option<&Nat> {
+        let arriving = first.path.interface(InterfaceSide::Arriving);
+        let client = first.source.ip();
+
+        match (self.own_translation(first)?, &first.path) {
+            (OwnTranslation::Masquerade, Path::Through { from, to }) => {
+                self.nat.iter().find(|nat| nat.masquerades(from, to, client))
+            }
+            _ => self.nat.iter().find(|nat| {
+                nat.forward()
+                    .is_some_and(|forward| forward.has_port(first.protocol, first.destination.port()))
+                    && nat.has_client(arriving, client)
+            }),
+        }
+    }
+}
+
+fn is_default(policy: &ResourceKey) -> bool {
+    policy.name == DEFAULT_ALLOW_PROFILE || matches!(Author::of(&policy.into()), Author::Protect)
+}
+
+/// The same packet to port 0, which only a rule without ports matches.
+fn without_port(first: &Packet) -> Packet {
+    let mut packet = first.clone();
+    packet.destination.set_port(0);
+    if let Some(translated) = &mut packet.translated_to {
+        translated.set_port(0);
+    }
+    packet
+}

@@ -1,0 +1,43 @@
+//! Which rule has asked for a connection.
+
+use super::*;
+
+fn named(evaluator: &Evaluator, first: &Packet) -> String {
+    evaluator.named_connections(first).map(|named| format!("{}: {named}", named.name)).unwrap_or_default()
+}
+
+#[test]
+fn rules_of_users_name_connections_and_defaults_do_not() {
+    let evaluator = evaluator(&format!(
+        "{ENDPOINTS}
+        GlobalNetworkPolicy | name: web | ingress: [{{action: Allow, protocol: TCP, destination: {{ports: [80, 443]}}}}]
+        GlobalNetworkPolicy | name: office | ingress: [{{action: Allow, source: {{nets: [10.0.1.0/24]}}}}]
+        GlobalNetworkPolicy | name: protected-outgoing | egress: [{{action: Allow}}]"
+    ));
+
+    for (text, expected) in [
+        ("eth0 > host: 6 10.0.0.9:1000 > 10.0.0.1:443", "web: incoming IPv4 connections to 443/tcp"),
+        ("eth0 > host: 6 [fd00:a::9]:1000 > [fd00:a::1]:80", "web: incoming IPv6 connections to 80/tcp"),
+        ("eth1 > host: 17 10.0.1.9:1000 > 10.0.1.1:500", "office: incoming IPv4 connections"),
+        ("eth0 > host: 6 10.0.0.9:1000 > 10.0.0.1:81", ""),
+        ("host > eth0: 6 10.0.0.1:1000 > 10.0.0.9:443", ""),
+        ("eth1 > eth0: 6 10.0.1.9:1000 > 10.0.0.9:443", ""),
+    ] {
+        assert_eq!(named(&evaluator, &packet(text)), expected, "{text}");
+    }
+}
+
+#[test]
+fn nat_names_its_connections_without_an_endpoint() {
+    let evaluator = evaluator(
+        "NatPolicy | name: vpn | selector: all(), on: [eth1], masquerade: {outOn: [eth0]}
+        NatPolicy | name: shop | selector: all(), portForward: {port: 8080, toAddress: 10.0.1.9, toPort: 80}",
+    );
+
+    let leaving = packet("eth1 > eth0: 6 10.0.1.9:1000 > 10.0.0.9:443");
+    assert_eq!(named(&evaluator, &leaving), "appliance-nat-vpn: forwarded IPv4 connections");
+
+    let mut arriving = packet("eth0 > eth1: 6 10.0.0.9:1000 > 10.0.0.1:8080");
+    arriving.translated_to = "10.0.1.9:80".parse().ok();
+    assert_eq!(named(&evaluator, &arriving), "appliance-nat-shop: incoming IPv4 connections to 8080/tcp");
+}

@@ -1,0 +1,136 @@
+//! A rule of ours that has no effect, because another program drops all connections that it allows.
+//!
+//! This is no gap in the protection, since it opens nothing. A restricted host can claim any such problem, so a problem has only
+//! facts, and its reader makes the text.
+
+use std::fmt;
+
+use super::other_firewalls::{DOCKER, ForeignDrop};
+use crate::ProtocolName;
+use crate::message::Message;
+use crate::packet::origin::Reference;
+use crate::schema::{object, string_enum};
+
+/// Upper limit for the problems that one host reports.
+pub const DROP_PROBLEMS_MAX: usize = 16;
+
+object! {
+    /// A rule allows these connections, but another program drops them.
+    #[derive(Eq)]
+    pub struct DropProblem {
+        /// The connections, and the rule that allows them.
+        "connections" => connections: NamedConnections,
+        /// What drops them.
+        "by" => by: ForeignDrop,
+        /// Whether this follows from the policy of a forward chain, and no client has to have tried.
+        "predicted" => is_predicted: bool,
+    }
+
+    /// The connections of one IP version that a rule allows. If the rule names ports, these are the connections to one of them.
+    #[derive(Eq, PartialOrd, Ord)]
+    pub struct NamedConnections {
+        /// The kind of the policy. NAT has the policy that is derived from it.
+        "kind" => kind: String,
+        /// The namespace of the policy.
+        "namespace" => namespace: Option<String>,
+        /// The name of the policy.
+        "name" => name: String,
+        /// The number of the rule in the policy, from 1. NAT has none.
+        "rule" => rule: Option<u32>,
+        /// Incoming (also to a published or forwarded port), Outgoing or Forwarded.
+        "direction" => direction: Direction,
+        /// 4 or 6.
+        "ipVersion" => ip_version: u8,
+        /// The protocol number of the port.
+        "protocol" => protocol: Option<u8>,
+        /// The port before NAT, if the rule names ports.
+        "port" => port: Option<u16>,
+    }
+}
+
+string_enum! {
+    /// Where a connection goes, seen from the host.
+    #[derive(Default, PartialOrd, Ord)]
+    pub enum Direction {
+        /// To the host, or to a port that it publishes.
+        #[default]
+        Incoming,
+        /// From the host.
+        Outgoing,
+        /// Through the host.
+        Forwarded,
+    } or Error
+}
+
+impl DropProblem {
+    /// What happens, and what the operator can do.
+    pub fn text(&self) -> Message {
+        self.text_for(&self.connections.name)
+    }
+
+    /// The same with other words for our rule, such as its command.
+    pub fn text_for(&self, rule: &str) -> Message {
+        let DropProblem { connections, by, .. } = self;
+        let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
+        let fact = format!("{}{place} drops the {connections} that {rule} allows. ", by.who());
+
+        Message::from(fact).then(self.advice()).then(". To see the clients: ").ctl("drops").printable()
+    }
+
+    /// What the operator can do, as a sentence without its full stop.
+    pub fn advice(&self) -> &'static str {
+        let is_of_docker = self.by.program.as_deref() == Some(DOCKER);
+        match self.by.handle {
+            _ if self.by.table.is_empty() => "Look for rules of iptables-legacy, and for BPF programs",
+            None if is_of_docker => "Repeat the command of the rule with --past-docker",
+            None => "Allow them in that chain too, or switch the other firewall off",
+            Some(_) => "Remove the rule in that chain, or add an exception before it",
+        }
+    }
+}
+
+/// The observed problems among `known`, and the predicted ones that say something else.
+pub fn with_predicted(mut known: Vec<DropProblem>, mut predicted: Vec<DropProblem>) -> Vec<DropProblem> {
+    let subject = |problem: &DropProblem| (problem.connections.policy(), problem.connections.ip_version);
+    known.retain(|problem| !problem.is_predicted);
+    predicted.retain(|problem| known.iter().all(|observed| subject(observed) != subject(problem)));
+
+    known.into_iter().chain(predicted).take(DROP_PROBLEMS_MAX).collect()
+}
+
+impl NamedConnections {
+    /// The policy that has the rule.
+    pub fn policy(&self) -> Reference {
+        Reference { kind: self.kind.clone(), namespace: self.namespace.clone(), name: self.name.clone() }
+    }
+}
+
+/// For example `incoming IPv4 connections to 443/tcp`.
+impl fmt::Display for NamedConnections {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} IPv{} connections", self.direction.as_str().to_lowercase(), self.ip_version)?;
+
+        let protocol = ProtocolName::ALL.iter().find(|known| Some(known.number()) == self.protocol);
+        match (self.port, protocol) {
+            (Some(port), Some(protocol)) => {
+                write!(formatter, " to {port}/{}", protocol.as_str().to_lowercase())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[test]
+fn text_has_the_cause_and_no_control_characters() {
+    let claimed = serde_json::json!({
+        "connections": {"name": "web", "direction": "Incoming", "ipVersion": 6, "protocol": 6, "port": 443},
+        "by": {"table": "inet guard", "chain": "in\u{1b}put", "handle": 4},
+    });
+    let problem: DropProblem = serde_json::from_value(claimed).unwrap();
+
+    assert_eq!(
+        problem.text().for_people(),
+        "another program (inet guard in put, handle 4) drops the incoming IPv6 connections to 443/tcp that web allows. \
+         Remove the rule in that chain, or add an exception before it. To see the clients: appliance drops"
+    );
+}
