@@ -1,10 +1,11 @@
 //! The DNAT rules of other programs on this host, such as the published ports of Docker. They are only read, for traces.
-//! The same reader names the other firewalls.
+//! The same reader names the other firewalls, and describes their policies for forwarded packets.
 
 use std::io;
 
 use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
+use appliance_resources::network::ForwardPolicy;
 
 use crate::nf_tables::OtherFilters;
 use crate::nf_tables::{NfTables, OWN_TABLE};
@@ -24,12 +25,20 @@ pub struct NatReader {
     known: Option<(u32, Vec<NatRule>)>,
     /// The same for the other firewalls.
     firewalls: Option<(u32, OtherFilters)>,
+    /// The same for their policies.
+    policies: Option<(u32, Vec<ForwardPolicy>)>,
 }
 
 impl NatReader {
     /// Fails without netlink.
     pub fn open() -> io::Result<NatReader> {
-        Ok(NatReader { netlink: NfTables::open()?, routes: Routes::open()?, known: None, firewalls: None })
+        Ok(NatReader {
+            netlink: NfTables::open()?,
+            routes: Routes::open()?,
+            known: None,
+            firewalls: None,
+            policies: None,
+        })
     }
 
     /// The rules in their order. While the ruleset is the same, this only asks for the routes to the targets.
@@ -57,6 +66,15 @@ impl NatReader {
             },
         ));
         Ok(rules)
+    }
+
+    /// The chains of other tables whose policy drops forwarded packets.
+    pub(crate) fn forward_policies(&mut self) -> io::Result<Vec<ForwardPolicy>> {
+        let generation = self.netlink.generation()?;
+        Ok(match &self.policies {
+            Some((known, policies)) if *known == generation => policies.clone(),
+            _ => self.policies.insert((generation, self.netlink.forward_policies()?)).1.clone(),
+        })
     }
 
     /// The other firewalls that can drop packets.

@@ -136,6 +136,16 @@ impl NatRule {
         Some(destinations)
     }
 
+    /// Whether the rule names the addresses to which clients connect.
+    pub fn names_destination(&self) -> bool {
+        self.conditions.iter().any(|condition| matches!(condition, NatCondition::Destination(_)))
+    }
+
+    /// Whether the rule also translates the packets for any other machine.
+    pub fn is_for_any_address(&self) -> bool {
+        !self.names_destination() && !self.conditions.contains(&NatCondition::Local)
+    }
+
     /// Whether the new destination is the host itself.
     pub fn is_redirection(&self) -> bool {
         self.target.as_ref().is_some_and(|target| target.interface.is_none())
@@ -154,6 +164,16 @@ impl NatCondition {
             NatCondition::Not(other) => *other,
             NatCondition::Unknown => NatCondition::Unknown,
             other => NatCondition::Not(Box::new(other)),
+        }
+    }
+
+    /// The number of its values, for the limits of a description.
+    pub fn size(&self) -> usize {
+        match self {
+            NatCondition::Source(nets) | NatCondition::Destination(nets) => nets.len().max(1),
+            NatCondition::Ports(ranges) => ranges.len().max(1),
+            NatCondition::Not(other) => other.size(),
+            _ => 1,
         }
     }
 

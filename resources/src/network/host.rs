@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::forward_policy::ForwardPolicy;
 use super::routing::{Route, RouteKind, Routing, interfaces_of};
 use super::translation::{Arrival, Translation};
 use crate::address::Family;
@@ -13,6 +14,7 @@ use crate::host::nat::{NatRule, NatTarget};
 use crate::is_visible_to_others;
 use crate::nat::Nat;
 use crate::packet::{LOOPBACK, Message, Packet, Path};
+use crate::protection::FoundBridge;
 
 /// The kinds of interfaces whose peers reach each other only through a host.
 const VPN_KINDS: [&str; 2] = ["wireguard", "tun"];
@@ -49,6 +51,9 @@ pub struct HostNetwork {
     /// The programs that drop forwarded packets which are not for their own guests: Docker and libvirt.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub forward_filters: BTreeSet<String>,
+    /// The chains of other tables whose policy drops forwarded packets. An older node reports only `forward_filters`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forward_policies: Vec<ForwardPolicy>,
     /// Whether its kernel cannot hold DNS responses for the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_queue: bool,
@@ -73,6 +78,9 @@ pub struct Interface {
     /// Its names before a rename, and its alternative names. Packets have none of these.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub former_names: BTreeSet<String>,
+    /// What is behind a bridge whose name says nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub found: Option<FoundBridge>,
 }
 
 /// What a host does with an arriving packet, if its policy allows it.
@@ -290,6 +298,6 @@ impl HostNetwork {
     }
 }
 
-fn is_on_every_link(address: IpAddr) -> bool {
+pub(super) fn is_on_every_link(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }

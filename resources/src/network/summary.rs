@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
+use super::forward_policy::ForwardPolicy;
 use super::host::{HostNetwork, Interface};
 use super::resolvers::RESOLVERS_MAX;
 use super::routing::{Route, RouteKind, Routing};
@@ -22,7 +23,7 @@ pub const STORED_ROUTES_MAX: usize = 256;
 /// Upper limit for the former names of an interface.
 const FORMER_NAMES_MAX: usize = 8;
 
-/// Upper limit for the other firewalls that a host names.
+/// Upper limit for the other firewalls that a host names, and for their forward policies.
 const OTHER_FIREWALLS_MAX: usize = 8;
 
 impl HostNetwork {
@@ -59,6 +60,8 @@ impl HostNetwork {
         let rules = self.routing.rules.iter().take(STORED_ROUTES_MAX).cloned().collect();
         let mut forwards_ipv4_only_at = self.forwards_ipv4_only_at.clone();
         forwards_ipv4_only_at.retain(|name| interfaces.contains_key(name));
+        let forward_policies =
+            self.forward_policies.iter().take(OTHER_FIREWALLS_MAX).map(ForwardPolicy::summary);
 
         HostNetwork {
             interfaces,
@@ -74,6 +77,7 @@ impl HostNetwork {
                 .into_iter()
                 .filter(|name| self.forward_filters.contains(name))
                 .collect(),
+            forward_policies: forward_policies.collect(),
             lacks_queue: self.lacks_queue,
             other_firewalls: self
                 .other_firewalls
@@ -127,7 +131,7 @@ fn is_port_of_guest(name: &str, interface: &Interface) -> bool {
 
 /// Operators read these texts in their terminals, also those of a restricted host.
 fn is_printable(name: &String, interface: &Interface) -> bool {
-    let Interface { addresses: _, kind, port_of, on_top_of, former_names } = interface;
+    let Interface { addresses: _, kind, port_of, on_top_of, former_names, found: _ } = interface;
     let mut texts = [name, kind].into_iter().chain(port_of).chain(on_top_of).chain(former_names);
     !name.is_empty() && texts.all(|text| !text.contains(char::is_control))
 }

@@ -1,7 +1,11 @@
-//! Reads nf_tables by netlink. `nat_rules` and `other_tables` are about the tables of other programs. The dataplane reads and changes
-//! its own table with the same socket. Calls block as long as the kernel works.
+//! Reads nf_tables by netlink. `nat_rules`, `forward_policies` and `other_tables` are about the tables of other programs. The dataplane
+//! reads and changes its own table with the same socket. Calls block as long as the kernel works.
 
-mod docker_matches;
+mod container_networks;
+mod base_chains;
+pub mod docker_matches;
+mod extensions;
+mod forward_policies;
 mod nat_expressions;
 mod nat_rules;
 mod other_tables;
@@ -13,7 +17,7 @@ use rustix::net::netlink;
 
 pub(crate) use self::other_tables::OtherFilters;
 pub use self::other_tables::{
-    CHAIN_POLICY, GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, VERDICT_CODE, family_name,
+    CHAIN_POLICY, GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, VERDICT_CODE, family_name, has_drop, table_of,
 };
 use crate::netlink::Socket;
 use crate::netlink::wire::{Message, NLM_F_DUMP, Writer, be32};

@@ -1,18 +1,28 @@
-//! Translates the expressions of one rule in a NAT chain, as nft or iptables-nft writes them, into conditions and an effect.
+//! Translates the expressions of one rule in another table, as nft or iptables-nft writes them, into conditions and an effect.
 //! A form that is not understood becomes [`NatCondition::Unknown`] or an unknown target, and never a wider condition.
 //!
-//! The numbers are those of `linux/netfilter/nf_tables.h`, and the layouts of matches and targets those of `linux/netfilter/xt_*.h`.
+//! The numbers are those of `linux/netfilter/nf_tables.h`.
 
 use std::collections::BTreeMap;
 
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::host::nat::{NatCondition, NatTarget};
+use appliance_resources::network::{ForwardCondition, TrackedState};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 
 use crate::netlink::wire::{attribute, attributes, be32, ip_address, text};
+use crate::nf_tables::extensions::{negated_if, port, xt_conntrack, xt_match, xt_target};
 
 /// Values from the first to the last, in network byte order.
 pub(super) type Range = (Vec<u8>, Vec<u8>);
+
+/// One rule.
+pub(super) struct ReadRule {
+    pub(super) conditions: Vec<NatCondition>,
+    /// What a rule for forwarded packets says in some of its unknown `conditions`.
+    pub(super) after_routing: Vec<ForwardCondition>,
+    pub(super) effect: Effect,
+}
 
 /// What a rule does with a packet that meets its conditions.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -24,8 +34,19 @@ pub(super) enum Effect {
     Jump(String),
     Goto(String),
     Return,
-    /// The packet is accepted or dropped as it is.
-    End,
+    /// The packet passes, or a program decides about it.
+    Accept,
+    Drop,
+}
+
+impl Effect {
+    /// The chain to which the rule leads.
+    pub(super) fn chain(&self) -> Option<&str> {
+        match self {
+            Effect::Jump(chain) | Effect::Goto(chain) => Some(chain),
+            _ => None,
+        }
+    }
 }
 
 /// A part of the packet.
@@ -35,6 +56,9 @@ enum Field {
     Protocol,
     Interface,
     InterfaceIndex,
+    Leaving,
+    LeavingIndex,
+    State,
     Source(Family),
     Destination(Family),
     DestinationType,
@@ -56,6 +80,7 @@ pub(super) struct RuleReader<'a> {
     family: Family,
     registers: BTreeMap<u32, Register>,
     conditions: Vec<NatCondition>,
+    after_routing: Vec<ForwardCondition>,
     effect: Effect,
 }
 
@@ -66,12 +91,13 @@ impl RuleReader<'_> {
         expressions: &[u8],
         family: Family,
         members: &dyn Fn(&str) -> Option<Vec<Range>>,
-    ) -> (Vec<NatCondition>, Effect) {
+    ) -> ReadRule {
         let mut reader = RuleReader {
             members,
             family,
             registers: BTreeMap::new(),
             conditions: Vec::new(),
+            after_routing: Vec::new(),
             effect: Effect::None,
         };
         for (_, expression) in attributes(expressions) {
@@ -80,7 +106,7 @@ impl RuleReader<'_> {
                 reader.conditions.push(NatCondition::Unknown);
             }
         }
-        (reader.conditions, reader.effect)
+        ReadRule { conditions: reader.conditions, after_routing: reader.after_routing, effect: reader.effect }
     }
 
     /// `None` if the expression is not understood.
@@ -95,6 +121,7 @@ impl RuleReader<'_> {
                 let (field, bytes) = meta_field(number(2)?).unzip();
                 self.load(number(1)?, field, bytes.unwrap_or(0));
             }
+            "ct" if number(2) == Some(0) => self.load(number(1)?, Some(Field::State), 4),
             "payload" => self.load(number(1)?, self.payload_field(number(2)?, number(3)?), number(4)?),
             "fib" => self.load(
                 number(1)?,
@@ -138,24 +165,26 @@ impl RuleReader<'_> {
                 self.effect = Effect::Translate(target.filter(|_| is_simple));
             }
             "redir" => self.effect = Effect::Translate(self.target([None, None], [number(1), number(2)])),
-            "match" => {
-                let name = text(attribute(data, 1)?);
-                self.conditions.extend(xt_match(&name, number(2)?, attribute(data, 3)?, self.family)?);
+            "reject" => self.effect = Effect::Drop,
+            "queue" => self.effect = Effect::Translate(None),
+            "match" => self.match_extension(&text(attribute(data, 1)?), number(2)?, attribute(data, 3)?)?,
+            "target" => {
+                self.effect = target_extension(&text(attribute(data, 1)?), attribute(data, 3)?, self.family)
             }
-            "target" => match &text(attribute(data, 1)?)[..] {
-                name @ ("DNAT" | "REDIRECT") => {
-                    self.effect =
-                        Effect::Translate(xt_target(attribute(data, 3)?, name == "DNAT", self.family));
-                }
-                "MARK" | "CONNMARK" | "LOG" | "NFLOG" => {}
-                _ => self.effect = Effect::Translate(None),
-            },
             // It may write to any register.
             _ => {
                 self.registers.clear();
                 return None;
             }
         }
+        Some(())
+    }
+
+    fn match_extension(&mut self, name: &str, revision: u32, info: &[u8]) -> Option<()> {
+        if (name, revision) == ("conntrack", 3) {
+            self.after_routing.extend(xt_conntrack(info)?);
+        }
+        self.conditions.extend(xt_match(name, revision, info, self.family)?);
         Some(())
     }
 
@@ -221,9 +250,18 @@ impl RuleReader<'_> {
             Field::Protocol => NatCondition::Protocols(
                 numbers(ranges, mask, 1)?.values().map(|number| number as u8).collect(),
             ),
-            Field::InterfaceIndex => {
-                NatCondition::Interface(name_of(u32::from_ne_bytes(only?.try_into().ok()?))?)
+            Field::Leaving | Field::LeavingIndex => {
+                let name = if *field == Field::Leaving { interface(only?) } else { name_of(only?)? };
+                let condition =
+                    if is_negated { ForwardCondition::NotLeaving } else { ForwardCondition::Leaving };
+                self.after_routing.push(condition(name));
+                NatCondition::Unknown
             }
+            Field::State => {
+                self.after_routing.push(states(ranges, mask, is_negated)?);
+                NatCondition::Unknown
+            }
+            Field::InterfaceIndex => NatCondition::Interface(name_of(only?)?),
             Field::Interface => NatCondition::Interface(interface(only?)),
             // `RTN_LOCAL`.
             Field::DestinationType => (only? == 2_u32.to_ne_bytes()).then_some(NatCondition::Local)?,
@@ -256,7 +294,9 @@ impl RuleReader<'_> {
 fn meta_field(key: u32) -> Option<(Field, u32)> {
     match key {
         4 => Some((Field::InterfaceIndex, 4)),
+        5 => Some((Field::LeavingIndex, 4)),
         6 => Some((Field::Interface, 16)),
+        7 => Some((Field::Leaving, 16)),
         15 => Some((Field::Family, 1)),
         16 => Some((Field::Protocol, 1)),
         _ => None,
@@ -270,85 +310,36 @@ fn verdict(data: &[u8]) -> Option<Effect> {
         -3 => Effect::Jump(chain()?),
         -4 => Effect::Goto(chain()?),
         -5 => Effect::Return,
-        _ => Effect::End,
+        0 => Effect::Drop,
+        _ => Effect::Accept,
     })
 }
 
-/// The conditions of an extension of iptables. Its numbers are in the byte order of the host.
-fn xt_match(name: &str, revision: u32, info: &[u8], family: Family) -> Option<Vec<NatCondition>> {
-    let number = |at: usize| Some(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?));
-
-    Some(vec![match (name, revision) {
-        ("comment", _) => return Some(Vec::new()),
-        // Only a destination of the type LOCAL.
-        ("addrtype", 1) if (number(0)?, number(2)?) == (0, 4) => {
-            match u32::from_ne_bytes(*info.get(4..)?.first_chunk()?) {
-                flags @ (0 | 2) => negated_if(NatCondition::Local, flags == 2),
-                _ => return None,
-            }
-        }
-        ("iprange", 1) => return xt_address_ranges(info, family),
-        // Only destination ports, without options and flags of TCP.
-        ("tcp" | "udp", 0) if (number(0)?, number(2)?) == (0, u16::MAX) => {
-            let is_negated = match (name, info.get(8..12)?) {
-                (_, [0, 0, 0, 0]) => false,
-                ("tcp", [0, 0, 0, 2]) | ("udp", [2, 0, 0, 0]) => true,
-                _ => return None,
-            };
-            let ports = (number(4)?, number(6)?);
-
-            // This is `-m tcp` without `--dport`.
-            if ports == (0, u16::MAX) && !is_negated {
-                return Some(Vec::new());
-            }
-            negated_if(NatCondition::Ports(vec![ports]), is_negated)
-        }
-        ("multiport", 1) if *info.first()? == 1 => {
-            let (mut ranges, mut next) = (Vec::new(), 0);
-            while next < usize::from(*info.get(1)?) {
-                let last = next + usize::from(*info.get(32 + next)? != 0);
-                ranges.push((number(2 + 2 * next)?, number(2 + 2 * last)?));
-                next = last + 1;
-            }
-            negated_if(NatCondition::Ports(ranges), *info.get(47)? != 0)
-        }
-        _ => return None,
-    }])
-}
-
-/// Reads `struct xt_iprange_mtinfo`.
-fn xt_address_ranges(info: &[u8], family: Family) -> Option<Vec<NatCondition>> {
-    let flags = *info.get(64)?;
-    let address = |at: usize| family.number(ip_address(info.get(at..at + family.select(4, 16))?)?);
-    let nets = |at: usize| Some(family.nets(&Ranges::new([(address(at)?, address(at + 16)?)])));
-
-    let mut conditions = Vec::new();
-    if flags & 0x01 != 0 {
-        conditions.push(negated_if(NatCondition::Source(nets(0)?), flags & 0x10 != 0));
+fn target_extension(name: &str, info: &[u8], family: Family) -> Effect {
+    match name {
+        "DNAT" | "REDIRECT" => Effect::Translate(xt_target(info, name == "DNAT", family)),
+        "MARK" | "CONNMARK" | "LOG" | "NFLOG" | "TCPMSS" => Effect::None,
+        "REJECT" => Effect::Drop,
+        _ => Effect::Translate(None),
     }
-    if flags & 0x02 != 0 {
-        conditions.push(negated_if(NatCondition::Destination(nets(32)?), flags & 0x20 != 0));
+}
+
+/// The condition for a comparison of `ct state`. `None` if untracked packets meet it, because any table can exempt them.
+fn states(ranges: &[Range], mask: &[u8], is_negated: bool) -> Option<ForwardCondition> {
+    const UNTRACKED: u32 = 1 << 6;
+    const BITS: [(TrackedState, u32); 2] = [(TrackedState::New, 1 << 3), (TrackedState::Established, 1 << 1)];
+
+    let mask = u32::from_ne_bytes(mask.try_into().ok()?);
+    let meets = |bit: u32| {
+        let value = (bit & mask).to_ne_bytes().to_vec();
+        ranges.iter().any(|(first, last)| (first..=last).contains(&&value)) != is_negated
+    };
+    if meets(UNTRACKED) {
+        return None;
     }
-    Some(conditions)
-}
 
-/// Reads `struct nf_nat_range`, or the shorter `struct nf_nat_ipv4_multi_range_compat`.
-fn xt_target(info: &[u8], has_address: bool, family: Family) -> Option<NatTarget> {
-    let (flags, width, ports) = if info.len() < 40 { (4, 4, 16) } else { (0, 16, 36) };
-    let pair = |at: usize, step: usize, bytes: usize| {
-        info.get(at..at + bytes).filter(|first| info.get(at + step..at + step + bytes) == Some(first))
-    };
-    let (addresses, flags) = (flags + 4, u32::from_ne_bytes(*info.get(flags..)?.first_chunk()?));
-    let address = match has_address && flags & 1 != 0 {
-        true => ip_address(pair(addresses, width, family.select(4, 16))?),
-        false => None,
-    };
-    let port = if flags & 2 != 0 { port(pair(ports, 2, 2)?) } else { None };
-    Some(NatTarget { address, port, interface: None })
-}
-
-fn negated_if(condition: NatCondition, is_negated: bool) -> NatCondition {
-    if is_negated { condition.negated() } else { condition }
+    let states = BITS.into_iter().filter(|(_, bit)| meets(*bit)).map(|(state, _)| state);
+    Some(ForwardCondition::States(states.collect()))
 }
 
 /// The values of a field with this many bytes that lie in one of the ranges after masking. `None` unless the mask keeps only
@@ -403,32 +394,8 @@ fn interface(value: &[u8]) -> String {
     }
 }
 
-fn name_of(interface: u32) -> Option<String> {
+fn name_of(index: &[u8]) -> Option<String> {
+    let interface = u32::from_ne_bytes(index.try_into().ok()?);
     let socket = socket(AddressFamily::UNIX, SocketType::DGRAM, None).ok()?;
     netdevice::index_to_name(&socket, interface).ok()
-}
-
-fn port(bytes: &[u8]) -> Option<u16> {
-    bytes.try_into().ok().map(u16::from_be_bytes)
-}
-
-/// iptables 1.8.7 and older write these extensions for `--dport`, so the tests with the kernel do not see them.
-#[test]
-fn extensions_for_tcp_and_udp_have_their_destination_ports() {
-    let read = |name: &str, ports: [u16; 4], flags: [u8; 4]| {
-        let info = [ports.map(u16::to_ne_bytes).concat(), flags.to_vec()].concat();
-        xt_match(name, 0, &info, Family::V4)
-    };
-    let range = [0, u16::MAX, 7010, 7011];
-    let ports = NatCondition::Ports(vec![(7010, 7011)]);
-
-    assert_eq!(read("udp", range, [0; 4]), Some(vec![ports.clone()]));
-    assert_eq!(read("udp", range, [2, 0, 0, 0]), Some(vec![ports.clone().negated()]));
-    assert_eq!(read("tcp", range, [0, 0, 0, 2]), Some(vec![ports.negated()]));
-    assert_eq!(read("tcp", [0, u16::MAX, 0, u16::MAX], [0; 4]), Some(Vec::new()));
-
-    // These have a TCP option, a negated source port, and a source port.
-    assert_eq!(read("tcp", range, [2, 0, 0, 0]), None);
-    assert_eq!(read("udp", range, [1, 0, 0, 0]), None);
-    assert_eq!(read("udp", [53, 53, 7010, 7011], [0; 4]), None);
 }

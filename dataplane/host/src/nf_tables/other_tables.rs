@@ -24,7 +24,7 @@ const KEY_DESCRIPTION: u8 = 3;
 /// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
 pub const TABLE: u16 = 1;
 /// `NFTA_CHAIN_NAME`.
-const CHAIN_NAME: u16 = 3;
+pub(super) const CHAIN_NAME: u16 = 3;
 /// `NFTA_CHAIN_POLICY`.
 pub const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.
@@ -36,7 +36,7 @@ const DATA: u16 = 2;
 /// `NFTA_VERDICT_CODE`.
 pub const VERDICT_CODE: u16 = 1;
 /// `NF_DROP`.
-const DROP: u32 = 0;
+pub(super) const DROP: u32 = 0;
 
 /// What else on the host can drop packets.
 #[derive(Clone, Default)]
@@ -168,18 +168,18 @@ impl NfTables {
     }
 }
 
-fn select_table(request: &mut Writer, family: u8, name: &str) {
+pub(super) fn select_table(request: &mut Writer, family: u8, name: &str) {
     request.nfgen(family, 0);
     request.text(TABLE, name);
 }
 
 /// The table of an object as nft names it, for example `ip filter`.
-pub(super) fn table_of(answer: &Message<'_>) -> Option<String> {
+pub fn table_of(answer: &Message<'_>) -> Option<String> {
     Some(format!("{} {}", family_name(*answer.payload.first()?), text(answer.attribute(TABLE)?)))
 }
 
 /// Whether one of the expressions drops or rejects the packet.
-fn has_drop(expressions: &[u8]) -> bool {
+pub fn has_drop(expressions: &[u8]) -> bool {
     attributes(expressions).any(|(_, expression)| {
         let data = attribute(expression, DATA).unwrap_or_default();
         match attribute(expression, NAME).map(text).as_deref() {

@@ -24,6 +24,9 @@ pub struct Decision {
     /// Whether their datagrams arrive although the policy denies the replies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_one_way: bool,
+    /// Whether the clients of a closed published port reach its target if they route that address through the host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_detour: bool,
     /// What decides.
     pub cause: Cause,
 }

@@ -48,7 +48,9 @@ pub use self::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
 pub use self::inventory::Inventory;
 pub use self::peers::{Addresses, Group, Peers, PeersPart};
 pub use self::ports::Ports;
-pub use self::row::{Access, AccessRow, ChangedRow, Connection, LostClient, Share, Target, Unknown, Way};
+pub use self::row::{
+    Access, AccessRow, ChangedRow, Connection, Detour, LostClient, Share, Target, Unknown, Way,
+};
 pub use self::table::AccessTable;
 pub(crate) use self::{
     excerpt::{Excerpts, PortExcerpts, Summary},

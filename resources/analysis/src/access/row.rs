@@ -111,6 +111,9 @@ pub struct Share {
     pub peers: Peers,
 }
 
+/// The clients that get around a closed published port.
+pub struct Detour(Peers);
+
 /// Why rows can be missing or wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -266,6 +269,14 @@ impl Access {
         self.shares.iter().filter_map(|share| share.decision.translation?.target()).collect()
     }
 
+    /// The clients that reach the target of a published port although the port is closed for them.
+    pub fn detour(&self) -> Option<Detour> {
+        let shares = self.shares.iter().filter(|share| share.decision.has_detour);
+        let peers = Peers(shares.flat_map(|share| share.peers.0.clone()).collect());
+
+        (!peers.is_nobody()).then_some(Detour(peers))
+    }
+
     fn is_housekeeping(&self) -> bool {
         let is_needed = |share: &Share| matches!(share.decision.cause, Cause::Network | Cause::GuestService);
         self.shares.iter().any(is_needed) && !self.has_rule_of_user() && self.nat_targets().is_empty()
@@ -287,11 +298,20 @@ impl fmt::Display for Access {
             parts = vec![(&self.admitted, parts.pop().map(|(_, remark)| remark).unwrap_or_default())];
         }
 
+        let detour = self.detour();
+        if detour.is_some() && self.admitted.is_nobody() {
+            parts.clear();
+        }
+
         let rejected = self.shares.iter().filter(|share| share.decision.outcome == Outcome::Rejected);
         for (position, (peers, remark)) in parts.into_iter().enumerate() {
             formatter.write_str(if position == 0 { "" } else { "; " })?;
             peers.fmt(formatter)?;
             formatter.write_str(&remark)?;
+        }
+        if let Some(detour) = detour {
+            formatter.write_str(if self.admitted.is_nobody() { "" } else { "; " })?;
+            detour.fmt(formatter)?;
         }
         for share in rejected {
             formatter.write_str(" (rejects ")?;
@@ -299,6 +319,14 @@ impl fmt::Display for Access {
             formatter.write_str(")")?;
         }
         Ok(())
+    }
+}
+
+/// `anyone on eth0 (with a route to the target)`.
+impl fmt::Display for Detour {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)?;
+        formatter.write_str(" (with a route to the target)")
     }
 }
 

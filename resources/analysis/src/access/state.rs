@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use appliance_resources::host::nat::{NatCondition, NatRule};
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet, Path, TCP, UNPOLICED};
 use appliance_resources::protection::{COMMENT, SSH_PORT};
@@ -144,14 +144,54 @@ impl<'a> State<'a> {
         };
         let limit = if outcome == Outcome::Allowed { explanation.limit } else { None };
         let is_one_way = outcome == Outcome::Allowed && explanation.denies_only_reply;
+        let has_detour = outcome != Outcome::Allowed && self.has_detour(packet);
 
-        Decision { outcome, limit: limit.map(|limit| limit.to_string()), translation, is_one_way, cause }
+        Decision {
+            outcome,
+            limit: limit.map(|limit| limit.to_string()),
+            translation,
+            is_one_way,
+            has_detour,
+            cause,
+        }
     }
 
     /// Whether the packet is for the host itself, or a route leads to its destination.
     pub(super) fn has_route(&self, packet: &Packet) -> bool {
         packet.path.interface(InterfaceSide::Leaving) != Some(UNPOLICED)
             || self.network.interface_to(packet.final_destination().ip()).is_some()
+    }
+
+    /// Whether a neighbour reaches the target of a port that another program publishes, with a packet to the target's own address.
+    /// Only the rules for forwarding see such a packet.
+    fn has_detour(&self, packet: &Packet) -> bool {
+        let (Path::Through { from, to }, Some(target)) = (&packet.path, packet.translated_to) else {
+            return false;
+        };
+        if from == to || self.evaluator.leads_to_guests(from) || !self.network.is_own(packet.destination.ip())
+        {
+            return false;
+        }
+
+        let mut rules = self.nat_for(packet.protocol, packet.destination.port()).widened;
+        rules.retain(|rule| rule.table != OWN_NAT_TABLE && !rule.names_destination());
+        rules.retain(|rule| rule.target.as_ref().is_some_and(|new| new.apply(packet.destination) == target));
+        if rules.is_empty() || !self.has_route(packet) {
+            return false;
+        }
+
+        let passes = |packet: Packet| {
+            self.evaluator.explain_delivery(&packet).verdict == Verdict::Allow
+                && self.network.foreign_drop(&packet).is_none()
+        };
+        let translated =
+            Packet { destination: (target.ip(), packet.destination.port()).into(), ..packet.clone() };
+        let direct = Packet { destination: target, translated_to: None, ..packet.clone() };
+
+        // Docker and Podman have rules of their own against direct connections, but a gap must not rely on them.
+        let is_exposed = !self.network.has_containers(to) || self.evaluator.leaves_containers_open(to);
+        (rules.iter().any(NatRule::is_for_any_address) && passes(translated))
+            || (is_exposed && passes(direct))
     }
 
     fn translation(&self, packet: &Packet) -> Option<Translation> {

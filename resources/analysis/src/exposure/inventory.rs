@@ -77,6 +77,7 @@ impl Inventory {
 
 fn assumed_rule(service: &Service) -> Option<NatRule> {
     let mut conditions = vec![
+        NatCondition::Local,
         NatCondition::Protocols(vec![service.protocol]),
         NatCondition::Ports(vec![(service.port, service.port)]),
     ];

@@ -1,10 +1,11 @@
 //! Chooses the cells that belong to a service. They say who reaches it, and whether a tunnel, a routing protocol or a DHCP server can send.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use appliance_resources::address::{Family, Range, Ranges, range_of};
 use appliance_resources::host::listener::Listener;
+use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::RouteKind;
 use appliance_resources::packet::always_open::DHCP;
 use appliance_resources::packet::{Packet, UDP};
@@ -127,8 +128,36 @@ impl Reach<'_> {
                 destinations.extend(self.inventory.link_local.get(side.interface).copied().map(only));
             }
             summary.add(self.arriving.between(side, &side.unrouted, &destinations, is_served));
+            summary.some_pass |= self.is_open_at_other_addresses(side);
         }
         summary
+    }
+
+    /// A DNAT rule without a destination also translates the packets that neighbours send to addresses which the host does not have.
+    /// Only the rules for forwarding see those. The addresses of the targets stand for all such addresses.
+    fn is_open_at_other_addresses(&self, side: &Side<'_>) -> bool {
+        let Service { protocol, port, targets, forwarded_at, .. } = self.service;
+        let network = &self.inventory.network;
+        if side.has_guests
+            || targets.is_empty()
+            || forwarded_at.is_some()
+            || !network.nat.iter().any(NatRule::is_for_any_address)
+        {
+            return false;
+        }
+
+        let is_beyond = |target: &IpAddr| {
+            Family::of_address(*target) == side.family
+                && network.interface_to(*target) != Some(side.interface)
+        };
+        let places = Vec::from_iter(targets.iter().map(SocketAddr::ip).filter(is_beyond).map(only));
+        let is_served =
+            |packet: &Packet| packet.translated_to.is_some() && network.foreign_drop(packet).is_none();
+
+        self.excerpts
+            .of_port(Way::Forwarded, *protocol, *port)
+            .between(side, &side.routed, &places, is_served)
+            .some_pass
     }
 
     fn admits_stranger_at(&self, side: &Side<'_>) -> bool {

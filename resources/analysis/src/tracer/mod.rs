@@ -15,12 +15,14 @@ mod comparison;
 mod delivery;
 mod ends;
 mod evaluators;
+mod foreign_drops;
 mod halves;
 mod notes;
 mod places;
 mod question;
 mod route;
 mod sites;
+mod stopped_rules;
 mod topology;
 mod verdict;
 mod ways;
@@ -49,6 +51,7 @@ pub use self::{
     delivery::Delivery,
     places::Places,
     question::{Assumptions, NamesAt, Peer, Question, QuestionError},
+    stopped_rules::StoppedRule,
     topology::Member,
     ways::PacketAt,
 };

@@ -1,0 +1,71 @@
+//! Adds the connections of the rules with `--past-docker` to the exceptions of Docker's policy.
+//!
+//! The rule that the node keeps in Docker's chain accepts a mark, so only our policy tells which connections pass there.
+
+use super::forward_policy::{ForwardCondition, ForwardPolicy, TrackedState};
+use super::forwarded_paths::{Named, has_family};
+use super::host::HostNetwork;
+use crate::Rule;
+use crate::address::Ranges;
+use crate::host::nat::NatCondition;
+use crate::nat::Nat;
+use crate::rule::interface::ANY;
+
+impl HostNetwork {
+    /// The same network on a host that enforces this NAT and these ingress rules.
+    #[must_use]
+    pub fn with_consents(&self, nat: &[Nat], rules: &[&Rule]) -> HostNetwork {
+        let mut network = self.clone();
+        for policy in network.forward_policies.iter_mut().filter(|policy| policy.accepts_our_mark) {
+            let family = policy.family();
+            for nat in nat.iter().filter(|nat| nat.past_docker && nat.needs_forwarding(family)) {
+                policy.add_exceptions(&Named::of_nat(nat, family), nat.forward().is_some());
+            }
+            for rule in rules.iter().filter(|rule| rule.options().past_docker && has_family(rule, family)) {
+                policy.add_exceptions(&Named::of_rule(rule, family), rule.protocol.is_some());
+            }
+        }
+        network
+    }
+}
+
+impl ForwardPolicy {
+    fn add_exceptions(&mut self, named: &Named<'_>, names_protocols: bool) {
+        use ForwardCondition::{Leaving, NotLeaving, OriginalPorts, Packet, States};
+        let Named { clients, servers, service, .. } = named;
+
+        let mut common = Vec::from_iter(self.bridges.iter().cloned().map(NotLeaving));
+        common.push(Packet(NatCondition::Source(self.family().nets(&clients.addresses))));
+        common.push(Packet(NatCondition::Destination(self.family().nets(&servers.addresses))));
+        common.push(Packet(NatCondition::Ports(ports(&service.ports).collect())));
+        if names_protocols {
+            let numbers = service.protocols.values().map(|number| number as u8);
+            common.push(Packet(NatCondition::Protocols(numbers.collect())));
+        }
+        if let Some((first, last)) = service.translated_from.iter().flat_map(ports).next() {
+            common.extend([States(vec![TrackedState::Translated]), OriginalPorts(first, last)]);
+        }
+
+        for from in patterns(clients.on) {
+            for to in patterns(servers.on) {
+                let path = [Packet(NatCondition::Interface(from.clone())), Leaving(to.clone())];
+                self.exceptions.push([&path[..], &common].concat());
+
+                let is_reply = States(vec![TrackedState::Established]);
+                self.exceptions.push(vec![
+                    is_reply,
+                    Packet(NatCondition::Interface(to)),
+                    Leaving(from.clone()),
+                ]);
+            }
+        }
+    }
+}
+
+fn patterns(on: &[String]) -> Vec<String> {
+    if on.is_empty() { vec![ANY.to_owned()] } else { on.to_vec() }
+}
+
+fn ports(ranges: &Ranges) -> impl Iterator<Item = (u16, u16)> {
+    ranges.iter().map(|(first, last)| (first as u16, last as u16))
+}

@@ -1,0 +1,270 @@
+//! Finds the paths that a packet or a rule of ours takes through a host, and the [`ForwardPolicy`] that closes them.
+//!
+//! Each pair of interfaces that a rule names is judged on its own. If the rule leaves the interface open, the routes tell the possible
+//! ones, and the rule is stopped only if all of these paths are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use ipnet::IpNet;
+
+use super::forward_policy::{End, ForwardPolicy, Service, address_ranges, port_ranges};
+use super::host::{HostNetwork, is_on_every_link};
+use super::routing::{MAIN_TABLE, RouteKind};
+use crate::address::{Family, Ranges, number};
+use crate::host::other_firewalls::ForeignDrop;
+use crate::nat::{Nat, NatAction};
+use crate::packet::{LOOPBACK, Packet, Path, TCP, UDP};
+use crate::rule::interface::{ANY, matches};
+use crate::{Action, EntityRule, Port, Rule, parse_net};
+
+/// Upper limit for the paths between two patterns. With more, nothing is known before the first packet.
+const PATHS_MAX: usize = 1_024;
+
+/// The policies that stop a rule, each with its IP version.
+pub type ForeignDrops<'a> = BTreeSet<(Family, &'a ForeignDrop)>;
+
+/// The connections of a rule in one IP version.
+pub(super) struct Named<'a> {
+    pub(super) clients: Peers<'a>,
+    pub(super) servers: Peers<'a>,
+    pub(super) service: Service,
+    is_nat: bool,
+}
+
+/// One end of a rule.
+pub(super) struct Peers<'a> {
+    /// The patterns of the interfaces. Empty for all.
+    pub(super) on: &'a [String],
+    pub(super) addresses: Ranges,
+    /// Whether the rule may be meant only for containers, for example because a list chooses among the addresses.
+    may_be_containers: bool,
+}
+
+impl HostNetwork {
+    /// The policy of another table that is certain to stop the connection with this first packet.
+    ///
+    /// Here and below, `--past-docker` counts only after [`HostNetwork::with_consents`].
+    pub fn foreign_drop(&self, packet: &Packet) -> Option<&ForeignDrop> {
+        let Path::Through { from, to } = &packet.path else { return None };
+
+        let end = |interface, at: SocketAddr| End { interface, addresses: Ranges::of([number(at.ip())]) };
+        let client = end(from, packet.source);
+        let server = end(to, packet.final_destination());
+        let service = Service {
+            protocols: Ranges::of([packet.protocol]),
+            ports: Ranges::of([packet.final_destination().port()]),
+            translated_from: packet.translated_to.is_some().then(|| Ranges::of([packet.destination.port()])),
+        };
+
+        let family = Family::of_address(packet.source.ip());
+        let mut policies = self.forward_policies.iter().filter(|policy| policy.family() == family);
+        policies.find(|policy| policy.drops(&client, &server, &service)).map(|policy| &policy.by)
+    }
+
+    /// The policies that stop a port forward or masquerading.
+    pub fn foreign_drops_of_nat(&self, nat: &Nat) -> ForeignDrops<'_> {
+        let target = nat.forward().and_then(|forward| forward.address);
+        if target.is_some_and(|target| self.is_own(target)) {
+            return ForeignDrops::new();
+        }
+        self.foreign_drops(|family| nat.needs_forwarding(family).then(|| Named::of_nat(nat, family)))
+    }
+
+    /// The policies that stop an ingress rule. Only an Allow with leaving interfaces is meant for forwarded connections.
+    pub fn foreign_drops_of_rule(&self, rule: &Rule) -> ForeignDrops<'_> {
+        if rule.action != Action::Allow || rule.destination.interfaces.is_empty() {
+            return ForeignDrops::new();
+        }
+        self.foreign_drops(|family| {
+            if !self.forwards(family.unspecified()) || !has_family(rule, family) {
+                return None;
+            }
+
+            // A rule that names the target of a DNAT rule also sees the translated connections.
+            let mut named = Named::of_rule(rule, family);
+            let mut targets = self.nat.iter().filter_map(|nat| family.number(nat.target.as_ref()?.address?));
+            if !rule.destination.nets.is_empty() && targets.any(|target| named.servers.addresses.has(target))
+            {
+                named.service.translated_from = Some(Ranges::all());
+            }
+            Some(named)
+        })
+    }
+
+    fn foreign_drops<'a>(&self, named: impl Fn(Family) -> Option<Named<'a>>) -> ForeignDrops<'_> {
+        let mut found = ForeignDrops::new();
+        for policy in &self.forward_policies {
+            let family = policy.family();
+            let Some(mut named) = named(family) else { continue };
+
+            let routed = self.routed_addresses(family);
+            let clients = self.ends(&named.clients, &routed, family);
+            let servers = self.ends(&named.servers, &routed, family);
+
+            // While forwarding is closed, containers need an `allow` for their connections to the internet.
+            let uplinks = self.routing.uplinks(family);
+            let leads_out = servers.iter().flatten().any(|end| uplinks.contains(&end.interface));
+            named.clients.may_be_containers |= leads_out && !named.is_nat;
+
+            if clients.iter().any(|from| servers.iter().any(|to| named.is_stopped(policy, from, to))) {
+                found.insert((family, &policy.by));
+            }
+        }
+        found
+    }
+
+    /// The addresses behind each interface that has a route in any IP version.
+    fn routed_addresses(&self, family: Family) -> BTreeMap<&str, Ranges> {
+        let mut nets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
+        let mut not_by_default = Vec::new();
+        for route in &self.routing.routes {
+            if is_on_every_link(route.to.addr()) || route.to.addr().is_multicast() {
+                continue;
+            }
+            for name in route.interfaces.iter().filter(|name| *name != LOOPBACK) {
+                let own = nets.entry(name).or_default();
+                if !route.is_default() {
+                    own.push(route.to);
+                }
+            }
+            if !route.is_default() && route.table == MAIN_TABLE && route.kind == RouteKind::Usual {
+                not_by_default.push(route.to);
+            }
+        }
+
+        let uplinks = self.routing.uplinks(family);
+        let internet = family.addresses().without(&address_ranges(&not_by_default, family));
+        let by_interface = nets.into_iter().map(|(name, nets)| {
+            let own = address_ranges(&nets, family);
+            (name, if uplinks.contains(&name) { Ranges::union([&own, &internet]) } else { own })
+        });
+        by_interface.collect()
+    }
+
+    /// For each pattern, the interfaces behind which some of the peers are.
+    fn ends<'a>(
+        &self,
+        peers: &Peers<'a>,
+        routed: &BTreeMap<&'a str, Ranges>,
+        family: Family,
+    ) -> Vec<Vec<End<'a>>> {
+        let of_pattern = |pattern: &'a str| {
+            let mut ends = Vec::new();
+            for (interface, addresses) in routed.iter().filter(|(name, _)| matches(pattern, name)) {
+                ends.push(End { interface, addresses: addresses.and(&peers.addresses) });
+            }
+
+            // Any peer can be behind a VPN that is down. The node switches only the forwarding of IPv4 on.
+            if ends.is_empty() && (family == Family::V4 || self.forwards_ipv6) {
+                ends.push(End { interface: pattern, addresses: peers.addresses.clone() });
+            }
+            ends.retain(|end| !end.addresses.is_empty());
+            ends
+        };
+
+        if peers.on.is_empty() {
+            return vec![of_pattern(ANY)];
+        }
+        peers.on.iter().map(|pattern| of_pattern(pattern)).collect()
+    }
+}
+
+impl<'a> Named<'a> {
+    pub(super) fn of_nat(nat: &'a Nat, family: Family) -> Named<'a> {
+        let peers = |on, addresses| Peers { on, addresses, may_be_containers: false };
+        let clients = peers(&nat.on, address_ranges(&nat.clients(family), family));
+
+        match &nat.action {
+            NatAction::Masquerade(out_on) => Named {
+                clients,
+                servers: peers(out_on, family.addresses()),
+                service: any_service(),
+                is_nat: true,
+            },
+            NatAction::Forward(forward) => {
+                let dialled = port_ranges([(*forward.ports.start(), *forward.ports.end())]);
+                let service = Service {
+                    protocols: Ranges::of(forward.protocols.iter().copied()),
+                    ports: forward.port.map_or(dialled.clone(), |port| Ranges::of([port])),
+                    translated_from: Some(dialled),
+                };
+                Named {
+                    clients,
+                    servers: peers(&[], Ranges::of(forward.address.map(number))),
+                    service,
+                    is_nat: true,
+                }
+            }
+        }
+    }
+
+    /// The result omits the negated conditions, so it can have more connections than the rule.
+    pub(super) fn of_rule(rule: &'a Rule, family: Family) -> Named<'a> {
+        let mut service = any_service();
+        if let Some(protocol) = rule.protocol {
+            service.protocols = Ranges::of([protocol.number()]);
+        }
+        if !rule.destination.ports.is_empty() {
+            service.ports = port_ranges(rule.destination.ports.iter().map(|port| match port {
+                Port::Range { min, max } => (*min, *max),
+                Port::Named(_) => (0, u16::MAX),
+            }));
+        }
+
+        Named {
+            clients: Peers::of(&rule.source, family),
+            servers: Peers::of(&rule.destination, family),
+            service,
+            is_nat: false,
+        }
+    }
+
+    /// Whether the policy closes all paths between these ends that the rule is meant for.
+    fn is_stopped(&self, policy: &ForwardPolicy, clients: &[End<'_>], servers: &[End<'_>]) -> bool {
+        if !(1..=PATHS_MAX).contains(&(clients.len() * servers.len())) {
+            return false;
+        }
+        let drops_all = |from: &[&End<'_>], to: &[&End<'_>]| {
+            from.iter().all(|from| to.iter().all(|to| policy.drops(from, to, &self.service)))
+        };
+
+        // A rule for the clients of a VPN is stopped even if they reach a container. But a host that has only its uplink beside
+        // Docker's bridges routes for nobody else, unless it has NAT.
+        let from = self.clients.without_containers(clients, policy);
+        let to = self.servers.without_containers(servers, policy);
+        let has_other_path = from.iter().any(|from| to.iter().any(|to| from.interface != to.interface));
+
+        if has_other_path || self.is_nat {
+            drops_all(&from, &to)
+        } else {
+            drops_all(&Vec::from_iter(clients), &Vec::from_iter(servers))
+        }
+    }
+}
+
+impl<'a> Peers<'a> {
+    fn of(end: &'a EntityRule, family: Family) -> Peers<'a> {
+        let nets = Vec::from_iter(end.nets.iter().filter_map(|net| parse_net(net)));
+        let addresses = if nets.is_empty() { family.addresses() } else { address_ranges(&nets, family) };
+
+        Peers { on: &end.interfaces, addresses, may_be_containers: !end.selector.is_empty() }
+    }
+
+    /// Leaves out the bridges of Docker, unless all of the peers may be there.
+    fn without_containers<'e>(&self, ends: &'e [End<'e>], policy: &ForwardPolicy) -> Vec<&'e End<'e>> {
+        let others = Vec::from_iter(ends.iter().filter(|end| !policy.bridges.contains(end.interface)));
+        if others.is_empty() || self.may_be_containers { Vec::from_iter(ends) } else { others }
+    }
+}
+
+/// Many firewalls accept ICMP, which does not make a rule for all ports work.
+fn any_service() -> Service {
+    Service { protocols: Ranges::of([TCP, UDP]), ports: port_ranges([(0, u16::MAX)]), translated_from: None }
+}
+
+pub(super) fn has_family(rule: &Rule, family: Family) -> bool {
+    let is_other_icmp =
+        rule.protocol.is_some_and(|protocol| family.select(protocol.is_icmp_v6(), protocol.is_icmp()));
+    !is_other_icmp && rule.ip_version.is_none_or(|version| version == family.version())
+}
