@@ -1,6 +1,7 @@
 // Manages a new cluster by clicks alone, with real packets after each step. The tests share the cluster, and run in this order.
 
 const assert = require('node:assert/strict');
+const { execFileSync } = require('node:child_process');
 const { after, afterEach, before, describe, it } = require('node:test');
 
 const { checkLooks, closeDialog, launch, open, setLook, show, waitForCommand } = require('./browser.js');
@@ -301,6 +302,23 @@ describe('changes on the page', () => {
     assert.doesNotMatch(await dialog().innerText(), /also closes/);
     assert.equal(await dialog().locator('.t-ok').count(), 0);
     await click('Cancel');
+  });
+
+  it('names the table of another program that drops an allowed port', async () => {
+    const nft = line => execFileSync('ip', ['netns', 'exec', 'web2', 'nft', line]);
+    cluster.ctl('allow 9200/tcp --to web2 --wait');
+    nft('table inet old { chain input { type filter hook input priority 0; tcp dport 9200 drop; }; }');
+    await eventually('the problem', async () => !(await cluster.reaches('laptop', 'web2', 9200)) && cluster.ctl('trace 10.0.9.7 web2:9200').includes('inet old'));
+
+    await show(page, 'hosts/web2');
+    await tableRow('Who can reach what', /^9200\/tcp .*anyone .*but another program drops/);
+    const flow = page.getByRole('table', { name: 'Denied flows' }).getByRole('row', { name: /inet old input, handle/ });
+    await flow.waitFor();
+    assert.equal(await flow.getByRole('button', { name: /^Allow/ }).count(), 0);
+
+    await flow.getByRole('link', { name: /^Why/ }).click();
+    await page.getByRole('heading', { name: /^web2 allows the connection, but another program drops it/ }).waitFor();
+    nft('delete table inet old');
   });
 
   it('shows no tick for a change that a silent host lacks', async () => {

@@ -9,7 +9,7 @@ const PAGE = 'cli/src/commands/dashboard/page';
 const { RESPONSES } = process.env;
 
 /**
- * The first pattern that matches the path and the body of a request gives the part of the response, and its types.
+ * The first pattern that matches the path, the body and the parameters of a request gives the part of the response, and its types.
  * @type {[request: RegExp, part: '' | 'status' | 'items', ...types: string[]][]}
  */
 const TYPES = [
@@ -20,6 +20,7 @@ const TYPES = [
   [/\/exposures .*"address"/, 'status', 'views/blocks.js BlockedAddress'],
   [/\/exposures /, 'status', 'views/host.js WithTiers', 'frame.js OpenTrial'],
   [/\/hostendpoints /, 'items', 'api.js Endpoint'],
+  [/\/impacts .*\?observed=true$/, 'status', 'stopped.js ObservedImpact'],
   [/\/impacts {"spec":{"trial"/, 'status', 'views/changes.js TrialImpact'],
   [/\/impacts /, 'status', 'impact.js Impact'],
   [/\/nodereports\//, 'status', 'views/host.js Report'],
@@ -58,7 +59,7 @@ const RARE = [
   ['HostState', 'resources/src/host/state.rs', 'HostState', 'policyMayBeOld'],
   ['Impact', 'resources/analysis/src/policy_tests/outcome.rs', 'CaseReport', 'test case'],
   ['ListedRule', 'resources/analysis/src/exposure/rules.rs', 'RuleExposure', 'isHidden isBypassed absentInterfaces'],
-  ['Nat', 'resources/analysis/src/exposure/host.rs', 'ListedNat', 'rule expires lacksIpv6Forwarding'],
+  ['Nat', 'resources/analysis/src/exposure/host.rs', 'ListedNat', 'rule expires lacksIpv6Forwarding drops'],
   ['Ports', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'nat'],
   ['Ports', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'followedNames'],
   ['Report', 'resources/src/kinds/node_report.rs', 'DriftReport', 'lastRepair lastChange'],
@@ -75,7 +76,8 @@ function record(page) {
 
     // The body is lost if the page closes first.
     const body = await response.json().catch(() => undefined);
-    const request = `${new URL(response.url()).pathname} ${response.request().postData() ?? ''}`;
+    const { pathname, search } = new URL(response.url());
+    const request = `${pathname} ${response.request().postData() ?? ''} ${search}`;
     if (body) appendFileSync(RESPONSES, `${JSON.stringify({ request, body })}\n`);
   });
 }

@@ -12,6 +12,7 @@ use appliance_resources::network::IPV6_FORWARDING;
 use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
 
 use super::fact::{Fact, FactKind};
+use super::reason::dropped;
 use super::service_lines::INTERFACES_MAX;
 
 /// What fits on one screen: rules for NAT, and hosts in one line.
@@ -175,9 +176,9 @@ fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
 }
 
 fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {
-    let describe = |nat: &ListedNat| match &nat.expires {
-        Some(end) => Fact::new(FactKind::Nat, format!("{} (until {end})", nat.rule)),
-        None => Fact::new(FactKind::Nat, &nat.rule),
+    let describe = |nat: &ListedNat| {
+        let remarks = nat.expires.iter().map(|end| format!("until {end}")).chain(dropped(&nat.drops));
+        Fact::new(FactKind::Nat, remarks.fold(nat.rule.clone(), |text, remark| format!("{text} ({remark})")))
     };
 
     let mut lines = Vec::from_iter(rules.iter().take(limit).map(describe));

@@ -150,7 +150,8 @@ impl<'a> Reader<'a> {
         let AccessRow { target, access } = row;
         let has_own_rule = causes(row).any(|cause| is_rule_of_user(cause) && self.is_own(row, cause));
 
-        let state = if access.passing().any(is_unfiltered) {
+        let is_bypassed = access.admitted.is_nobody() && access.detour().is_some();
+        let state = if access.passing().any(is_unfiltered) || is_bypassed {
             PortState::Unfiltered
         } else if !access.admitted.is_nobody() {
             PortState::Open
@@ -160,8 +161,13 @@ impl<'a> Reader<'a> {
             return None;
         };
 
+        let mut port = self.text(target);
+        if target.way == Way::Forwarded && target.at.is_all() {
+            port += " to other addresses";
+        }
+
         Some(PortRow {
-            port: self.text(target),
+            port,
             program: self.program(row),
             clients: self.clients(row),
             state,
@@ -187,7 +193,13 @@ impl<'a> Reader<'a> {
         if is_published(row) && self.has_own_forward(row) {
             text += &self.remark(row, "not forwarded", |decision| decision.translation.is_none());
         }
-        text + &self.remark(row, "no replies", |decision| decision.is_one_way)
+        text += &self.remark(row, "no replies", |decision| decision.is_one_way);
+
+        match row.access.detour() {
+            Some(detour) if row.access.admitted.is_nobody() => self.text(&detour),
+            Some(detour) => format!("{text}; {}", self.text(&detour)),
+            None => text,
+        }
     }
 
     /// A remark in parentheses, with the admitted clients to which it applies. The text is empty if there are none.
@@ -252,6 +264,10 @@ impl<'a> Reader<'a> {
     /// What admits the clients, and then the rules that keep others out. A default is named only if it closes the port for all.
     fn reasons(&self, row: &AccessRow) -> Vec<Reason> {
         let access = &row.access;
+        if access.admitted.is_nobody() && access.detour().is_some() && !causes(row).any(is_rule_of_user) {
+            return vec![Reason::new("the host forwards to the target")];
+        }
+
         let is_published = is_published(row);
         let is_named = |decision: &&Decision| {
             let is_own_deny = is_rule_of_user(&decision.cause) && self.is_own(row, &decision.cause);
@@ -276,7 +292,7 @@ impl<'a> Reader<'a> {
         match cause {
             Cause::Rule(rule) => match self.listed(rule) {
                 group if group.is_empty() => Reason::new(rule),
-                group => Reason::of_rules(&group),
+                group => Reason::of_rules(&group).at(ports),
             },
             Cause::Ssh | Cause::Failsafe => Reason::of_failsafe(self.host, ports, cause),
             Cause::Unprotected if !self.is_unprotected => Reason::new("open until the problems are solved"),
@@ -398,6 +414,7 @@ impl<'a> PortRow<'a> {
             && udp.target.at.is_all()
             && tcp.access == udp.access
             && self.state == PortState::Open
+            && self.reasons.iter().chain(&next.reasons).all(|reason| reason.drops.is_empty())
             && (next.program.is_empty() || next.program == self.program);
         if is_pair {
             self.port = numbers_text(first, last);

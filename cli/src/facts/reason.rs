@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_analysis::access::Ports;
-use appliance_analysis::exposure::{Exposure, HostExposure, LastChange, RuleExposure, RuleUsage};
+use appliance_analysis::exposure::{Exposure, HostExposure, LastChange, RuleDrop, RuleExposure, RuleUsage};
 use appliance_analysis::words::Author;
 use appliance_resources::expiry::Time;
 use appliance_resources::rule_text::RuleText;
@@ -20,6 +20,8 @@ pub(crate) struct Reason {
     pub(crate) end: Option<Time>,
     /// Why it does less than it says.
     pub(crate) problem: Option<String>,
+    /// Those of its connections that another program drops.
+    pub(crate) drops: Vec<RuleDrop>,
     /// The last two fields are known only in the response to `report`.
     pub(crate) change: Option<LastChange>,
     pub(crate) usage: Option<RuleUsage>,
@@ -68,10 +70,23 @@ impl Reason {
             // The text of another rule already has its end.
             end: if is_command { first.rule.options().expires } else { None },
             problem,
+            drops: first.drops.clone(),
             change: first.change.clone(),
             usage: usages.min_by_key(|usage| usage.last_seconds_ago.unwrap_or(u32::MAX)),
         }
     }
+
+    /// The same for the row of some of its ports.
+    pub(super) fn at(mut self, ports: &Ports) -> Reason {
+        self.drops.retain(|drop| drop.service.is_none_or(|(protocol, port)| ports.contains(protocol, port)));
+        self
+    }
+}
+
+/// The remark for a rule whose connections another program drops.
+pub(crate) fn dropped(drops: &[RuleDrop]) -> Option<String> {
+    let texts = BTreeSet::from_iter(drops.iter().map(|drop| drop.text.as_str()));
+    (!texts.is_empty()).then(|| format!("but {}", Vec::from_iter(texts).join("; ")))
 }
 
 fn absence(interfaces: &[String]) -> Option<String> {

@@ -122,15 +122,15 @@ fn row(page: &Page, flow: &Flow, wanted: Wanted) -> Vec<Cell> {
 }
 
 /// An older node sends no words for people, so its flows have only their addresses and the names of their rules.
-fn client(flow: &Flow) -> String {
+pub(super) fn client(flow: &Flow) -> String {
     flow.description.client.clone().unwrap_or_else(|| flow.key.source.to_string())
 }
 
-fn server(flow: &Flow) -> String {
+pub(super) fn server(flow: &Flow) -> String {
     flow.description.server.clone().unwrap_or_else(|| flow.key.destination.to_string())
 }
 
-fn port(flow: &Flow) -> String {
+pub(super) fn port(flow: &Flow) -> String {
     match (flow.key.protocol, u8::try_from(flow.key.port)) {
         (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6)) => "ping".to_owned(),
         (_, Ok(0)) => flow.description.service.clone().unwrap_or_else(|| flow.key.service()),
@@ -160,8 +160,6 @@ fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
     match (flow.decision.verdict, flow.answered_seconds_ago) {
         _ if flow.allowed_now => remarks.push("allowed now".to_owned()),
         (Outcome::Deny, Some(seconds)) => {
-            // An older connection can get replies after a new one was denied.
-            let seconds = seconds.max(flow.last_seconds_ago);
             remarks.push(format!("worked until {} ago", duration(seconds.into())));
         }
         (Outcome::Allow, _) if flow.open > 0 => remarks.push(format!("{} open", flow.open)),

@@ -7,7 +7,7 @@ use super::screen::Tone;
 use super::table::{Cell, cell, plain};
 use super::words::ending;
 use crate::facts::port_rows::PortState;
-use crate::facts::reason::Reason;
+use crate::facts::reason::{Reason, dropped};
 
 /// A text in the colour of a state.
 pub(super) fn state_cell(text: &str, state: PortState) -> Cell {
@@ -31,6 +31,9 @@ pub(super) fn reason_cell(reason: &Reason, now: Time) -> Cell {
     }
     if let Some(problem) = &reason.problem {
         cell.push(Span::new(format!("  ({problem})"), Tone::Warning));
+    }
+    if let Some(remark) = dropped(&reason.drops) {
+        cell.push(Span::new(format!("  ({remark})"), Tone::Bad));
     }
     cell
 }

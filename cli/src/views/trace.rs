@@ -53,10 +53,20 @@ pub(crate) fn render(
         page.message(0, warning, Tone::Warning);
     }
 
+    let mut is_dropped = false;
+    for remark in answer.remarks.iter().filter(|remark| remark.kind == NoteKind::ForeignDrop) {
+        page.paragraph(
+            0,
+            &[page.mark(Mark::Attention), Span::new(format!("{}.", remark.text), Tone::Strong)],
+        );
+        is_dropped = true;
+    }
+
     let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
     let deciding = answer.halves.iter().rfind(|half| deciding_step(half).is_some());
     match (&answer.verdict, denying.or(deciding).or(answer.halves.last())) {
-        (Some(_), Some(half)) => decision(&mut page, half, asked),
+        (Some(_), Some(half)) => decision(&mut page, half, asked, is_dropped),
+        (Some(_), None) if is_dropped => {}
         (Some(verdict), None) => headline(&mut page, verdict, Vec::new()),
         (None, _) => no_verdict(&mut page, &answer.choices),
     }
@@ -100,7 +110,7 @@ fn notes(answer: &Answer) -> Vec<&String> {
     let denial = answer.halves.iter().find(|half| half.verdict == Verdict::Deny).and_then(deciding_step);
     let is_only_for_nat = denial.is_some_and(|step| matches!(step.check, Some(Check::OnlyForNat)));
     let below = answer.remarks.iter().filter(|remark| match remark.kind {
-        NoteKind::TrialLeftOut => false,
+        NoteKind::TrialLeftOut | NoteKind::ForeignDrop => false,
         NoteKind::NotForwarded => !is_only_for_nat,
         NoteKind::Unprotected | NoteKind::Other => true,
     });
@@ -125,7 +135,8 @@ fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
     matches!(action, Some(OpenEnum::Known(Action::Allow | Action::Deny)))
 }
 
-fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
+/// If another program drops the connection, the page has its headline already.
+fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>, is_dropped: bool) {
     let step = deciding_step(half);
     let why = match (&half.why, step) {
         // Without a deciding step, the words of an older node name a rule that does not match.
@@ -143,7 +154,12 @@ fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>) {
         Some(_) => [Span::plain(" by "), Span::new(why, Tone::Command)],
         None => [Span::plain(": "), Span::plain(format!("{why}."))],
     };
-    headline(page, &half.verdict, [&[Span::plain(format!(" at {}{what}", half.node))], &why[..]].concat());
+    let rest = [&[Span::plain(format!(" at {}{what}", half.node))], &why[..]].concat();
+    if is_dropped {
+        page.paragraph(INDENT, &[vec![Span::plain("It is allowed")], rest].concat());
+    } else {
+        headline(page, &half.verdict, rest);
+    }
     page.message(INDENT, format!("From {} to {}", asked.from, asked.to), Tone::Faint);
 
     let Some(last) = step else { return };
@@ -353,6 +369,24 @@ x Denied at db1 by three
 "
         );
         assert_eq!(denied(json!({"remarks": remarks}), half), expected);
+    }
+
+    #[test]
+    fn drop_by_another_program_replaces_the_tick() {
+        let half =
+            json!({"node": "db1", "verdict": "Allow", "why": "two", "decidedBy": {"type": "noDenial"}});
+        let with_half = "! one.\n  It is allowed at db1: two.\n  From web1 to db1:80\n";
+
+        for (halves, expected) in [(json!([half]), with_half), (json!([]), "! one.\n")] {
+            let remarks = json!([{"kind": "ForeignDrop", "text": "one"}]);
+            let status = json!({"revision": 7, "verdict": "Allow", "halves": halves, "remarks": remarks});
+
+            let asked = Asked { from: "web1", to: "db1:80", service: None, each_rule: false };
+            assert_eq!(
+                render(Screen::PLAIN, &serde_json::from_value(status).unwrap(), &asked).finish(),
+                expected
+            );
+        }
     }
 
     #[test]

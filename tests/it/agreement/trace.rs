@@ -149,6 +149,21 @@ impl Denial {
     }
 }
 
+/// The trace of a probe on a terminal.
+pub(super) fn view(site: &Site, probe: &Probe, is_on_trial: bool) -> String {
+    let spec = question(site, probe, &probe.hops[0]);
+
+    let mut line = String::from(if is_on_trial { "trace --trial" } else { "trace" });
+    for (flag, field) in [("", "from"), ("", "to"), ("--via", "via"), ("--interface", "interface")] {
+        if let Some(value) = spec[field].as_str() {
+            line += &format!(" {flag} {value}");
+        }
+    }
+
+    let output = site.nodes[0].view(&line);
+    output.out + &output.err
+}
+
 pub(super) fn question(site: &Site, probe: &Probe, hop: &Hop) -> Value {
     let destination = probe.destination;
     let to = match probe.service {

@@ -23,6 +23,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
+use appliance_resources::host::drop_problem::with_predicted;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::packet::LOOPBACK;
@@ -174,6 +175,8 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         for alarm in [lost_data::ALARM, periodic_snapshots::ALARM, replaced_host::ALARM] {
             host.alarms.extend(api.cluster().alarms.messages_of(alarm));
         }
+    }
+    for host in &mut status.hosts {
         host.problems.extend(host.alarms.iter().map(Message::to_string));
     }
     if let ([host], true) = (&mut status.hosts[..], spec.audit) {
@@ -200,7 +203,11 @@ fn without_view_fields(mut status: ExposureStatus) -> ExposureStatus {
         for endpoint in &mut host.exposure.endpoints {
             for rule in endpoint.rules.iter_mut().chain(&mut endpoint.outgoing) {
                 rule.title = None;
+                rule.drops.clear();
             }
+        }
+        for nat in &mut host.exposure.nat {
+            nat.drops.clear();
         }
     }
     status
@@ -325,6 +332,14 @@ impl Policy<'_> {
             && state.may_ignore_policy()
         {
             host.exposure.ignore_policy(tracer, &host.name, inventory, self.detail);
+        }
+
+        // A preview can replace the rules that these problems are about.
+        let drop_problems = std::mem::take(&mut state.drop_problems);
+        if self.preview.is_empty() {
+            // The host reports a predicted problem only after some seconds.
+            let predicted = inventory.as_ref().map(|own| tracer.predicted_problems(&host.name, &own.network));
+            host.add_drop_problems(tracer, &with_predicted(drop_problems, predicted.unwrap_or_default()));
         }
         host.set_state(state);
         host.access = self.has_tables.then(|| self.table(tracer, host, inventory.as_ref()));

@@ -13,7 +13,7 @@ use time::OffsetDateTime;
 
 use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
 use crate::facts::port_rows::{self, PortRow};
-use crate::facts::reason::Reason;
+use crate::facts::reason::{Reason, dropped};
 use crate::facts::service_lines::ServiceLines;
 use crate::views::words::ending;
 use crate::{facts, output};
@@ -77,6 +77,7 @@ fn row(PortRow { port, program, clients, state, reasons, .. }: &PortRow<'_>) -> 
 fn reason(reason: &Reason) -> Value {
     let mut remarks = Vec::from_iter(reason.end.map(|end| ending(end, OffsetDateTime::now_utc().into())));
     remarks.extend(reason.problem.clone());
+    remarks.extend(dropped(&reason.drops));
 
     json!({"text": reason.text, "isCommand": reason.is_command, "remark": remarks.join(", ")})
 }

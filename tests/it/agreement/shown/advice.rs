@@ -11,10 +11,10 @@ use serde_json::json;
 
 use super::coverage::Coverage;
 use super::plan::Plan;
-use super::{headline, reason};
+use super::reason;
 use crate::agreement::findings::{Findings, disagreement};
 use crate::agreement::round::{Packet, Round};
-use crate::agreement::trace::is_denied_on_purpose;
+use crate::agreement::trace::{self, is_denied_on_purpose};
 
 pub(super) struct Follower<'a> {
     pub(super) round: &'a Round<'a>,
@@ -30,7 +30,7 @@ struct Advice {
 
 impl Follower<'_> {
     pub(super) fn follow_trace(&mut self, probe: &Probe) {
-        for advice in Advice::list(&headline::view(self.round, probe)) {
+        for advice in Advice::list(&trace::view(self.round.site, probe, self.round.is_on_trial)) {
             self.follow("advice of trace", &advice, &[probe], |passing| passing == 1);
         }
     }

@@ -6,9 +6,10 @@ use appliance_agent::services::Request;
 use appliance_analysis::evaluator::Changes;
 use appliance_registry::error::ApiError;
 use appliance_registry::local_rules;
+use appliance_resources::host::state::GapKind;
 
+use super::host_states::HostStates;
 use crate::api::Api;
-use crate::host_reports;
 use crate::host_services;
 
 #[derive(Default)]
@@ -18,17 +19,17 @@ pub(super) struct LocalRules {
 }
 
 impl LocalRules {
-    /// Those of this host, and of the `others` that have reported some.
-    pub(super) async fn find(api: &Api, mut others: BTreeSet<String>) -> Result<LocalRules, ApiError> {
+    /// Those of this host, and of the others that have reported some.
+    pub(super) async fn find(api: &Api, states: &HostStates) -> Result<LocalRules, ApiError> {
         let (mut found, own) = (LocalRules::default(), api.registry.local_rules().changes());
         if !own.is_empty() {
             found.by_host.insert(api.options.node_name.clone(), own);
         }
-        others.remove(&api.options.node_name);
-        if others.is_empty() {
-            return Ok(found);
-        }
-        let nodes = &others & &host_reports::with_local_rules(api.cluster()).await?;
+
+        let with_rules = states.iter().filter(|(_, state)| state.has_gap(GapKind::LocalRule));
+        let mut nodes = BTreeSet::from_iter(with_rules.map(|(name, _)| name.clone()));
+        nodes.remove(&api.options.node_name);
+
         let mut replies =
             host_services::ask(api, Request { nodes: nodes.clone(), ..Request::default() }).await;
         for node in nodes {

@@ -8,6 +8,7 @@
 //! of each rule. With [`live`], the hosts trace real packets instead.
 
 pub(crate) mod authors;
+mod host_states;
 mod lagging;
 pub(crate) mod live;
 mod local_rules;
@@ -36,6 +37,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use self::authors::Authors;
+use self::host_states::HostStates;
 use self::local_rules::LocalRules;
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -107,8 +109,12 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let hosts = hosts_on_the_way(&prepared, &question).await?;
     let mut local = LocalRules::default();
+    let mut states = None;
     if spec.is_current() {
-        local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts.clone() }).await?;
+        let reported =
+            host_states::of(api, &if may_be_old { BTreeSet::new() } else { hosts.clone() }).await?;
+        local = LocalRules::find(api, &reported).await?;
+        states = spec.objects.is_empty().then_some(reported);
     }
     let local_objects = local.by_host.values().flat_map(|objects| objects.values().flatten());
     if prepared.tracer.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
@@ -117,7 +123,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
-        let status = answer(&history, &prepared, local, &question, may_continue);
+        let status = answer(&history, &prepared, local, states.as_ref(), &question, may_continue);
         policy_cache::cache::release(prepared);
         status
     })
@@ -217,19 +223,23 @@ async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<Pre
     queries::calculate(move |_| Arc::new(stored.with_changes(changes))).await
 }
 
+/// A question about the past or about other objects has no `states`, because those describe the present rules.
 fn answer(
     history: &History,
     prepared: &Prepared,
     local: LocalRules,
+    states: Option<&HostStates>,
     question: &Question,
     may_continue: MayContinue<'_>,
 ) -> Result<TraceStatus, ApiError> {
-    let answer = if local.by_host.is_empty() {
-        prepared.tracer.answer(question)
-    } else {
-        prepared.tracer.with_local_rules(local.by_host.clone()).answer(question)
-    };
-    let mut answer = answer.map_err(Status::from)?;
+    let with_local =
+        (!local.by_host.is_empty()).then(|| prepared.tracer.with_local_rules(local.by_host.clone()));
+    let tracer = with_local.as_ref().unwrap_or(&prepared.tracer);
+
+    let mut answer = tracer.answer(question).map_err(Status::from)?;
+    if let Some(states) = states {
+        tracer.add_foreign_drops(question, states, &mut answer);
+    }
     answer.add_notes(local.notes);
     if question.each_rule {
         let names = Names::new(&prepared.tracer);

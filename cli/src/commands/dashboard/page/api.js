@@ -14,7 +14,7 @@
 /** @typedef {Record<string, unknown>} Rule */
 /** @typedef {Record<string, string[] | string | boolean>} Spec The fields of a rule, also those that the page does not know. */
 /** @typedef {Record<string, Spec>} RuleCommand Its only key is the verb. */
-/** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string}} Decision */
+/** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string, table?: string}} Decision Only another program has a `table`. */
 /** @typedef {{command: string, rule?: Spec, further?: {command: string}[]}} Advice The connection needs the `further` commands too. */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,

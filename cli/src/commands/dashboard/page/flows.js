@@ -21,12 +21,13 @@ const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
 export const service = flow => serviceText(protocolOf(flow), flow.port);
 
 /**
- * Whether a flow that was denied would pass now. A host that enforces no rules still drops the packets of blocked addresses.
+ * Whether a flow that was denied would pass now. A host that enforces no rules still drops the packets of blocked addresses,
+ * and other programs still drop theirs.
  * @param {Flow} flow
  */
-export function passesNow({ verdict, allowedNow, host, check }) {
+export function passesNow({ verdict, allowedNow, host, check, table: otherTable }) {
   if (allowedNow) return true;
-  if (verdict !== 'Deny') return false;
+  if (verdict !== 'Deny' || otherTable !== undefined) return false;
   const protection = state.members.get(host)?.hostState?.protection ?? '';
   return protection === 'Disarmed' || (['Observed', 'Open'].includes(protection) && check !== CHECK.Blocked);
 }
@@ -35,7 +36,7 @@ export function passesNow({ verdict, allowedNow, host, check }) {
  * Whether a change has stopped a flow that worked.
  * @param {Flow} flow
  */
-export const isBroken = flow => flow.verdict === 'Deny' && !passesNow(flow) && flow.answeredSecondsAgo !== undefined && flow.check !== CHECK.ConnectionTracking;
+export const isBroken = flow => flow.verdict === 'Deny' && !passesNow(flow) && flow.answeredSecondsAgo !== undefined;
 
 /**
  * The name of a host says all. That of a set does not say which of its addresses is meant.
@@ -55,7 +56,7 @@ export const ends = flow => [
 export function tag(flow) {
   if (passesNow(flow)) return h('span.tag.t-ok', 'passes now');
   if (flow.verdict === 'WouldDeny') return h('span.tag.t-staged', 'would be denied');
-  return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.lastSecondsAgo, flow.answeredSecondsAgo ?? 0))}`);
+  return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.answeredSecondsAgo ?? 0))}`);
 }
 
 /**

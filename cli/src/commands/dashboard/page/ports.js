@@ -7,7 +7,8 @@ import { number, some, time } from './format.js';
 /** @typedef {{port: string, program: string, clients: string, state: string, reasons: Reason[]}} PortRow */
 /** @typedef {{rows: PortRow[], moreRows: number, notes: string[], toAnyone: string, toSome: string}} ShownPorts */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
-/** @typedef {{rule: string, expires?: string, lacksIpv6Forwarding?: boolean}} Nat */
+/** @typedef {{text: string}} RuleDrop */
+/** @typedef {{rule: string, expires?: string, lacksIpv6Forwarding?: boolean, drops?: RuleDrop[]}} Nat */
 /** @typedef {{answered: boolean, nat?: Nat[], shown?: ShownPorts, forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
 
 const TITLE = 'Who can reach what';
@@ -45,16 +46,23 @@ export function followedSheet({ followedNames = {} }) {
 
 /** @param {Ports} ports */
 export function natSheet({ nat = [] }) {
-  const item = (/** @type {Nat} */ { rule, expires, lacksIpv6Forwarding }) =>
+  const item = (/** @type {Nat} */ { rule, expires, lacksIpv6Forwarding, drops }) =>
     h(
       'li',
       code(rule),
       expires && h('span.dim', `until ${time(new Date(expires))}`),
       lacksIpv6Forwarding && h('span.dim', '(no effect for IPv6, which the host does not forward)'),
+      drops && h('span.dim', droppedText(drops)),
     );
 
   return nat.length > 0 && sheet('Port forwards and masquerading', false, h('ul.typed', nat.map(item)));
 }
+
+/**
+ * The remark for a rule whose connections another program drops.
+ * @param {RuleDrop[]} drops
+ */
+export const droppedText = drops => `(but ${[...new Set(drops.map(drop => drop.text))].join('; ')})`;
 
 /**
  * @param {Forwarding} forwarding

@@ -2,13 +2,14 @@
 
 /** @import {HostState, Reference, Rule} from './api.js' */
 /** @import {Content} from './dom.js' */
-/** @import {Ports} from './ports.js' */
+/** @import {Ports, RuleDrop} from './ports.js' */
 
 import { code, h, row, sheet, station, table } from './dom.js';
 import { duration, isDefault, many, number, ruleText, some, time } from './format.js';
+import { droppedText } from './ports.js';
 import { portText } from './protocols.js';
 
-/** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, isBypassed?: boolean, absentInterfaces?: string[]}} ListedRule */
+/** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, isBypassed?: boolean, absentInterfaces?: string[], drops?: RuleDrop[]}} ListedRule */
 /** @typedef {{name: string, interface: string, labels: Record<string, string>, rules: ListedRule[], outgoing: ListedRule[]}} ListedEndpoint */
 /** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string}} Failsafe */
 /** @typedef {{text: string}} Exemption */
@@ -106,13 +107,14 @@ function rules(listed) {
   const identity = (/** @type {ListedRule} */ { policy, command, text, rule }) => `${policy.name} ${command ?? ruleText(text, rule)}`;
   const distinct = listed.filter((rule, index) => index === 0 || identity(rule) !== identity(listed[index - 1]));
   const line = (/** @type {ListedRule} */ one) => {
-    const { command, text, rule, policy, comment, absentInterfaces } = one;
+    const { command, text, rule, policy, comment, absentInterfaces, drops } = one;
     return item(
       command ?? ruleText(text, rule),
       !command && (isDefault(policy.name) ? 'default' : `${policy.kind === 'Profile' ? 'profile' : 'policy'} ${policy.name}`),
       !command && comment && `# ${comment}`,
       noEffect(command ? listed.filter(other => other.policy.name === policy.name) : [one]),
       absentInterfaces && `(interface ${absentInterfaces.join(', ')} is absent)`,
+      drops && droppedText(drops),
     );
   };
   if (distinct.length === 0) return h('p.dim', 'There is no rule.');

@@ -19,6 +19,9 @@ import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 /** The last steps of one endpoint that are drawn. */
 const STEPS_MAX = 100;
 
+/** The kinds of remarks that are a part of the verdict. */
+const IN_VERDICT = ['Unprotected', 'ForeignDrop'];
+
 /** @returns {Promise<Page>} */
 export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now', via = '', arriving = '') {
   const question = { from, to, protocol, port, policy, via, arriving };
@@ -166,8 +169,8 @@ function remedy(advice, flow) {
  */
 function explain({ from, to, protocol, port }, answer, stored, flow) {
   if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
-  // The verdict says already that no protected host is on the way. An older node sends only the notes.
-  const texts = answer.remarks?.filter(({ kind }) => kind !== 'Unprotected').map(({ text }) => text) ?? answer.notes;
+  // An older node sends only the notes.
+  const texts = answer.remarks?.filter(({ kind }) => !IN_VERDICT.includes(kind)).map(({ text }) => text) ?? answer.notes;
   const notes = texts.map(note => h('p.dim.foot', `Note: ${note}`));
   if (!answer.verdict && !answer.choices) return [verdict('none', 'No host is known to be on the way'), notes];
   if (!answer.verdict) {
@@ -180,11 +183,13 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
   const [step, isAllowed] = [half && deciding(half), answer.verdict === 'Allow'];
   const isUnprotected = answer.remarks?.some(({ kind }) => kind === 'Unprotected');
   const cause = step ? because(step) : isUnprotected && ': no protected host is on the way';
+  const dropped = answer.remarks?.flatMap(({ kind, text }) => (kind === 'ForeignDrop' ? [text] : [])).join('; ');
   const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && decidingHalf(stored);
   return [
     verdict(
-      answer.shown ? 'warn' : isAllowed ? 'ok' : 'deny',
-      [isAllowed ? 'Allowed' : 'Denied', cause],
+      answer.shown || dropped ? 'warn' : isAllowed ? 'ok' : 'deny',
+      dropped || [isAllowed ? 'Allowed' : 'Denied', cause],
+      Boolean(dropped) && h('p', 'It is allowed', cause),
       h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
       step?.policy && step.revision && h('p.dim', `It was last changed in change ${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
@@ -193,7 +198,10 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
       state.trial &&
       h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
-    flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied', because(flow), '. A limit, or an earlier rule, does not show here.'),
+    flow?.verdict === 'Deny' &&
+      isAllowed &&
+      !dropped &&
+      h('p.callout', 'Its packets were denied', because(flow), '. A limit, an earlier rule or a ban by another program does not show here.'),
     (!isAllowed || flow?.verdict === 'WouldDeny') && remedy(half?.advice ?? flow?.advice, flow),
     h(
       '.stack',
