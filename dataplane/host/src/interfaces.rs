@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use appliance_resources::protection::FoundBridge;
 use ipnet::IpNet;
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
@@ -45,6 +46,10 @@ pub struct Interface {
     pub hardware: Option<String>,
     /// Further names, such as the one before a rename by udev.
     pub alternative_names: Vec<String>,
+    /// The index of the other end of a veth pair, if that is in the same network namespace.
+    pub peer: Option<u32>,
+    /// What is behind a bridge whose name says nothing. Only [`crate::network::follow_bridges`] sets it.
+    pub found: Option<FoundBridge>,
 }
 
 /// The interfaces during a listing, by index.
@@ -246,7 +251,9 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let state = find(LINK_OPERSTATE).and_then(|value| value.first().copied()).unwrap_or(OPERSTATE_UNKNOWN);
     let hardware = find(LINK_PERMANENT_ADDRESS).or_else(|| find(LINK_ADDRESS));
     let properties = find(LINK_PROPERTIES).into_iter().flat_map(attributes);
+    let lower = if find(LINK_LOWER_NAMESPACE).is_none() { find(LINK_LOWER).and_then(number) } else { None };
     let interface = Interface {
+        peer: if is_one_of(INFO_KIND, &["veth"]) { lower } else { None },
         up: flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP),
         index: Some(index),
         kind: find(LINK_INFO).and_then(|info| attribute(info, INFO_KIND)).map(text).unwrap_or_default(),
@@ -259,8 +266,7 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
         ..Interface::default()
     };
     let port_of = find(LINK_MASTER).filter(|_| is_one_of(INFO_PORT_KIND, &WITH_PORTS)).and_then(number);
-    let is_stacked = is_one_of(INFO_KIND, &STACKED) && find(LINK_LOWER_NAMESPACE).is_none();
-    let on_top_of = find(LINK_LOWER).filter(|_| is_stacked).and_then(number);
+    let on_top_of = if is_one_of(INFO_KIND, &STACKED) { lower } else { None };
     Some((index, Link { name: text(find(LINK_NAME)?), interface, port_of, on_top_of }))
 }
 

@@ -98,6 +98,8 @@ pub struct Protected {
     pub scope: Scope,
     /// The bridges of its guests that have no endpoint.
     pub bridges: BTreeMap<String, Bridge>,
+    /// The bridges of containers that have a name of their own and no endpoint.
+    pub named_bridges: Vec<String>,
     /// What happens to its outgoing connections without a rule. The policy enforces that, so only the records depend on this.
     pub outgoing: Outgoing,
 }

@@ -121,10 +121,21 @@ impl NodePolicyInputs<'_> {
         let AnyResource::HostEndpoint(any) = &**self.endpoints.get(local.any_interface.as_ref()?)? else {
             return None;
         };
-        let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
         let scope = Scope::of(any)?;
-        let bridges = names.filter_map(|name| Some((name.clone(), scope.bridge(name)?))).collect();
-        Some(Protected { scope, bridges, outgoing: Outgoing::of(&any.metadata.labels) })
+
+        let mut bridges = BTreeMap::new();
+        let mut named_bridges = Vec::new();
+        for (name, interface) in
+            self.interfaces.iter().filter(|(name, _)| !local.interfaces.contains_key(*name))
+        {
+            if let Some(bridge) = scope.bridge_with(name, interface.found.as_ref()) {
+                bridges.insert(name.clone(), bridge);
+            }
+            if scope.closes(interface.found.as_ref()) {
+                named_bridges.push(name.clone());
+            }
+        }
+        Some(Protected { scope, bridges, named_bridges, outgoing: Outgoing::of(&any.metadata.labels) })
     }
 
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint<'_>> {

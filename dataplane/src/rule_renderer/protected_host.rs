@@ -27,6 +27,7 @@ const ADDRESS_RESOLUTION: [u8; 2] = [135, 136];
 
 const SERVICES: &str = "bridge_services";
 const TO_CONTAINER: &str = "to_container";
+const TO_NAMED_BRIDGE: &str = "to_named_bridge";
 const OWN_CONTAINERS: &str = "own_containers";
 const NEEDED: &str = "needed_out";
 const FOR_GUESTS: &str = "DNS and DHCP for guests";
@@ -153,14 +154,22 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
 /// Without these rules, a neighbour could avoid the policy for a published port with a route to the address of the container.
 fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     let admitted = host.bridges.iter().filter(|(_, bridge)| host.scope.reaches_containers(**bridge));
-    let mut rules: Vec<Rule> =
-        admitted.map(|(name, _)| Rule::new("from a guest", vec![from(name), Expr::accept()])).collect();
+    let accept_from = |name: &String| Rule::new("from a guest", vec![from(name), Expr::accept()]);
+    let send_to = |chain: &str, name: &String| Rule::new("to a container", vec![to(name), Expr::goto(chain)]);
+
+    let mut rules = Vec::from_iter(admitted.map(|(name, _)| accept_from(name)));
     rules.push(Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::accept()]));
     rules.push(Rule::new(purposes::CONTAINER_ADDRESS, vec![Expr::Counter, Expr::drop()]));
+
+    // The containers of the named bridges keep reaching each other, but gain no access to the other containers.
+    if !host.named_bridges.is_empty() {
+        let with_named = host.named_bridges.iter().map(accept_from).chain(rules.clone()).collect();
+        table.add_chain(TO_NAMED_BRIDGE, Chain::new(with_named).with_interim(Interim::Whole));
+    }
     table.add_chain(TO_CONTAINER, Chain::new(rules).with_interim(Interim::Whole));
-    containers(host)
-        .map(|name| Rule::new("to a container", vec![to(name), Expr::goto(TO_CONTAINER)]))
-        .collect()
+
+    let to_named = host.named_bridges.iter().map(|name| send_to(TO_NAMED_BRIDGE, name));
+    containers(host).map(|name| send_to(TO_CONTAINER, name)).chain(to_named).collect()
 }
 
 /// The bit that replaces the label. Closed forwarding needs the label, because the bit is cleared before its rules.

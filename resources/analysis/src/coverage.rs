@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use appliance_resources::host::state::{Gap, GapKind, HostState, Protection, kept_rules_message};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{Bridge, Scope};
@@ -72,7 +73,7 @@ impl Coverage {
                         .map(|lost| gap(GapKind::LostChanges, kept_rules_message(&lost.opens))),
                 )
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
-                .chain(report.dns_problems.iter().cloned())
+                .chain(report.dns_problems.iter().chain(&report.docker_problems).cloned())
                 .collect(),
         };
         for reported in &report.endpoints {
@@ -93,32 +94,54 @@ impl Coverage {
         coverage
     }
 
-    /// Adds the gap of an endpoint that an older `protect` has written, if the host has guests that can use it.
+    /// Adds the gaps of an endpoint that an older `protect` has written, if the host has guests that they concern.
     pub fn add_guests(&mut self, endpoint: &HostEndpoint, network: &HostNetwork) {
-        let Some(scope) = Scope::of(endpoint).filter(|scope| !scope.filters_guests) else { return };
+        let Some(scope) = Scope::of(endpoint) else { return };
+        let bypasses = [self.bypass_of_guests(&scope, network), self.bypass_of_neighbours(&scope, network)];
+
+        for bypass in bypasses.into_iter().flatten() {
+            let problem =
+                format!("an older version has protected it, so {bypass} without a rule; to close that: ");
+            let message = Message::from(problem).ctl(format!("protect {}", endpoint.spec.node));
+            self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
+        }
+    }
+
+    fn bypass_of_neighbours(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
+        let mut open = network.found_bridges();
+        open.retain(|name, found| {
+            scope.leaves_open(Some(found)) && self.covered().all(|covered| covered != name)
+        });
+        if open.is_empty() || !(network.forwards_ipv4 || network.forwards_ipv6) {
+            return None;
+        }
+
+        Some(format!("neighbours reach the containers on {}", first_names(open.keys(), NAMED_MAX)))
+    }
+
+    fn bypass_of_guests(&self, scope: &Scope, network: &HostNetwork) -> Option<String> {
+        if scope.filters_guests {
+            return None;
+        }
+
         let has_own_endpoint = |name: &str| self.covered().any(|covered| covered == name);
         let mut bridges: Vec<_> = network.links().collect();
         bridges.retain(|(name, own)| {
             scope.bridge(name).is_some() && !has_own_endpoint(name) && network.forwards(own.addr())
         });
         let of_kind = |kind| bridges.iter().find(|(name, _)| scope.bridge(name) == Some(kind));
-        let bypass = if let Some((name, _)) =
+        if let Some((name, _)) =
             bridges.iter().find(|(name, own)| reaches_published_port(network, name, *own))
         {
-            format!("the guests on {name} reach published ports")
+            Some(format!("the guests on {name} reach published ports"))
         } else if let (Some((machines, _)), Some((containers, _))) =
             (of_kind(Bridge::Machines), of_kind(Bridge::Containers))
             && !scope.closes_forwarding
         {
-            format!("the guests on {machines} reach the containers on {containers}")
+            Some(format!("the guests on {machines} reach the containers on {containers}"))
         } else {
-            return;
-        };
-
-        let problem =
-            format!("an older version has protected it, so {bypass} without a rule; to close that: ");
-        let message = Message::from(problem).ctl(format!("protect {}", endpoint.spec.node));
-        self.other_gaps.push(Gap::new(GapKind::Guests, &endpoint.metadata.name, message));
+            None
+        }
     }
 
     /// Applies the HostEndpoints among changes that are not stored.
@@ -166,7 +189,7 @@ impl Coverage {
             }
         };
         let policy_may_be_old = gaps.iter().any(|gap| gap.kind == GapKind::Outdated);
-        HostState { protection, gaps, trial: None, policy_may_be_old }
+        HostState { protection, gaps, policy_may_be_old, ..HostState::default() }
     }
 
     /// The state of a host that has this coverage during a trial, and returns to `stored` without a confirmation.
@@ -270,7 +293,7 @@ fn reaches_published_port(network: &HostNetwork, bridge: &str, link: IpNet) -> b
 fn is_closed_by(gap: &Gap, changes: &Changes) -> bool {
     changes.iter().filter(|(key, _)| key.name == gap.name).any(|(key, object)| match (gap.kind, object) {
         (GapKind::Guests, Some(AnyResource::HostEndpoint(endpoint))) => {
-            Scope::of(endpoint).is_none_or(|scope| scope.filters_guests)
+            Scope::of(endpoint).is_none_or(|scope| scope.filters_guests && scope.finds_bridges)
         }
         (GapKind::Guests, None) => key.kind == Kind::HostEndpoint,
         (GapKind::RenamedInterface, _) => key.kind == Kind::FelixConfiguration || object.is_none(),

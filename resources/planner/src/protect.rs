@@ -27,6 +27,7 @@ use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
 use crate::plan::{Plan, StatedRule};
 use crate::ports::Ports;
+use crate::protect_bridges;
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::network::usable_interfaces;
 use crate::rule::profiles::Profiles;
@@ -151,13 +152,14 @@ impl Protect {
         let node = source.get(&key)?;
         plan.depend_on(key, node.as_ref());
         let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
-        self.plan_host(stored, plan, host, labels, search)?;
+        self.plan_host(source, stored, plan, host, labels, search)?;
         self.check_interfaces(source, stored, plan, host, search)
     }
 
     /// Plans the endpoint and the failsafe ports of one host. `labels` are those of its Node.
     fn plan_host(
         &self,
+        source: &dyn Source,
         stored: &Stored,
         plan: &mut Plan,
         host: &str,
@@ -175,6 +177,12 @@ impl Protect {
         }
         if let Some(guests) = &self.guests {
             endpoint.spec.guest_bridges.clone_from(guests);
+        }
+        // A `sync` often runs unattended, and must find no difference after an upgrade.
+        let is_unattended = self.is_join || self.replaces_labels;
+        if stored.why_no_interfaces.is_none() && (old.is_none() || !is_unattended) {
+            let is_changed = old != Some(&endpoint);
+            protect_bridges::include(source, &mut endpoint, is_changed)?;
         }
         if self.observe && old.is_some_and(|old| !old.is_observed()) {
             plan.warn(
@@ -405,7 +413,14 @@ fn plan_unattended(source: &dyn Source, node: Node, mut protect: Protect) -> Res
     }
 
     let mut plan = Plan::default();
-    protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
+    protect.plan_host(
+        source,
+        &stored,
+        &mut plan,
+        &host,
+        node.meta().labels.clone(),
+        &SshSearch::default(),
+    )?;
     plan.put(node, old.as_ref());
     stored.plan_shared(source, &mut plan)?;
     Ok(plan)

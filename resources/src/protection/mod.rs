@@ -18,8 +18,9 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::outgoing::{OUTGOING, Outgoing, closes_outgoing, observes_outgoing};
 pub use self::scope::{
-    BRIDGE_SERVICES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER,
-    FORWARD_TIER_ORDER, GUESTS, LOCAL_TIER, Scope, is_tier_of_commands,
+    BRIDGE_SERVICES, BRIDGES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER,
+    FORWARD_TIER_ORDER, FoundBridge, GUESTS, LOCAL_TIER, Scope, has_containers, is_generated_name,
+    is_tier_of_commands,
 };
 use crate::Protocol;
 use crate::kinds::felix_configuration::NODE_PREFIX;

@@ -2,6 +2,8 @@
 //!
 //! A guest is a container or a virtual machine behind a bridge of the host.
 
+use serde::{Deserialize, Serialize};
+
 use crate::HostEndpoint;
 pub use crate::kinds::tier::{FORWARD_TIER, FORWARD_TIER_ORDER};
 use crate::packet::{LOOPBACK, TCP, UDP};
@@ -12,6 +14,9 @@ pub const FORWARD: &str = "appliance/forward";
 /// With the value `filtered`, the policy for published ports applies to guests too. Older versions wrote endpoints without it,
 /// and an upgrade must not close anything.
 pub const GUESTS: &str = "appliance/guests";
+/// With the value `found` in this annotation, the protection also applies to each [`FoundBridge`]. Older versions wrote endpoints
+/// without it. It is no label, because scripts read the labels in the output of `status`.
+pub const BRIDGES: &str = "appliance/bridges";
 
 /// The tier of `deny`.
 pub const DENY_TIER: &str = "ctl-deny";
@@ -32,6 +37,8 @@ pub struct Scope {
     pub closes_forwarding: bool,
     /// Whether the policy for published ports applies to guests, and only containers reach the addresses of containers.
     pub filters_guests: bool,
+    /// Whether a [`FoundBridge`] counts.
+    pub finds_bridges: bool,
     /// The patterns of further guest bridges.
     pub declared: Vec<String>,
 }
@@ -44,6 +51,7 @@ impl Scope {
         endpoint.is_protected().then(|| Scope {
             closes_forwarding: has(FORWARD, "closed"),
             filters_guests: has(GUESTS, "filtered"),
+            finds_bridges: endpoint.metadata.annotations.get(BRIDGES).is_some_and(|value| value == "found"),
             declared: endpoint.spec.guest_bridges.clone(),
         })
     }
@@ -56,6 +64,26 @@ impl Scope {
             None if is_declared => Some(Bridge::Machines),
             known => known,
         }
+    }
+
+    /// The same for an interface that may have no address, and may extend another bridge.
+    pub fn bridge_with(&self, name: &str, found: Option<&FoundBridge>) -> Option<Bridge> {
+        self.bridge(name).or_else(|| match found {
+            Some(FoundBridge::Extends(main)) if self.finds_bridges && self.bridge(main).is_some() => {
+                Some(Bridge::Machines)
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether the addresses behind a found bridge are closed like those behind `docker0`.
+    pub fn closes(&self, found: Option<&FoundBridge>) -> bool {
+        self.finds_bridges && found == Some(&FoundBridge::Containers)
+    }
+
+    /// Whether neighbours need no rule to reach the containers behind a found bridge.
+    pub fn leaves_open(&self, found: Option<&FoundBridge>) -> bool {
+        !self.finds_bridges && !self.closes_forwarding && found == Some(&FoundBridge::Containers)
     }
 
     /// Whether the guests behind such a bridge can connect to the addresses of containers.
@@ -78,15 +106,36 @@ impl Bridge {
     pub fn of(interface: &str) -> Option<Bridge> {
         let is_numbered =
             |prefix: &str| interface.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u16>().is_ok());
-        let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         if interface == "docker_gwbridge"
-            || interface.strip_prefix("br-").is_some_and(is_id)
+            || is_generated_name(interface)
             || ["docker", "podman", "cni-podman"].into_iter().any(is_numbered)
         {
             return Some(Bridge::Containers);
         }
         ["virbr", "lxcbr", "lxdbr", "incusbr"].into_iter().any(is_numbered).then_some(Bridge::Machines)
     }
+}
+
+/// A bridge that the host has recognised by facts, and not by its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum FoundBridge {
+    /// A network of Docker or Podman. Their rules are the evidence, and another table must not open anything. So this only closes
+    /// the addresses of the containers, and gives them none of the rights of a [`Bridge`].
+    Containers,
+    /// It only connects guests to this other bridge, as `fwbr*` of Proxmox does.
+    Extends(String),
+}
+
+/// Whether an interface is a bridge of Docker or Podman, with any name.
+pub fn has_containers(name: &str, found: Option<&FoundBridge>) -> bool {
+    Bridge::of(name) == Some(Bridge::Containers) || found == Some(&FoundBridge::Containers)
+}
+
+/// Whether Docker has derived this name from the random id of a network.
+pub fn is_generated_name(interface: &str) -> bool {
+    let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    interface.strip_prefix("br-").is_some_and(is_id)
 }
 
 /// Whether commands write the policies of this tier. A command closes only what it names, so these policies do not make a router

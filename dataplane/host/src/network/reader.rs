@@ -6,8 +6,10 @@ use std::os::fd::OwnedFd;
 
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::network::{HostNetwork, Interface};
+use appliance_resources::protection::FoundBridge;
 use rustix::io::Errno;
 
+use super::bridges::BridgeFacts;
 use super::{resolvers, routing};
 use crate::forwarding::{self, Forwarding};
 use crate::interfaces;
@@ -26,6 +28,7 @@ pub fn read() -> io::Result<HostNetwork> {
 pub struct NetworkReader {
     events: OwnedFd,
     nat: Option<NatReader>,
+    bridges: BridgeFacts,
     network: HostNetwork,
     /// The names of the interfaces by index, which a rename does not change.
     names: BTreeMap<u32, String>,
@@ -38,6 +41,7 @@ impl NetworkReader {
         Ok(NetworkReader {
             events: socket(None, GROUPS.iter().map(|group| 1 << (group - 1)).sum())?,
             nat: None,
+            bridges: BridgeFacts::default(),
             network: HostNetwork::default(),
             names: BTreeMap::new(),
             is_outdated: true,
@@ -46,17 +50,15 @@ impl NetworkReader {
 
     /// The network as it is now.
     pub fn read(&mut self) -> io::Result<&HostNetwork> {
-        self.is_outdated |= interfaces::discard_events(&self.events) != Err(Errno::AGAIN);
-        if self.is_outdated {
-            self.read_interfaces()?;
-            self.network.routing = routing::read(&self.network, &self.names)?;
-            self.read_forwarding();
-            self.is_outdated = false;
-        }
+        self.read_links()?;
         self.network.nat = self.read_nat();
         let others = self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
         self.network.other_firewalls = others.firewalls;
         self.network.forward_filters = others.forward_filters;
+        // After a failure, the last reading is the best knowledge.
+        if let Some(Ok(policies)) = self.nat.as_mut().map(NatReader::forward_policies) {
+            self.network.forward_policies = policies;
+        }
         self.network.resolvers = resolvers::read();
         Ok(&self.network)
     }
@@ -66,8 +68,30 @@ impl NetworkReader {
         self.names.get(&index).map(String::as_str)
     }
 
+    /// Reads only what is needed to find the bridges.
+    pub(super) fn read_bridges(&mut self) -> io::Result<BTreeMap<String, FoundBridge>> {
+        self.read_links()?;
+        Ok(self.network.found_bridges())
+    }
+
+    fn read_links(&mut self) -> io::Result<()> {
+        self.is_outdated |= interfaces::discard_events(&self.events) != Err(Errno::AGAIN);
+        if self.is_outdated {
+            self.read_interfaces()?;
+            self.network.routing = routing::read(&self.network, &self.names)?;
+            self.read_forwarding();
+            self.is_outdated = false;
+        }
+
+        self.bridges.add_to(&mut self.network, &self.names);
+        Ok(())
+    }
+
     fn read_interfaces(&mut self) -> io::Result<()> {
         let listed = interfaces::list(&mut Socket::open(None)?)?;
+        self.bridges.peers =
+            listed.iter().filter_map(|(name, one)| Some((name.clone(), one.peer?))).collect();
+
         let mut earlier = std::mem::take(&mut self.network.interfaces);
         let mut earlier_names = std::mem::take(&mut self.names);
         for (name, found) in listed {
@@ -78,6 +102,7 @@ impl NetworkReader {
                 port_of: found.port_of,
                 on_top_of: found.on_top_of,
                 former_names: found.alternative_names.into_iter().collect(),
+                found: None,
             };
             if let Some(former) = earlier_names.remove(&index) {
                 interface.former_names.extend(earlier.remove(&former).unwrap_or_default().former_names);

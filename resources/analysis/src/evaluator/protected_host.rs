@@ -78,7 +78,11 @@ impl<'a> ProtectedHost<'a> {
             let passes = stays_in_bridge || self.evaluator.was_published(self.packet);
             return (!passes).then_some(Reason::ForwardingClosed);
         }
-        let is_direct = self.is_to_container() && self.packet.translated_to.is_none();
+
+        let is_named = |name: Option<&str>| name.is_some_and(|name| self.evaluator.is_named_bridge(name));
+        let enters_named_bridge = is_named(self.seen.leaving) && !is_named(self.seen.arriving);
+        let is_direct =
+            (self.is_to_container() || enters_named_bridge) && self.packet.translated_to.is_none();
         let may_connect = from.is_some_and(|from| self.scope.reaches_containers(from));
         (is_direct && !may_connect).then_some(Reason::ContainerAddress)
     }

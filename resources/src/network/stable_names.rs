@@ -1,0 +1,112 @@
+//! How advice names interfaces. Docker calls a bridge `br-ID`, and each `docker compose down` and `up` changes the id.
+//!
+//! So advice says `br-*`. If that would also match an interface such as a router's `br-lan`, it adds the networks of the containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::host::HostNetwork;
+use crate::is_visible_to_others;
+use crate::protection::is_generated_name;
+use crate::rule::interface::matches;
+
+const PATTERN: &str = "br-*";
+
+/// The interfaces of some hosts that `br-*` matches.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StableNames {
+    /// The networks of each bridge with a generated name.
+    generated: BTreeMap<String, BTreeSet<IpNet>>,
+    /// Those that do not lead to containers.
+    others: BTreeSet<String>,
+}
+
+/// One end of an advised rule. An empty list is no condition.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StableEnd {
+    /// The value of `--on` or `--out-on`.
+    pub interfaces: Vec<String>,
+    /// The value of `--from` or `--to`.
+    pub networks: Vec<IpNet>,
+}
+
+impl StableNames {
+    /// For a rule that applies to all of these hosts.
+    pub fn of<'a>(hosts: impl IntoIterator<Item = &'a HostNetwork>) -> StableNames {
+        let mut names = StableNames::default();
+        for host in hosts {
+            for (name, interface) in host.interfaces.iter().filter(|(name, _)| matches(PATTERN, name)) {
+                if is_generated_name(name) {
+                    let own = interface.addresses.iter().filter(|net| is_visible_to_others(&net.addr()));
+                    names.generated.entry(name.clone()).or_default().extend(own.map(IpNet::trunc));
+                } else if !host.has_containers(name) {
+                    names.others.insert(name.clone());
+                }
+            }
+        }
+        names
+    }
+
+    /// Whether no name needs a replacement.
+    pub fn is_empty(&self) -> bool {
+        self.generated.is_empty()
+    }
+
+    /// The ends that together stand for these interfaces. Each needs a rule of its own.
+    pub fn replace(&self, names: impl IntoIterator<Item = impl ToString>) -> Vec<StableEnd> {
+        let names = names.into_iter().map(|name| name.to_string());
+        let (generated, mut kept): (Vec<_>, Vec<_>) =
+            names.partition(|name| self.generated.contains_key(name));
+        let plain = |interfaces| StableEnd { interfaces, networks: Vec::new() };
+
+        if generated.is_empty() {
+            return vec![plain(kept)];
+        }
+        if self.others.iter().all(|other| kept.contains(other)) {
+            kept.insert(0, PATTERN.to_owned());
+            return vec![plain(kept)];
+        }
+
+        let mut ends = Vec::new();
+        if !kept.is_empty() {
+            ends.push(plain(kept));
+        }
+        let networks = BTreeSet::from_iter(generated.iter().flat_map(|name| &self.generated[name]).copied());
+        if !networks.is_empty() {
+            ends.push(StableEnd { interfaces: vec![PATTERN.to_owned()], networks: Vec::from_iter(networks) });
+        }
+        ends
+    }
+}
+
+impl StableEnd {
+    /// The networks as a field of a command.
+    pub fn peers(&self) -> Option<Vec<String>> {
+        if self.networks.is_empty() {
+            None
+        } else {
+            Some(self.networks.iter().map(IpNet::to_string).collect())
+        }
+    }
+}
+
+#[test]
+fn pattern_gets_the_networks_of_the_containers_if_it_matches_another_bridge() {
+    for (other, named, expected) in [
+        ("eth1", "br-0123456789ab docker0", "br-*,docker0 []"),
+        ("br-lan", "br-0123456789ab docker0", "docker0 []; br-* [172.18.0.0/16]"),
+        ("br-lan", "br-0123456789ab br-lan", "br-*,br-lan []"),
+        ("br-lan", "br-mail", "br-mail []"),
+    ] {
+        let network = serde_json::json!({"interfaces": {
+            "br-0123456789ab": {"addresses": ["172.18.0.1/16", "fe80::1/64"]}, "br-mail": {"found": "containers"}, other: {},
+        }});
+        let ends = StableNames::of([&serde_json::from_value(network).unwrap()]).replace(named.split(' '));
+
+        let texts = ends.iter().map(|end| format!("{} {:?}", end.interfaces.join(","), end.networks));
+        assert_eq!(Vec::from_iter(texts).join("; "), expected);
+    }
+}
