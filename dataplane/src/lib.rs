@@ -9,7 +9,7 @@
 //! `policy` selects what applies to this node. `rule_renderer` turns it into nftables rules. `nft` compares these
 //! with the kernel's table and changes it. `reconciler` is the loop around them, and `saved_ruleset` keeps the result
 //! for the next boot. `traffic` reads what the rules do, and `dns` finds the addresses of the names in them.
-//! The crate `appliance-host` reads the interfaces and the other facts of the host.
+//! `foreign_drops` notices what other tables drop. The crate `appliance-host` reads the interfaces and the other facts of the host.
 //! `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
 //! `clippy.toml`).
 //!
@@ -30,6 +30,7 @@ pub mod connections;
 pub mod disarm;
 pub mod dns;
 pub mod filtered_endpoints;
+pub mod foreign_drops;
 pub mod live_trace;
 pub mod local_rules;
 pub mod nft;

@@ -75,6 +75,7 @@ impl Config {
         let traffic = traffic::Settings {
             bytes: self.traffic_memory.unwrap_or_else(share) * 1_000_000,
             log_rate: self.log_drops,
+            foreign_drops: !self.no_watch_other_tables,
         };
         EnforcerSettings {
             enforce: !self.no_enforce,

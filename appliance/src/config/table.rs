@@ -74,6 +74,8 @@ settings! {
     "traffic-memory", unset("MB") => traffic_memory: Option<usize> = optional(number(0..=TRAFFIC_MB_MAX));
     /// Write up to this many denied flows in a second to the log, each at most once in a minute
     "log-drops", value("LINES", "0") => log_drops: u32 = required(number(0..=1_000));
+    /// Do not look for the connections that other programs on this host drop, such as Docker
+    "no-watch-other-tables", SWITCH => no_watch_other_tables: bool = required(parse_switch);
     /// Replace a voter by a learner after it has been unreachable for this time
     "replace-lost-voters-after", value("TIME|off", "10m")
         => replace_lost_voters_after: Option<Duration> = required(parse_time_or_off);

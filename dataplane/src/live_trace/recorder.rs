@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::live_trace::rules::{ARRIVED, DELIVERED, ESTABLISHED, LOOPBACK, PREFIX, SENT, START};
 use crate::live_trace::steps::{Enforced, Steps};
 use crate::nft::netlink::trace::{Outcome, TraceEvent, TraceSocket};
+use crate::nft::ruleset::WATCH;
 
 /// Different packets in a recording.
 const PACKETS_MAX: usize = 32;
@@ -25,6 +26,8 @@ pub struct Recorder {
     /// Our table with its family.
     table: String,
     open: BTreeMap<u32, OpenPacket>,
+    /// The last header with the id of its packet. If a packet is traced already, the event of our start lacks it.
+    last_header: Option<(u32, Flow)>,
     recording: Recording,
 }
 
@@ -45,7 +48,13 @@ impl Recorder {
     /// Listens in the network namespace of the calling thread. `table` is our table.
     pub fn open(table: &str) -> io::Result<Recorder> {
         let (socket, table) = (TraceSocket::open()?, format!("inet {table}"));
-        Ok(Recorder { socket, table, open: BTreeMap::new(), recording: Recording::default() })
+        Ok(Recorder {
+            socket,
+            table,
+            open: BTreeMap::new(),
+            last_header: None,
+            recording: Recording::default(),
+        })
     }
 
     /// Reads the events that have arrived, without waiting. Call it before the rules change: an event has only the handle of its rule.
@@ -69,6 +78,7 @@ impl Recorder {
     }
 
     fn on_event(&mut self, event: &TraceEvent, enforced: &Enforced) {
+        self.last_header = event.flow.map(|flow| (event.id, flow)).or(self.last_header);
         let own_chain = (event.table() == self.table).then_some(event.chain.as_str());
         match own_chain {
             Some(START) if event.handle.is_some() => self.begin(event, enforced.revision),
@@ -89,7 +99,7 @@ impl Recorder {
                 packet.is_looping = true;
             }
             Some(SENT | DELIVERED) => self.finish(event.id, Some(Verdict::Allow)),
-            Some(chain) if chain.starts_with(PREFIX) => {}
+            Some(chain) if chain.starts_with(PREFIX) || chain.starts_with(WATCH) => {}
             Some(_) => packet.steps.add_own(event, enforced, || self.socket.comment(event)),
             None => packet.steps.add_other(event, || self.socket.comment(event)),
         }
@@ -100,7 +110,9 @@ impl Recorder {
 
     fn begin(&mut self, event: &TraceEvent, revision: u64) {
         self.finish(event.id, None);
-        let Some(flow) = event.flow.filter(|_| self.open.len() < OPEN_MAX) else {
+        let Some((_, flow)) =
+            self.last_header.filter(|(id, _)| *id == event.id && self.open.len() < OPEN_MAX)
+        else {
             self.recording.incomplete = true;
             return;
         };

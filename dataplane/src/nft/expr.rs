@@ -15,6 +15,8 @@ use appliance_resources::rule::interface;
 use appliance_resources::rule::options::Limit;
 use ipnet::IpNet;
 
+use crate::nft::packet_key::{KeyUse, PacketKey};
+
 /// The kernel's limit for a log prefix, without the terminating zero.
 const LOG_PREFIX_BYTES: usize = 127;
 
@@ -322,6 +324,17 @@ pub enum Expr {
         /// What happens to it.
         update: SetUpdate,
     },
+    /// `update @set { ip saddr . th dport … }` and the like: finds or changes the member for some fields of the packet.
+    PacketSet {
+        /// The name of a set of kind `SetKind::Packets`.
+        set: String,
+        /// The family of the set.
+        family: Family,
+        /// The fields.
+        key: PacketKey,
+        /// What happens with the member.
+        usage: KeyUse,
+    },
     /// `queue num N bypass`: the packet waits until the node accepts it. Without a node, it passes. It must be the only
     /// expression of the only rule in its chain, because nft cannot write it for all kernels (`netlink::queue_rule`).
     Hold,
@@ -431,6 +444,7 @@ impl Expr {
             | Expr::OverLimit { set: name, .. }
             | Expr::Uncounted { set: name, .. }
             | Expr::RecordFamily { set: name, .. }
+            | Expr::PacketSet { set: name, .. }
             | Expr::UpdateSet { set: name, .. }
             | Expr::ProtocolPortSet { set: name, .. } => Some(name),
             Expr::Verdict(verdict) => verdict.target_mut(),
@@ -447,6 +461,7 @@ impl Expr {
             | Expr::OverLimit { set, .. }
             | Expr::Uncounted { set, .. }
             | Expr::RecordFamily { set, .. }
+            | Expr::PacketSet { set, .. }
             | Expr::UpdateSet { set, .. }
             | Expr::ProtocolPortSet { set, .. } => Some(set),
             _ => None,

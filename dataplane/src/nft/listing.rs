@@ -177,12 +177,21 @@ fn dynamic_kind(fields: &Map<String, Value>) -> Option<SetKind> {
         None if fields.get("name")?.as_str()?.starts_with(DNS) => DEFAULT_DYNAMIC_SIZE,
         None => return None,
     };
-    let key = fields.get("type")?.as_str()?;
+    let types = key_types(fields)?;
     let of_addresses =
         Family::ALL.into_iter().flat_map(|family| [SetKind::Sources(family), SetKind::Learned(family)]);
     of_addresses
         .chain([SetKind::RecordedFamilies])
-        .find(|kind| kind.dynamic_size() == Some(size) && script::set_types(*kind) == [key])
+        .chain(SetKind::of_packets())
+        .find(|kind| kind.dynamic_size() == Some(size) && script::set_types(*kind) == types)
+}
+
+fn key_types(fields: &Map<String, Value>) -> Option<Vec<&str>> {
+    match fields.get("type")? {
+        Value::String(one) => Some(vec![one]),
+        Value::Array(several) => Some(several.iter().filter_map(Value::as_str).collect()),
+        _ => None,
+    }
 }
 
 /// The set without its members; `None` if this program never creates such a set.
@@ -192,11 +201,7 @@ fn empty_set(fields: &Map<String, Value>) -> Option<Set> {
         // This program never creates sets with a timeout for all members, a size or a comment.
         return None;
     }
-    let types: Vec<&str> = match fields.get("type")? {
-        Value::String(one) => vec![one],
-        Value::Array(several) => several.iter().filter_map(Value::as_str).collect(),
-        _ => return None,
-    };
+    let types = key_types(fields)?;
     let flags: BTreeSet<&str> = list(fields, "flags").into_iter().filter_map(Value::as_str).collect();
     let timed = flags.contains("timeout");
     let is_same = |kind: &SetKind| {

@@ -21,6 +21,7 @@ pub mod json;
 pub mod kernel;
 pub mod listing;
 pub mod netlink;
+mod packet_key;
 pub mod plan;
 pub(crate) mod rule_text;
 pub mod ruleset;
@@ -39,6 +40,7 @@ pub use actual::Actual;
 pub use command::{NftVersion, ProbeError, probe};
 pub use kernel::Kernel;
 pub use netlink::events::{Commit, Event};
+pub use packet_key::{KeyUse, PacketKey};
 pub use ruleset::{
     ByFamily, Chain, CtState, Delta, Element, Elements, Expr, Family, Hook, HookPoint, Interim, LogPrefix,
     Op, Per, PortRange, RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,

@@ -89,6 +89,7 @@ fn expr(expr: &Expr) -> String {
                 SetUpdate::Renew(seconds) => format!("update @{set} {{ {member} timeout {seconds}s }}"),
             }
         }
+        Expr::PacketSet { set, family, key, usage } => key.text(*family, set, *usage),
         Expr::Hold => format!("queue num {DNS_QUEUE} bypass"),
         Expr::Copy => format!("log group {DNS_QUEUE}"),
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),

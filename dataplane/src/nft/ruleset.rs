@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::nft::expr::quotable;
+use crate::nft::packet_key::{PACKET_KEYS_MAX, PacketKey};
 
 /// The name of our table, in the family `inet`.
 pub const TABLE: &str = appliance_host::nf_tables::OWN_TABLE;
@@ -38,6 +39,9 @@ pub(crate) const DNS_QUEUE: u16 = 24_945;
 
 /// The beginning of the names of the sets and chains for rules by DNS name. The stored policy and a trial share them.
 pub(crate) const DNS: &str = "dns/";
+
+/// The beginning of the names of the sets and chains that observe other tables.
+pub(crate) const WATCH: &str = "watch/";
 
 /// The size that the kernel gives to a set without one, as soon as a rule adds members to it.
 pub(crate) const DEFAULT_DYNAMIC_SIZE: usize = 65_535;
@@ -121,9 +125,16 @@ pub enum SetKind {
     RecordedFamilies,
     /// The addresses that [`Expr::UpdateSet`] adds and removes.
     Learned(Family),
+    /// The fields of packets that [`Expr::PacketSet`] adds and removes.
+    Packets(Family, PacketKey),
 }
 
 impl SetKind {
+    /// All variants of [`SetKind::Packets`].
+    pub(crate) fn of_packets() -> impl Iterator<Item = SetKind> {
+        Family::ALL.into_iter().flat_map(|family| PacketKey::ALL.map(|key| SetKind::Packets(family, key)))
+    }
+
     /// Whether packets fill the set. This program fills the others by transactions.
     pub(crate) fn is_dynamic(self) -> bool {
         self.dynamic_size().is_some()
@@ -135,6 +146,7 @@ impl SetKind {
             SetKind::Sources(_) => Some(SOURCES_MAX),
             // An expired member keeps its place until the kernel collects it.
             SetKind::RecordedFamilies => Some(2 * Family::ALL.len()),
+            SetKind::Packets(..) => Some(PACKET_KEYS_MAX),
             SetKind::Learned(_) => Some(DEFAULT_DYNAMIC_SIZE),
             SetKind::Addresses(_)
             | SetKind::Nets(_)

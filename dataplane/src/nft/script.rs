@@ -134,6 +134,7 @@ pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
         | SetKind::Learned(Family::V6) => &["ipv6_addr"],
         SetKind::AddressPorts(Family::V4) => &["ipv4_addr", "inet_proto", "inet_service"],
         SetKind::AddressPorts(Family::V6) => &["ipv6_addr", "inet_proto", "inet_service"],
+        SetKind::Packets(family, key) => key.types(family),
         SetKind::ProtocolPorts => &["inet_proto", "inet_service"],
         SetKind::Families | SetKind::RecordedFamilies => &["nf_proto"],
     }

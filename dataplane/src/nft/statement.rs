@@ -61,6 +61,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         | Expr::RecordFamily { .. }
         | Expr::PayloadBegins(_)
         | Expr::UpdateSet { .. }
+        | Expr::PacketSet { .. }
         | Expr::OriginalPort(_)
         | Expr::TranslateDestination { .. }
         | Expr::Masquerade

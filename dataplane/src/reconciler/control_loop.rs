@@ -25,6 +25,7 @@ use crate::policy::{Calculator, Desired, Update};
 use crate::reconciler::dns::Dns;
 use crate::reconciler::drift::{Drift, PAUSE_MAX};
 use crate::reconciler::enforcer::{ChangedBy, Enforcer};
+use crate::reconciler::foreign_drops::ForeignDrops;
 use crate::reconciler::live_trace::LiveTrace;
 use crate::reconciler::local_rules::LocalRules;
 use crate::reconciler::nat::NatHost;
@@ -69,6 +70,7 @@ enum Wake {
     Save,
     Count,
     TrialTime,
+    ForeignDrops,
 }
 
 /// Whether the wanted table is in force.
@@ -108,6 +110,7 @@ pub(crate) struct ControlLoop<N> {
     pub(super) trials: Trials,
     pub(super) local_rules: LocalRules,
     pub(super) live_trace: LiveTrace,
+    pub(super) foreign_drops: ForeignDrops,
     pub(super) dns: Dns,
     /// `None` on a simulated host.
     pub(super) nat_host: Option<NatHost>,
@@ -156,6 +159,7 @@ impl<N: Nft> ControlLoop<N> {
             trials: Trials::default(),
             local_rules: LocalRules::new(options.local_rules),
             live_trace: LiveTrace::default(),
+            foreign_drops: ForeignDrops::new(),
             nat_host: None,
             rule_names: options.rule_names,
             state: State::WaitingForSync,
@@ -201,6 +205,7 @@ impl<N: Nft> ControlLoop<N> {
                 changed = interfaces.changed() => if changed.is_ok() { Wake::Interfaces } else { break },
                 () = changed(&mut self.always_open) => Wake::AlwaysOpen,
                 () = changed(&mut self.local_rules.wanted) => Wake::LocalRules,
+                () = changed(&mut self.foreign_drops.wanted) => Wake::ForeignDrops,
                 lookup = self.dns.follower.next() => Wake::Lookup(lookup),
                 events = self.enforcer.events() => Wake::Kernel(events),
                 () = at(retry_at) => Wake::Retry,
@@ -265,7 +270,7 @@ impl<N: Nft> ControlLoop<N> {
             Wake::Retry => self.enforce().await,
             Wake::Save => self.save(),
             Wake::Count => self.count().await,
-            Wake::TrialTime => {}
+            Wake::TrialTime | Wake::ForeignDrops => {}
         }
         // Also every second, because the timer for `Wake::TrialTime` stops while the host is suspended.
         self.trials.check_time();
@@ -375,7 +380,9 @@ impl<N: Nft> ControlLoop<N> {
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
         let local_changed = std::mem::take(&mut self.local_rules.is_changed);
         let guard_changed = self.update_guard().await;
+        let watch_changed = self.foreign_drops.update();
         if is_unsaved
+            || watch_changed
             || guard_changed
             || local_changed
             || trial_changed

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use crate::live_trace;
 use crate::nft::actual::{Actual, ActualRule, ActualSet, Difference};
 use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
@@ -17,6 +16,7 @@ use crate::nft::summary::TableSummary;
 use crate::nft::{Elements, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction};
 use crate::rule_renderer::disarm_rules::DISARMED;
 use crate::rule_renderer::{samples, trial_rules};
+use crate::{foreign_drops, live_trace};
 
 /// Attempts to change the table while other processes change it too.
 const ATTEMPTS_MAX: usize = 3;
@@ -173,6 +173,7 @@ impl<N: Nft> Enforcer<N> {
         // The last process may have ended during a trial or a live trace, which end by themselves.
         trial_rules::remove(&mut stored);
         live_trace::rules::remove(&mut stored);
+        foreign_drops::rules::remove(&mut stored);
         stored
             .chains
             .iter_mut()

@@ -23,6 +23,7 @@ impl<N: Nft> ControlLoop<N> {
             match self.enforce_once().await {
                 // The stored policy has the objects of the trial now, so the rules of the trial are removed next.
                 Ok(()) if self.trials.finish_confirmed() => {}
+                Err(error) if self.foreign_drops.pause_after(&error) => {}
                 Err(error) if self.live_trace.end_after(&error) => {}
                 Err(NftError::Refused(reason)) if self.is_caused_by_dns().await => {
                     self.dns.on_refused(reason)
@@ -56,19 +57,24 @@ impl<N: Nft> ControlLoop<N> {
         self.rule_names.send_modify(|names| names.update(&wanted.rendered, trial));
         let stored = self.trials.is_starting().then(|| self.dns.beside(Cow::Borrowed(&wanted.ruleset)));
         let ruleset = self.live_trace.beside(self.dns.beside(self.trials.beside(&wanted.ruleset)));
+        let ruleset = self.foreign_drops.beside(ruleset);
         let interim_first = self.drift.is_pending() && interim::is_needed(&ruleset);
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };
         if let Some(stored) = stored {
             // The kernel may still have an earlier trial. The new rules must not run on its timer.
-            self.enforcer.enforce(&self.live_trace.beside(stored), mode).await?;
+            self.enforcer.enforce(&self.foreign_drops.beside(self.live_trace.beside(stored)), mode).await?;
         }
         self.dns.before_change(&ruleset, &mut self.enforcer).await;
         self.enforcer.enforce(&ruleset, mode).await?;
         self.dns.after_change(&mut self.enforcer).await;
         self.local_rules.start_timers(&ruleset, &mut self.enforcer).await?;
+        if let Some(host) = &mut self.nat_host {
+            host.iptables.after_change(&ruleset).await;
+        }
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
         self.live_trace.after_change(&mut self.enforcer).await?;
+        self.foreign_drops.after_change(&mut self.enforcer).await?;
         self.sync_forwarding_and_conntrack()
     }
 

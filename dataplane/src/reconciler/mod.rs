@@ -4,9 +4,9 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! Until store and interfaces are known, `before_sync` keeps the last enforced ruleset. `drift` collects changes by
-//! other processes for the report. `live_trace` adds the chains that trace real packets, `local_rules` those
+//! other processes for the report. `live_trace` and `foreign_drops` add the chains that trace real packets, `local_rules` those
 //! that only this host has, and `dns` what rules by name need. `nat` adjusts the settings of the host to its NAT rules,
-//! and `nat_steps` calls it from the loop.
+//! and `nat_steps` calls it from the loop. `past_docker` runs beside the loop, and keeps our rules in iptables.
 
 mod before_sync;
 mod control_loop;
@@ -14,12 +14,14 @@ mod disarmed;
 mod dns;
 mod drift;
 mod enforcer;
+mod foreign_drops;
 mod full_limits;
 mod kernel_change;
 mod live_trace;
 mod local_rules;
 mod nat;
 mod nat_steps;
+mod past_docker;
 mod quarantine;
 mod staged_counts;
 #[cfg(test)]
@@ -32,6 +34,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use appliance_host::interfaces::{self, Interfaces, Monitor};
+use appliance_host::network::{NetworkReader, follow_bridges};
 use appliance_resources::LostChanges;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::live_trace::{Command, Reply};
@@ -39,6 +42,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::dns::Names;
+use crate::foreign_drops::{FirstPacket, observer};
 use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;
@@ -102,6 +106,8 @@ pub struct Options {
     pub rule_names: watch::Sender<RuleNames>,
     /// Receives the addresses of DNS names.
     pub dns_names: Names,
+    /// Receives samples of new connections while other tables drop some. `None` switches that observation off.
+    pub first_packets: Option<mpsc::Sender<FirstPacket>>,
 }
 
 impl Options {
@@ -119,6 +125,7 @@ impl Options {
             labels: true,
             rule_names: watch::Sender::default(),
             dns_names: Names::default(),
+            first_packets: None,
         }
     }
 }
@@ -146,15 +153,24 @@ pub async fn run(
     info!("enforcing in table inet {} with nft {version}", options.table);
     let mut monitor = Monitor::open().map_err(StartError::Interfaces)?;
     let first = monitor.first().map_err(StartError::Interfaces)?;
-    let (interfaces_sender, interfaces) = watch::channel(first);
+    let network = NetworkReader::open().map_err(StartError::Interfaces)?;
+    let (listed_sender, listed) = watch::channel(first);
+    let (interfaces_sender, interfaces) = watch::channel(None);
     let kernel = Kernel::open(&options.nft, &options.table);
+    let (watch_sender, watched) = watch::channel(Default::default());
+    let observing = observer::run(options.table.clone(), options.first_packets.clone(), watch_sender);
     let mut control_loop = ControlLoop::new(options, kernel, report);
-    control_loop.nat_host = Some(NatHost::default());
+    control_loop.foreign_drops.wanted = watched;
+    let (iptables, keeping_iptables) = past_docker::task(control_loop.render.table.clone());
+    control_loop.nat_host = Some(NatHost::new(iptables));
 
     let enforcing = control_loop.run(inputs, interfaces, shutdown);
     tokio::select! {
         () = enforcing => {}
-        () = interfaces::follow(monitor, interfaces_sender) => {}
+        () = observing => {}
+        () = keeping_iptables => {}
+        () = interfaces::follow(monitor, listed_sender) => {}
+        () = follow_bridges(network, listed, interfaces_sender) => {}
     }
     Ok(())
 }
@@ -181,5 +197,10 @@ pub async fn keep_last_ruleset(options: Options) {
     let (_inputs_sender, inputs) = mpsc::channel(1);
     let (_interfaces_sender, interfaces) = watch::channel(None);
     let (report, _) = watch::channel(Report::default());
-    ControlLoop::new(options, kernel, report).run(inputs, interfaces, std::future::pending()).await;
+    let (_iptables, keeping_iptables) = past_docker::task(options.table.clone());
+
+    tokio::select! {
+        () = ControlLoop::new(options, kernel, report).run(inputs, interfaces, std::future::pending()) => {}
+        () = keeping_iptables => {}
+    }
 }

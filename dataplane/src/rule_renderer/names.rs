@@ -155,7 +155,10 @@ pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
     }
     let letter = if id.is_shared() { SHARED } else { 's' };
     let prefix = match kind {
-        SetKind::Addresses(family) | SetKind::Sources(family) | SetKind::Learned(family) => {
+        SetKind::Addresses(family)
+        | SetKind::Sources(family)
+        | SetKind::Learned(family)
+        | SetKind::Packets(family, _) => {
             format!("{letter}{}", digit(family))
         }
         SetKind::Nets(family) => format!("{letter}{}n", digit(family)),

@@ -46,6 +46,13 @@ pub(crate) fn denies(chain: &str) -> bool {
     [DENIED, REJECTED].contains(&chain.trim_start_matches(trial_rules::PREFIX))
 }
 
+/// The names of all such chains.
+pub(crate) fn denying_chains() -> impl Iterator<Item = String> {
+    [DENIED, REJECTED]
+        .into_iter()
+        .flat_map(|name| [name.to_owned(), format!("{}{name}", trial_rules::PREFIX)])
+}
+
 /// Whether this chain only logs. It is saved without its rules, because the next kernel may lack their modules.
 pub(crate) fn logs(chain: &str) -> bool {
     chain.trim_start_matches(trial_rules::PREFIX).starts_with(SAMPLE)

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use crate::filtered_endpoints;
 use crate::nft::command::NftCommand;
-use crate::nft::ruleset::DNS;
+use crate::nft::ruleset::{DNS, WATCH};
 use crate::nft::script;
 use crate::rule_renderer::samples;
 use crate::saved_ruleset::{REVISION_FILE, script_files};
@@ -24,7 +24,25 @@ pub async fn save_from_kernel(nft: &Path, directory: &Path, table: &str) -> io::
     if revision.exists() {
         fs::remove_file(revision)?;
     }
-    script_files::write(directory, &script::replacing(table, &lasting_part(&listing))).map(drop)
+    script_files::write(directory, &script::replacing(table, &lasting_part(&without_watch(&listing))))
+        .map(drop)
+}
+
+/// Removes the chains and sets that observe other tables.
+fn without_watch(listing: &str) -> String {
+    let mut kept = String::new();
+    let mut is_omitted = false;
+
+    for line in listing.split_inclusive('\n') {
+        let text = line.trim();
+        is_omitted |=
+            matches!(text.split_once(' '), Some(("chain" | "set", name)) if name.starts_with(WATCH));
+        if !is_omitted {
+            kept.push_str(line);
+        }
+        is_omitted &= text != "}";
+    }
+    kept
 }
 
 /// Empties the sets whose members expire, so that a boot does not disarm the host or start a trial again. Like each saved ruleset, the
@@ -50,6 +68,15 @@ fn lasting_part(listing: &str) -> String {
             filtered_endpoints::chain(line).is_some_and(|name| name.starts_with(DNS) || samples::logs(name));
     }
     kept
+}
+
+#[test]
+fn observation_of_other_tables_is_left_out() {
+    let policy = "\tchain input {\n\t\tdrop\n\t}\n";
+    let listing =
+        format!("\tset watch/on {{\n\t\ttype nf_proto\n\t}}\n{policy}\tchain watch/passed {{\n\t}}\n");
+
+    assert_eq!(without_watch(&listing), policy);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod elements;
 #[path = "../../src/nft/fake.rs"]
 #[expect(dead_code, reason = "the tests of the reconciler use the other parts")]
 mod fake;
+mod foreign_drops;
 #[path = "../../src/rule_renderer/golden_case.rs"]
 mod golden_case;
 mod goldens;

@@ -1,8 +1,8 @@
 //! Rulesets for tests: one with every expression, and random ones.
 
 use appliance_dataplane::nft::{
-    Chain, CtState, Element, Elements, Expr, Family, Hook, HookPoint, LogPrefix, Op, Per, PortRange,
-    RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,
+    Chain, CtState, Element, Elements, Expr, Family, Hook, HookPoint, KeyUse, LogPrefix, Op, PacketKey, Per,
+    PortRange, RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,
 };
 use appliance_resources::expiry::Time;
 use ipnet::IpNet;
@@ -41,6 +41,9 @@ fn sets() -> Vec<(&'static str, Set)> {
         ("dns/learned4", Set::timed(SetKind::Learned(Family::V4))),
         ("dns/learned6", Set::timed(SetKind::Learned(Family::V6))),
         ("dns/unused", Set::timed(SetKind::Learned(Family::V4))),
+        ("attempts", Set::timed(SetKind::Packets(Family::V4, PacketKey::Attempt))),
+        ("clients", Set::timed(SetKind::Packets(Family::V4, PacketKey::Client))),
+        ("translations", Set::timed(SetKind::Packets(Family::V6, PacketKey::Translation))),
         ("empty", nets(Family::V4, &[])),
     ]
 }
@@ -162,6 +165,14 @@ fn every_statement() -> Vec<Expr> {
         statements.push(Expr::RecordFamily { set: "recorded".into(), seconds: 600 });
         statements.push(Expr::OverLimit { family, set: set.into(), limit: limit.parse().unwrap() });
     }
+    for usage in [KeyUse::Find, KeyUse::Renew(2), KeyUse::Delete, KeyUse::OverRate(5)] {
+        statements.push(Expr::PacketSet {
+            set: "attempts".into(),
+            family: Family::V4,
+            key: PacketKey::Attempt,
+            usage,
+        });
+    }
     let prefix = LogPrefix::new("a $prefix: {with} 'signs', \"quotes\" and ünïcode");
     statements.push(Expr::Log(prefix));
     let per = [Per::Second, Per::Minute, Per::Hour, Per::Day];
@@ -209,6 +220,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::RecordFamily { .. } => "record family",
         Expr::PayloadBegins(_) => "payload begins",
         Expr::UpdateSet { .. } => "update set",
+        Expr::PacketSet { .. } => "packet set",
         Expr::Copy => "copy",
         Expr::Hold => panic!("nft does not write this rule; the end-to-end tests of DNS names have it"),
         Expr::NoTrack => "notrack",
@@ -228,7 +240,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 50;
+pub(crate) const VARIANTS: usize = 51;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

@@ -1,4 +1,8 @@
-//! The programs that keep rules of their own beside any firewall.
+//! The programs that keep rules of their own beside any firewall, and the rule with which one of them has dropped a packet.
+
+use std::fmt;
+
+use crate::schema::object;
 
 /// The name of Docker as an owner.
 pub const DOCKER: &str = "Docker";
@@ -17,6 +21,7 @@ const OWNERS: [(&str, &[&str]); 12] = [
             "DOCKER-INTERNAL",
             "DOCKER-INGRESS",
             "docker-bridges",
+            "docker-overlay",
         ],
     ),
     ("Podman", &["NETAVARK", "netavark", "CNI-"]),
@@ -32,6 +37,53 @@ const OWNERS: [(&str, &[&str]); 12] = [
     ("WireGuard", &["wg-quick-"]),
 ];
 
+object! {
+    /// The rule or the chain policy in another table that has dropped or rejected a packet.
+    #[derive(Eq, PartialOrd, Ord, Hash)]
+    pub struct ForeignDrop {
+        /// The table with its family, for example ip filter. Empty for a filter that the kernel does not trace, such as iptables-legacy.
+        "table" => table: String,
+        /// The chain in that table.
+        "chain" => chain: String,
+        /// The number that nft --handle list ruleset shows for the rule. The policy of a chain has none.
+        "handle" => handle: Option<u64>,
+        /// The comment of the rule.
+        "comment" => comment: String,
+        /// The program that maintains the rule, if it is known.
+        "program" => program: Option<String>,
+    }
+}
+
+impl ForeignDrop {
+    /// Who drops the packet, as the subject of a sentence.
+    pub fn who(&self) -> &str {
+        match &self.program {
+            Some(program) => program,
+            None if self.table.is_empty() => "something else on this host",
+            None => "another program",
+        }
+    }
+
+    /// Where the rule is, for example `ip filter FORWARD, policy` or `inet guard input, handle 4 "no web"`.
+    pub fn place(&self) -> Option<String> {
+        let ForeignDrop { table, chain, comment, .. } = self;
+        match self.handle {
+            _ if table.is_empty() => None,
+            None => Some(format!("{table} {chain}, policy")),
+            Some(handle) if comment.is_empty() => Some(format!("{table} {chain}, handle {handle}")),
+            Some(handle) => Some(format!("{table} {chain}, handle {handle} {comment:?}")),
+        }
+    }
+}
+
+/// For example `Docker drops it (ip filter FORWARD, policy)`.
+impl fmt::Display for ForeignDrop {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} drops it", self.who())?;
+        self.place().map_or(Ok(()), |place| write!(formatter, " ({place})"))
+    }
+}
+
 /// The program that maintains a chain, a table or a set.
 pub fn owner_of(name: &str) -> Option<&'static str> {
     let begins_with_any =
@@ -44,7 +96,12 @@ pub fn owner_of(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The same for a chain in a table of nftables. A user can name a chain after the guests that it is about.
+/// Whether all that this program drops are the clients that it has banned.
+pub fn bans_clients(program: &str) -> bool {
+    matches!(program, "fail2ban" | "CrowdSec" | "sshguard")
+}
+
+/// Like [`owner_of`], for a chain in a table of nftables. A user can name a chain after the guests that it is about.
 pub fn owner_of_chain(table: &str, chain: &str) -> Option<&'static str> {
     owner_of(table).or(owner_of(chain).filter(|owner| *owner != "LXD"))
 }

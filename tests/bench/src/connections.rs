@@ -31,7 +31,15 @@ impl Server {
     /// If the port is in use.
     #[must_use]
     pub fn new(host: &Host, port: u16) -> Server {
-        let address = (host.ipv4, port).into();
+        Server::at(host, (host.ipv4, port).into())
+    }
+
+    /// The same for another address of the host.
+    ///
+    /// # Panics
+    /// If the port is in use.
+    #[must_use]
+    pub fn at(host: &Host, address: SocketAddr) -> Server {
         Server {
             listener: host.namespace.inside(|| TcpListener::bind(address)).expect("a port"),
             address,
@@ -60,7 +68,11 @@ impl Server {
         }
     }
 
-    fn burst(&mut self) {
+    /// Measures some connections from the namespace of this thread.
+    ///
+    /// # Panics
+    /// If one is not answered.
+    pub fn burst(&mut self) {
         let mut connect = Duration::ZERO;
         let start = Instant::now();
         for _ in 0..BURST {

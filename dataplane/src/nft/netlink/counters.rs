@@ -7,18 +7,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 
-use appliance_host::netlink::wire::{Message, attribute, attributes, be64, text};
+use appliance_host::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be64, text};
 use appliance_host::netlink::{read_waiting, set_receive_buffer, socket};
 use appliance_host::nf_tables::{GET_RULE, INET, RULE_CHAIN, RULE_EXPRESSIONS, SUBSYSTEM};
 use rustix::net::netlink::NETFILTER;
 
 use crate::nft::netlink::handles::{EXPRESSION_DATA, EXPRESSION_NAME};
 use crate::nft::netlink::{Netlink, RULE_HANDLE, TABLE_NAME, comment, events, name_table};
+use crate::nft::ruleset::WATCH;
 
 const DELETED_RULE: u16 = SUBSYSTEM << 8 | 8;
-const COUNTER_PACKETS: u16 = 2;
+pub(super) const COUNTER_PACKETS: u16 = 2;
 /// The nested attributes of an immediate expression: data, verdict, chain.
-const VERDICT_CHAIN: [u16; 3] = [2, 2, 2];
+pub(super) const VERDICT_CHAIN: [u16; 3] = [2, 2, 2];
 
 /// For the announcements of about 2,000 rules.
 const BUFFER_BYTES: usize = 1_024 * 1_024;
@@ -96,7 +97,25 @@ impl Counters {
             self.values[0].insert(key, rule.packets);
             counts.push(Count { packets: since(self.values[1].remove(&key), rule.packets), ..rule });
         }
+        // These counters belong to no policy.
+        counts.retain(|count| !count.chain.starts_with(WATCH));
         Ok(counts)
+    }
+}
+
+impl Netlink {
+    /// The sum of the counters in a short chain. 0 if the chain does not exist.
+    pub(crate) fn packets(&self, table: &str, chain: &str) -> io::Result<u64> {
+        let request = |request: &mut Writer| {
+            name_table(request, table);
+            request.text(RULE_CHAIN, chain);
+        };
+
+        let mut packets = 0_u64;
+        self.tables.socket().ask(GET_RULE, NLM_F_DUMP, request, |rule| {
+            packets = packets.wrapping_add(count(table, &rule).map_or(0, |count| count.packets));
+        })?;
+        Ok(packets)
     }
 }
 

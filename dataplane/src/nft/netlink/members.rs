@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use appliance_host::netlink::wire::{
     Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
@@ -37,6 +37,15 @@ const RETURN: i32 = -5;
 
 /// An address in a set, and whether a member begins there. Otherwise one has ended before it.
 type Edge = (IpAddr, bool);
+
+/// A member with the key `PacketKey::Translation`.
+pub(crate) struct Translation {
+    pub(crate) source: SocketAddr,
+    /// The destination port after DNAT.
+    pub(crate) port: u16,
+    /// The destination before DNAT.
+    pub(crate) original: SocketAddr,
+}
 
 impl Netlink {
     /// Whether the sets of `table` may have more than `limit` members together. Packets can fill a dynamic set at any time.
@@ -85,6 +94,13 @@ impl Netlink {
         let mut addresses = BTreeSet::new();
         self.each_element(table, set, |element| addresses.extend(key(element).and_then(ip_address)))?;
         Ok(addresses)
+    }
+
+    /// The same for a set with the key `PacketKey::Translation`.
+    pub(crate) fn translations(&self, table: &str, set: &str) -> io::Result<Vec<Translation>> {
+        let mut found = Vec::new();
+        self.each_element(table, set, |element| found.extend(key(element).and_then(translation)))?;
+        Ok(found)
     }
 
     /// The members of a set. `None` if it has one that this program never adds, such as a range.
@@ -161,20 +177,39 @@ fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
     }
 }
 
+/// The key has an address with its port at each end, and a port in the middle.
+fn translation(key: &[u8]) -> Option<Translation> {
+    let with_port = |bytes: &[u8]| {
+        let (address, &[high, low, _, _]) = bytes.split_last_chunk()?;
+        Some(SocketAddr::new(ip_address(address)?, u16::from_be_bytes([high, low])))
+    };
+    let (source, rest) = key.split_at(key.len().checked_sub(4)? / 2);
+    let (&[high, low, _, _], original) = rest.split_first_chunk()?;
+
+    Some(Translation {
+        source: with_port(source)?,
+        port: u16::from_be_bytes([high, low]),
+        original: with_port(original)?,
+    })
+}
+
 /// An interface and its verdict.
 fn map_entry(element: &[u8]) -> Option<(String, Verdict)> {
+    // The kernel pads the name with zeros.
+    Some((text(key(element)?).trim_end_matches('\0').to_owned(), element_verdict(element)?))
+}
+
+pub(super) fn element_verdict(element: &[u8]) -> Option<Verdict> {
     let data = attribute(attribute(element, ELEMENT_DATA)?, DATA_VERDICT)?;
     let chain = attribute(data, VERDICT_CHAIN).map(text);
-    let verdict = match be32(attribute(data, VERDICT_CODE)?)?.cast_signed() {
+    Some(match be32(attribute(data, VERDICT_CODE)?)?.cast_signed() {
         DROP => Verdict::Drop,
         ACCEPT => Verdict::Accept,
         JUMP => Verdict::Jump(chain?),
         GOTO => Verdict::Goto(chain?),
         RETURN => Verdict::Return,
         _ => return None,
-    };
-    // The kernel pads the name with zeros.
-    Some((text(key(element)?).trim_end_matches('\0').to_owned(), verdict))
+    })
 }
 
 fn edge(element: &[u8]) -> Option<Edge> {

@@ -11,16 +11,18 @@ use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::netlink::handles::rule_handle;
 use crate::nft::netlink::{Netlink, comment, name_table};
+use crate::nft::packet_key::PACKET_KEYS_MAX;
 use crate::nft::ruleset::{
     DEFAULT_DYNAMIC_SIZE, Elements, Family, Hook, HookPoint, Set, SetKind, VerdictMap,
 };
+use crate::nft::script::set_types;
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 const GET_OBJECTS: u16 = SUBSYSTEM << 8 | 19;
 const GET_FLOWTABLES: u16 = SUBSYSTEM << 8 | 23;
-const CHAIN_NAME: u16 = 3;
-const CHAIN_HOOK: u16 = 4;
-const CHAIN_TYPE: u16 = 7;
+pub(super) const CHAIN_NAME: u16 = 3;
+pub(super) const CHAIN_HOOK: u16 = 4;
+pub(super) const CHAIN_TYPE: u16 = 7;
 const CHAIN_FLAGS: u16 = 10;
 /// The chain is part of a rule, as in `jump { accept; }`.
 const CHAIN_BINDING: u32 = 4;
@@ -46,7 +48,9 @@ const VERDICT_TYPE: u32 = 0xffff_ff00;
 const FAMILY_TYPE: u32 = 2;
 const IPV4_TYPE: u32 = 7;
 const IPV6_TYPE: u32 = 8;
-const PROTOCOL_PORT_TYPE: u32 = 12 << 6 | 13;
+const PROTOCOL_TYPE: u32 = 12;
+const PORT_TYPE: u32 = 13;
+const PROTOCOL_PORT_TYPE: u32 = PROTOCOL_TYPE << 6 | PORT_TYPE;
 const IPV4_PORT_TYPE: u32 = IPV4_TYPE << 12 | PROTOCOL_PORT_TYPE;
 const IPV6_PORT_TYPE: u32 = IPV6_TYPE << 12 | PROTOCOL_PORT_TYPE;
 const INTERFACE_TYPE: u32 = 41;
@@ -127,6 +131,12 @@ fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
     if be32(chain.attribute(CHAIN_POLICY)?)? != ACCEPT {
         return None;
     }
+    let (point, priority) = hook_place(hook)?;
+    Hook::of_type(&text(chain.attribute(CHAIN_TYPE)?), point, priority)
+}
+
+/// The hook and the priority of a base chain for IP packets.
+pub(super) fn hook_place(hook: &[u8]) -> Option<(HookPoint, i32)> {
     let point = match be32(attribute(hook, HOOK_NUMBER)?)? {
         0 => HookPoint::Prerouting,
         1 => HookPoint::Input,
@@ -135,11 +145,7 @@ fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
         4 => HookPoint::Postrouting,
         _ => return None,
     };
-    Hook::of_type(
-        &text(chain.attribute(CHAIN_TYPE)?),
-        point,
-        be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed(),
-    )
+    Some((point, be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed()))
 }
 
 /// A rule and the name of its chain.
@@ -168,11 +174,24 @@ fn declaration(message: &Message<'_>) -> Option<Declaration> {
     })
 }
 
+fn packet_key_type(kind: SetKind) -> u32 {
+    let number = |name| match name {
+        "ipv4_addr" => IPV4_TYPE,
+        "ipv6_addr" => IPV6_TYPE,
+        "inet_proto" => PROTOCOL_TYPE,
+        _ => PORT_TYPE,
+    };
+    set_types(kind).iter().fold(0, |joined, name| joined << 6 | number(*name))
+}
+
 impl Declaration {
     /// `None` for a set that this program never creates.
     fn empty_set(&self) -> Option<Set> {
         let size = self.size.filter(|size| *size != DEFAULT_DYNAMIC_SIZE || self.flags & DYNAMIC == 0);
         let kind = match (self.key_type, self.flags & !TIMED) {
+            (_, DYNAMIC) if size == Some(PACKET_KEYS_MAX) => {
+                SetKind::of_packets().find(|kind| packet_key_type(*kind) == self.key_type)?
+            }
             (IPV4_TYPE, 0) => SetKind::Addresses(Family::V4),
             (IPV6_TYPE, 0) => SetKind::Addresses(Family::V6),
             (IPV4_TYPE, INTERVAL) => SetKind::Nets(Family::V4),

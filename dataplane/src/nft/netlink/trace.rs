@@ -43,8 +43,8 @@ const READ_MAX: usize = 50_000;
 pub(crate) struct TraceEvent {
     /// The same for all events of a packet. A later packet can have it again.
     pub(crate) id: u32,
-    family: u8,
-    table: String,
+    pub(crate) family: u8,
+    pub(crate) table: String,
     pub(crate) chain: String,
     /// The rule. `None` at the end of a chain.
     pub(crate) handle: Option<u64>,

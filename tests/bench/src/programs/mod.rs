@@ -13,6 +13,7 @@ mod large_sets;
 mod many_rules;
 mod names;
 mod nat;
+mod other_tables;
 mod peers;
 mod policies;
 mod policy_tests;
@@ -44,6 +45,7 @@ pub(crate) const USUAL: &[Program] = &[
     ("blocks", blocks::run),
     ("names", names::run),
     ("traffic", traffic::run),
+    ("other-tables", other_tables::run),
     ("policies", policies::run),
 ];
 

@@ -34,7 +34,7 @@ pub(crate) fn run(_arguments: &[String]) {
 }
 
 /// Calls `work` in a fixed interval, and returns the share of a core that the node has used, in percent.
-fn paced(node: &Node, rounds: u32, interval: Duration, mut work: impl FnMut(u32)) -> f64 {
+pub(super) fn paced(node: &Node, rounds: u32, interval: Duration, mut work: impl FnMut(u32)) -> f64 {
     let pid = node.pid().expect("a running node");
     let (start, used) = (Instant::now(), cpu(pid));
     for round in 0..rounds {

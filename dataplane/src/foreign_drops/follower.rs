@@ -1,0 +1,216 @@
+//! Collects trace events by packet, from the span that chooses it to its end.
+//!
+//! No event says that a packet has passed everything. So a packet ends with a drop, or when a whole batch has no event of it.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::packet::live_trace::Flow;
+
+use crate::foreign_drops::rules::{BEFORE, ENTERED, LEFT, START, TRANSLATED};
+use crate::foreign_drops::span::Span;
+use crate::nft::netlink::other_rules::Place;
+use crate::nft::netlink::trace::{Outcome, TraceEvent};
+
+/// Packets that have not ended, and those that one batch returns. Another program may trace all packets.
+const PACKETS_MAX: usize = 1_024;
+
+/// The packets that have not ended.
+pub(super) struct Follower {
+    /// Our table with its family.
+    table: String,
+    /// The span and the purpose of our chains, by name.
+    chains: BTreeMap<String, (Span, &'static str)>,
+    open: BTreeMap<u32, Path>,
+    ended: Vec<Path>,
+}
+
+/// What the events say about one packet.
+#[derive(Debug, Default)]
+pub(super) struct Path {
+    /// The header in the first span.
+    pub(super) first: Option<Flow>,
+    /// Whether that header is the result of DNAT.
+    pub(super) was_translated: bool,
+    /// The header in the last event.
+    pub(super) last: Option<Flow>,
+    pub(super) arriving: Option<u32>,
+    pub(super) leaving: Option<u32>,
+    /// The last span that it has entered.
+    pub(super) span: Option<Span>,
+    pub(super) has_left: bool,
+    pub(super) dropped_by: Option<Place>,
+    /// The rules of another table that have led to the current chain.
+    pub(super) jumps: Vec<Place>,
+    is_in_batch: bool,
+}
+
+impl Follower {
+    pub(super) fn new(table: &str, spans: &[Span]) -> Follower {
+        let chains = |span: &Span| {
+            [BEFORE, START, ENTERED, LEFT].map(|purpose| (span.chain(purpose), (*span, purpose)))
+        };
+        Follower {
+            table: format!("inet {table}"),
+            chains: spans.iter().flat_map(chains).collect(),
+            open: BTreeMap::new(),
+            ended: Vec::new(),
+        }
+    }
+
+    /// Returns the packets that have ended. If events were lost, a missing one proves nothing, so only drops count.
+    pub(super) fn on_batch(&mut self, events: &[TraceEvent], has_lost: bool) -> Vec<Path> {
+        for event in events {
+            self.on_event(event);
+        }
+
+        if has_lost {
+            self.open.clear();
+            self.ended.retain(|path| path.dropped_by.is_some());
+        }
+        for id in Vec::from_iter(self.open.keys().copied()) {
+            if self.open.get_mut(&id).is_some_and(|path| !std::mem::take(&mut path.is_in_batch)) {
+                self.finish(id);
+            }
+        }
+        std::mem::take(&mut self.ended)
+    }
+
+    fn on_event(&mut self, event: &TraceEvent) {
+        let is_own = event.table() == self.table;
+        let role = if is_own { self.chains.get(&event.chain).copied() } else { None };
+
+        // A later packet can have the same id.
+        let last_span = self.open.get(&event.id).and_then(|path| path.span);
+        let enters_again = matches!(role, Some((span, BEFORE)) if Some(span) <= last_span);
+        let is_first_event = matches!(role, Some((_, START))) && event.flow.is_some();
+        if enters_again || is_first_event {
+            self.finish(event.id);
+        }
+        if self.open.len() == PACKETS_MAX && !self.open.contains_key(&event.id) {
+            return;
+        }
+
+        let path = self.open.entry(event.id).or_default();
+        path.is_in_batch = true;
+        path.last = event.flow.or(path.last);
+        path.arriving = path.arriving.or(event.arriving);
+        path.leaving = event.leaving.or(path.leaving);
+
+        match (role, &event.outcome) {
+            (Some((span, START)), Outcome::Accept) => path.enter(span),
+            // A packet that only another trace has chosen does not count.
+            (Some((span, ENTERED)), Outcome::Accept) if path.span.is_some() => path.enter(span),
+            (Some((_, LEFT)), Outcome::Accept) => path.has_left = true,
+            (_, Outcome::Drop) if !is_own => {
+                path.follow_jumps(event);
+                path.dropped_by = Some(place(event));
+                self.finish(event.id);
+            }
+            // It is no first packet, our table drops it, or a program decides about it.
+            (Some((_, BEFORE)), Outcome::Accept) | (_, Outcome::Drop | Outcome::Taken) => {
+                self.open.remove(&event.id);
+            }
+            _ if !is_own => path.follow_jumps(event),
+            _ => {
+                path.was_translated |=
+                    event.chain == TRANSLATED && event.handle.is_some() && path.span.is_none()
+            }
+        }
+    }
+
+    fn finish(&mut self, id: u32) {
+        if let Some(path) = self.open.remove(&id)
+            && path.span.is_some()
+            && self.ended.len() < PACKETS_MAX
+        {
+            self.ended.push(path);
+        }
+    }
+}
+
+impl Path {
+    fn enter(&mut self, span: Span) {
+        self.first = self.first.or(self.last);
+        self.span = Some(span);
+        self.has_left = false;
+    }
+
+    fn follow_jumps(&mut self, event: &TraceEvent) {
+        if let Some(returned_to) = self.jumps.iter().position(|jump| jump.chain == event.chain) {
+            self.jumps.truncate(returned_to);
+        }
+        match event.outcome {
+            Outcome::Enter(_) => self.jumps.push(place(event)),
+            Outcome::Accept => self.jumps.clear(),
+            _ => {}
+        }
+    }
+}
+
+fn place(event: &TraceEvent) -> Place {
+    Place { table: event.table(), chain: event.chain.clone(), handle: event.handle }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_host::nf_tables::INET;
+
+    use super::*;
+    use crate::nft::{Hook, HookPoint};
+
+    fn span() -> Span {
+        Span::around(Hook::filter(HookPoint::Input, 0))
+    }
+
+    fn event(table: &str, chain: &str, outcome: Outcome) -> TraceEvent {
+        TraceEvent {
+            id: 1,
+            family: INET,
+            table: table.to_owned(),
+            chain: chain.to_owned(),
+            handle: Some(1),
+            outcome,
+            flow: None,
+            arriving: None,
+            leaving: None,
+        }
+    }
+
+    fn accepted_in(purpose: &str) -> TraceEvent {
+        event("own", &span().chain(purpose), Outcome::Accept)
+    }
+
+    fn follow(events: &[TraceEvent], has_lost: bool) -> Vec<Path> {
+        let mut follower = Follower::new("own", &[span()]);
+        let mut paths = follower.on_batch(events, has_lost);
+        paths.extend(follower.on_batch(&[], false));
+        paths
+    }
+
+    #[test]
+    fn lost_events_a_queue_and_our_own_drop_are_no_foreign_drop() {
+        assert_eq!(follow(&[accepted_in(START)], false).len(), 1);
+
+        assert!(follow(&[accepted_in(START)], true).is_empty());
+        assert!(follow(&[accepted_in(START), event("other", "in", Outcome::Taken)], false).is_empty());
+        assert!(follow(&[accepted_in(START), event("own", "denied", Outcome::Drop)], false).is_empty());
+    }
+
+    #[test]
+    fn drop_of_a_later_packet_with_the_same_id_does_not_count() {
+        let drop = event("other", "in", Outcome::Drop);
+        let paths = follow(&[accepted_in(START), accepted_in(LEFT), accepted_in(BEFORE), drop], false);
+
+        assert!(matches!(paths[..], [Path { has_left: true, dropped_by: None, .. }]));
+    }
+
+    #[test]
+    fn jump_that_has_returned_has_not_led_to_the_drop() {
+        for (dropping, jumps) in [("bans", 1), ("in", 0)] {
+            let jump = event("other", "in", Outcome::Enter("bans".to_owned()));
+            let paths = follow(&[accepted_in(START), jump, event("other", dropping, Outcome::Drop)], false);
+
+            assert_eq!(paths[0].jumps.len(), jumps);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Notices that other tables drop the first packets of connections, and finds the rule.
+//!
+//! Each base chain slows all packets down, so the node adds its chains only for a while, in steps:
+//!
+//! ```text
+//!  survey ──► spans in which other tables can drop
+//!               │ their own counters, or the `ip_statistics`, say that packets get lost
+//!               ▼
+//!  rules  ──► count the first packets before and after the span
+//!               │ the counters differ
+//!               ▼
+//!  rules  ──► trace samples for some seconds ──► follower ──► FirstPacket
+//! ```
+//!
+//! The `observer` reads the kernel, the `schedule` chooses the step, and `reconciler::foreign_drops` changes the table.
+//! `docs/design/nftables.md` has the measurements.
+
+mod first_packet;
+mod follower;
+mod gauge;
+mod ip_statistics;
+pub(crate) mod observer;
+pub(crate) mod rules;
+pub(crate) mod schedule;
+mod span;
+mod survey;
+mod tracer;
+
+pub use first_packet::{Fate, FirstPacket};
+
+pub use crate::nft::netlink::other_rules::OtherRules;

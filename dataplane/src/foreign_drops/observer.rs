@@ -1,0 +1,220 @@
+//! The task that reads counters and traces, and tells the reconciler which chains it needs. It changes nothing in the kernel.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
+
+use crate::foreign_drops::first_packet::{Fate, FirstPacket};
+use crate::foreign_drops::gauge::Gauge;
+use crate::foreign_drops::ip_statistics::IpStatistics;
+use crate::foreign_drops::rules::{ENTERED, LEFT};
+use crate::foreign_drops::schedule::{Schedule, Watch};
+use crate::foreign_drops::span::Span;
+use crate::foreign_drops::survey::{Survey, legacy_spans};
+use crate::foreign_drops::tracer::Tracer;
+use crate::nft::netlink::Netlink;
+use crate::nft::netlink::other_rules::OtherRules;
+use crate::rule_renderer::samples;
+
+/// The pause between two steps, without our chains and with them.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+const ACTIVE_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a survey is this multiple of its duration, so that large tables that keep changing cost little.
+const SURVEY_PAUSE_FACTOR: u32 = 50;
+const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+struct Observer {
+    table: String,
+    own: Netlink,
+    others: OtherRules,
+    survey: Survey,
+    /// The generation of the ruleset and the spans of iptables-legacy at that survey.
+    surveyed: Option<(u32, Vec<Span>)>,
+    next_survey: Instant,
+    /// The packets that the whole IP stack has lost, without those that our table has denied.
+    lost_in_stack: Gauge,
+    /// The drops that the other tables have counted.
+    counted_drops: BTreeMap<Span, Gauge>,
+    /// The first packets that were lost between our chains.
+    lost_in_span: BTreeMap<Span, Gauge>,
+    schedule: Schedule,
+    watch: Watch,
+    tracer: Option<Tracer>,
+}
+
+/// Observes the network namespace of the calling thread. It never returns, because enforcement does not depend on it.
+pub(crate) async fn run(
+    table: String,
+    packets: Option<mpsc::Sender<FirstPacket>>,
+    watch: watch::Sender<Watch>,
+) {
+    if let Some(packets) = packets
+        && let Err(error) = observe(table, &packets, &watch).await
+    {
+        warn!("cannot observe the drops of other tables: {error}");
+    }
+    watch.send_replace(Watch::default());
+    std::future::pending().await
+}
+
+async fn observe(
+    table: String,
+    packets: &mpsc::Sender<FirstPacket>,
+    watch: &watch::Sender<Watch>,
+) -> io::Result<()> {
+    let mut observer = Observer::open(table)?;
+
+    while !packets.is_closed() {
+        let (result, returned) = spawn_blocking(move || (observer.step(), observer)).await?;
+        observer = returned;
+
+        let found = result.inspect_err(|error| debug!("cannot read the drops of other tables: {error}"));
+        for packet in found.unwrap_or_default() {
+            // These are samples, so a full queue may lose some.
+            let _ = packets.try_send(packet);
+        }
+        if *watch.borrow() != observer.watch {
+            watch.send_replace(observer.watch.clone());
+        }
+        sleep(if observer.watch.spans.is_empty() { IDLE_PAUSE } else { ACTIVE_PAUSE }).await;
+    }
+    Ok(())
+}
+
+impl Observer {
+    fn open(table: String) -> io::Result<Observer> {
+        Ok(Observer {
+            table,
+            own: Netlink::open()?,
+            others: OtherRules::open()?,
+            survey: Survey::default(),
+            surveyed: None,
+            next_survey: Instant::now(),
+            lost_in_stack: Gauge::default(),
+            counted_drops: BTreeMap::new(),
+            lost_in_span: BTreeMap::new(),
+            schedule: Schedule::default(),
+            watch: Watch::default(),
+            tracer: None,
+        })
+    }
+
+    fn step(&mut self) -> io::Result<Vec<FirstPacket>> {
+        let now = Instant::now();
+        self.update_survey(now)?;
+        self.read_their_counters(now)?;
+        self.read_statistics(now)?;
+        self.read_our_counters(now)?;
+
+        let packets = match &mut self.tracer {
+            Some(tracer) => tracer.read(&self.own, &self.others, &self.survey),
+            None => Vec::new(),
+        };
+        if packets.iter().any(|packet| packet.fate != Fate::Passed) {
+            self.schedule.on_explained(now);
+        }
+
+        let watch = self.schedule.watch(now, self.survey.spans.iter().map(|(span, _)| *span).collect());
+        if watch.trace_ends.is_none() {
+            self.tracer = None;
+        } else if self.tracer.is_none() || watch.spans != self.watch.spans {
+            self.tracer = Some(Tracer::open(&self.table, &watch.spans)?);
+        }
+        self.watch = watch;
+        Ok(packets)
+    }
+
+    fn update_survey(&mut self, now: Instant) -> io::Result<()> {
+        let current = (self.others.generation()?, legacy_spans());
+        if now < self.next_survey || self.surveyed.as_ref() == Some(&current) {
+            return Ok(());
+        }
+
+        let survey = Survey::read(&self.others, &format!("inet {}", self.table), &current.1);
+        self.next_survey = now + (now.elapsed() * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX);
+        self.survey = survey?;
+
+        // The drops from before the start of the node need no explanation, but all those of a later table do.
+        let is_first = self.surveyed.replace(current).is_none();
+        let mut earlier = std::mem::take(&mut self.counted_drops);
+        for (span, _) in &self.survey.spans {
+            let new = if is_first { Gauge::default() } else { Gauge::zero() };
+            self.counted_drops.insert(*span, earlier.remove(span).unwrap_or(new));
+        }
+        Ok(())
+    }
+
+    fn read_their_counters(&mut self, now: Instant) -> io::Result<()> {
+        for (span, counters) in &self.survey.spans {
+            let Some(places) = counters else { continue };
+            let mut sum = 0;
+            for place in places {
+                sum += i128::from(self.others.packets(place)?);
+            }
+
+            if self.counted_drops.entry(*span).or_default().update(sum..=sum).is_le() {
+                continue;
+            }
+            // Our counters are better, because they ignore the later packets of a connection.
+            if self.watch.spans.contains(span) {
+                self.schedule.on_suspicion(now, *span);
+            } else {
+                self.schedule.on_loss(now, *span);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_statistics(&mut self, now: Instant) -> io::Result<()> {
+        let uncounted = Vec::from_iter(self.survey.spans.iter().filter(|(_, counters)| counters.is_none()));
+        if uncounted.is_empty() {
+            self.lost_in_stack = Gauge::default();
+            return Ok(());
+        }
+
+        let first = IpStatistics::read();
+        let mut denied = 0;
+        for chain in samples::denying_chains() {
+            denied += self.packets(&chain)?;
+        }
+        let second = IpStatistics::read();
+
+        // A falling number counts too, because its cause could hide as many drops.
+        let lost = first.entered() - second.left() - denied..=second.entered() - first.left() - denied;
+        let has_changed = self.lost_in_stack.update(lost).is_ne();
+        for (span, _) in uncounted {
+            if has_changed || !first.cover(span.point) {
+                self.schedule.on_suspicion(now, *span);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_our_counters(&mut self, now: Instant) -> io::Result<()> {
+        self.lost_in_span.retain(|span, _| self.watch.spans.contains(span));
+
+        for span in &self.watch.spans {
+            let left_before = self.packets(&span.chain(LEFT))?;
+            let entered = self.packets(&span.chain(ENTERED))?;
+            let left_after = self.packets(&span.chain(LEFT))?;
+
+            let gauge = self.lost_in_span.entry(*span).or_insert_with(Gauge::zero);
+            if gauge.update(entered - left_after..=entered - left_before).is_gt() {
+                self.schedule.on_loss(now, *span);
+                if let Some(tracer) = &mut self.tracer {
+                    tracer.on_loss(now, *span);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn packets(&self, chain: &str) -> io::Result<i128> {
+        self.own.packets(&self.table, chain).map(i128::from)
+    }
+}

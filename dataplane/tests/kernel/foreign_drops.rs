@@ -1,0 +1,128 @@
+//! Tests that the reconciler finds the rules of other tables that drop first packets.
+
+use std::net::{SocketAddr, UdpSocket};
+
+use appliance_dataplane::Options;
+use appliance_dataplane::foreign_drops::{Fate, FirstPacket, OtherRules};
+use appliance_dataplane::nft::HookPoint;
+use appliance_resources::host::other_firewalls::ForeignDrop;
+use tokio::sync::mpsc;
+
+use crate::netns::{Namespace, eventually, inside};
+use crate::reconciler::{POLICY, Running};
+
+/// A reconciler that observes other tables.
+struct Observed {
+    running: Running,
+    packets: mpsc::Receiver<FirstPacket>,
+}
+
+impl Observed {
+    async fn start() -> Observed {
+        let (sender, packets) = mpsc::channel(4_096);
+        let mut running =
+            Running::start_with(Options { first_packets: Some(sender), ..Options::new("here") });
+        running.enforce(POLICY).await;
+        Observed { running, packets }
+    }
+
+    /// Calls `noise` and sends to all servers, until a packet to each of them is reported.
+    async fn attempts<const COUNT: usize>(
+        &mut self,
+        servers: [&str; COUNT],
+        mut noise: impl FnMut(),
+    ) -> [FirstPacket; COUNT] {
+        let servers = servers.map(|server| server.parse::<SocketAddr>().unwrap());
+        let mut found = [const { None }; COUNT];
+
+        eventually(async || {
+            noise();
+            servers.into_iter().for_each(|server| send("[::]:0", server));
+            while let Ok(packet) = self.packets.try_recv() {
+                if let Some(position) = servers.iter().position(|server| *server == packet.flow.destination) {
+                    found[position] = Some(packet);
+                }
+            }
+            if found.iter().all(Option::is_some) { Ok(()) } else { Err(found.clone()) }
+        })
+        .await;
+        found.map(Option::unwrap)
+    }
+}
+
+fn send(client: &str, server: SocketAddr) {
+    // A drop in the output hook is an error.
+    let _ = UdpSocket::bind(client).unwrap().send_to(b"x", server);
+}
+
+fn cause(packet: &FirstPacket) -> (&ForeignDrop, bool) {
+    match &packet.fate {
+        Fate::Dropped { by, is_ban } => (by, *is_ban),
+        Fate::Passed => panic!("{packet:?}"),
+    }
+}
+
+fn has_chains(namespace: &Namespace) -> bool {
+    namespace.nft("list table inet appliance").contains("watch/")
+}
+
+#[test]
+fn later_table_is_found_in_each_hook_and_the_chains_go_with_it() {
+    inside(|namespace, runtime| {
+        runtime.block_on(async {
+            let mut observed = Observed::start().await;
+            assert!(!has_chains(namespace));
+            namespace.nft(
+                r#"table inet guard {
+                    chain early { type filter hook prerouting priority -450; udp dport 1 drop comment "no one"; }
+                    chain bans { drop; }
+                    chain in { type filter hook input priority 200; policy drop; ip saddr 127.0.0.1 udp dport 2 jump bans; udp dport 6 accept; }
+                    chain out { type filter hook output priority -20; ip6 saddr != ::2 udp dport 3 reject; }
+                    chain late { type filter hook postrouting priority 0; udp dport vmap { 4 : drop }; }
+                    chain moves { type nat hook output priority -100; udp dport 7 redirect to :4; }
+                }"#,
+            );
+
+            let servers = ["[::1]:1", "127.0.0.1:2", "[::1]:3", "127.0.0.1:4", "[::1]:5", "[::1]:7", "127.0.0.1:6"];
+            let [dropped @ .., passed] = observed.attempts(servers, || {}).await;
+            let causes = dropped.each_ref().map(cause);
+            assert_eq!(causes.map(|(by, _)| &by.chain[..]), ["early", "bans", "out", "late", "in", "late"]);
+            assert_eq!(causes.map(|(_, is_ban)| is_ban), [false, true, false, false, false, false]);
+            assert_eq!((&causes[0].0.comment[..], causes[4].0.handle), ("no one", None));
+            assert_eq!(dropped[5].translated.unwrap().destination.port(), 4);
+            assert_eq!((passed.fate, passed.hook), (Fate::Passed, HookPoint::Input));
+
+            let rules = OtherRules::open().unwrap();
+            assert!(causes.iter().all(|(by, _)| rules.exists(by).unwrap()));
+            namespace.nft("flush table inet guard; add chain inet guard in { policy accept; }");
+            assert!(causes.iter().all(|(by, _)| !rules.exists(by).unwrap()));
+
+            eventually(async || if has_chains(namespace) { Err("chains") } else { Ok(()) }).await;
+            assert_eq!(observed.running.report.borrow().drift, Default::default());
+        });
+    });
+}
+
+#[test]
+fn scan_from_many_sources_hides_neither_a_named_port_nor_a_repeated_attempt() {
+    inside(|namespace, runtime| {
+        runtime.block_on(async {
+            namespace.run("ip link add veth0 type veth peer name veth1");
+            namespace.nft(
+                "table ip guard { chain in { type filter hook input priority 0; ip saddr 127.0.0.0/9 meta l4proto udp drop; }; }",
+            );
+            let mut observed = Observed::start().await;
+
+            let mut ports = (1_000..u16::MAX).cycle();
+            let scan = || {
+                for port in ports.by_ref().take(20) {
+                    send(&format!("127.0.1.{}:0", port % 250), ([127, 0, 0, 1], port).into());
+                }
+            };
+            for packet in observed.attempts(["127.0.0.1:443", "127.0.0.1:7"], scan).await {
+                let (by, is_ban) = cause(&packet);
+ assert_eq!((&by.table[..], is_ban), ("ip guard", false));
+            }
+        });
+    });
+}
