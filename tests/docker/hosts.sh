@@ -87,7 +87,10 @@ address_of() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IP
 
 # The node has only the capabilities that its unit gives it.
 start_node() {
-	setpriv --no-new-privs --bounding-set -all,+net_admin,+net_bind_service appliance run >>/var/log/node.log 2>&1 &
+	local capabilities
+	capabilities=$(sed -n 's/^CapabilityBoundingSet=//p' images/appliance.service | sed 's/ *CAP_/,+/g')
+
+	setpriv --no-new-privs --bounding-set "-all${capabilities,,}" appliance run >>/var/log/node.log 2>&1 &
 	node_process=$!
 	eventually prints docker0 appliance status -o json | tail -n 1
 }
@@ -103,14 +106,14 @@ start_wireguard() {
 	server_key=$(wg genkey)
 	laptop_key=$(wg genkey)
 
-	wireguard-go wg0
+	wireguard-go wg0 &>>/var/log/wireguard.log
 	wg set wg0 private-key <(echo "$server_key") listen-port 51820 peer "$(wg pubkey <<<"$laptop_key")" allowed-ips 10.8.0.2
 	ip address add 10.8.0.1/24 dev wg0
 	ip link set wg0 up
 
 	add_host laptop
 	plug laptop 10.0.0.8 switch lan
-	on laptop wireguard-go vpn
+	on laptop wireguard-go vpn &>>/var/log/wireguard.log
 	wg set vpn private-key <(echo "$laptop_key") peer "$(wg pubkey <<<"$server_key")" allowed-ips 0.0.0.0/0 endpoint 10.0.0.1:51820
 	on laptop ip address add 10.8.0.2/24 dev vpn
 	on laptop ip link set vpn up
