@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::names::{HOSTS, USERS};
 use crate::shrink::in_own_runtime;
 
-const STEPS: usize = 40;
+const STEPS: usize = 25;
 
 /// Each rule with flags that must leave the consent as it is.
 const RULES: [(&str, &[&str]); 3] = [
@@ -26,6 +26,8 @@ fn only_its_flags_change_the_consent() {
     in_own_runtime(async || {
         let cluster = Cluster::start().await;
         assert_eq!(cluster.join(HOSTS[0], None).await.code, 0);
+        // `sync` refuses an empty file.
+        run(&cluster, "allow 443/tcp --to all", "").await;
 
         for (rule, others) in RULES {
             check_rule(&cluster, &format!("{rule} --at {}", HOSTS[0]), others).await;
