@@ -13,6 +13,8 @@ use crate::nft::netlink::trace::{Outcome, TraceEvent};
 
 /// Packets that have not ended, and those that one batch returns. Another program may trace all packets.
 const PACKETS_MAX: usize = 1_024;
+/// The same in each network namespace.
+const LOOPBACK_INDEX: u32 = 1;
 
 /// The packets that have not ended.
 pub(super) struct Follower {
@@ -98,8 +100,7 @@ impl Follower {
 
         match (role, &event.outcome) {
             (Some((span, START)), Outcome::Accept) => path.enter(span),
-            // A packet that only another trace has chosen does not count.
-            (Some((span, ENTERED)), Outcome::Accept) if path.span.is_some() => path.enter(span),
+            (Some((span, ENTERED)), Outcome::Accept) if path.may_be_chosen() => path.enter(span),
             (Some((_, LEFT)), Outcome::Accept) => path.has_left = true,
             (_, Outcome::Drop) if !is_own => {
                 path.follow_jumps(event);
@@ -129,6 +130,11 @@ impl Follower {
 }
 
 impl Path {
+    /// False if only another trace has chosen the packet. One from `lo` had another id when it was chosen.
+    fn may_be_chosen(&self) -> bool {
+        self.span.is_some() || self.arriving == Some(LOOPBACK_INDEX)
+    }
+
     fn enter(&mut self, span: Span) {
         self.first = self.first.or(self.last);
         self.span = Some(span);

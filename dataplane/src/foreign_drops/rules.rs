@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::packet::{TCP, UDP};
+use appliance_resources::packet::{LOOPBACK, TCP, UDP};
 
 use crate::foreign_drops::schedule::Watch;
 use crate::foreign_drops::span::Span;
@@ -63,7 +63,7 @@ struct Lane {
 /// For the ports in our rules. A scan of other ports does not get here, even if it has many sources.
 const NAMED: Lane = Lane { name: "named", shares: &[(Attempt, 2), (Server, 5)] };
 /// For a client whose last attempt was lost. Connections that pass do not get here.
-const REPEATED: Lane = Lane { name: "repeated", shares: &[(Attempt, 2), (Client, 5), (Server, 5)] };
+const REPEATED: Lane = Lane { name: "repeated", shares: &[(Attempt, 2), (Client, 15), (Server, 5)] };
 const OTHER: Lane = Lane { name: "other", shares: &[(Client, 5), (Server, 5)] };
 
 /// The expressions of some rules.
@@ -145,7 +145,10 @@ fn add_shared_part(ruleset: &mut Ruleset) {
 fn add_sampling(ruleset: &mut Ruleset, span: Span, rate: u32) {
     let choose = span.chain("choose");
     let pick = vec![Expr::NfProtoSet { set: SWITCH.to_owned() }, Expr::goto(&choose)];
-    add_chain(ruleset, &span.chain(PICK), vec![pick]);
+    // Such a packet may be traced since the output hook, and then needs no lane.
+    let looped = vec![Expr::interfaces(Side::Source, LOOPBACK), Expr::Dnat, Expr::jump(TRANSLATED)];
+    add_chain(ruleset, &span.chain(PICK), vec![looped, pick]);
+
     let start = vec![vec![Expr::Trace], vec![Expr::Dnat, Expr::jump(TRANSLATED)], vec![Expr::accept()]];
     add_chain(ruleset, &span.chain(START), start);
 
