@@ -1,16 +1,19 @@
 //! What a trial really breaks, and `--keep-if-quiet`.
 
 use std::net::{IpAddr, SocketAddr};
-use std::thread;
+use std::process::Stdio;
+use std::{fs, thread};
 
 use appliance_tests::closed_port::CLOSED;
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
-use appliance_tests::packets;
-use appliance_tests::testbed::{Testbed, policy};
-use appliance_tests::trials::{Hosts, TRIED};
+use appliance_tests::process::KillOnDrop;
+use appliance_tests::testbed::{Testbed, object};
+use appliance_tests::trials::{Hosts, TRIED, trial_name};
+use appliance_tests::{packets, prerequisites};
+use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 
 use crate::firewall::{assert_has, change, ctl, protected};
@@ -77,6 +80,29 @@ fn client_that_worked_a_moment_ago_reverts_the_change_and_gets_its_command() {
 }
 
 #[test]
+fn waiting_command_shows_a_dropped_client_and_asks_again() {
+    let testbed = Testbed::new();
+    assert!(testbed.reaches_udp(8055));
+
+    let screen = tempfile::NamedTempFile::new().unwrap();
+    let mut terminal = testbed.h1.namespace.command("script");
+    terminal
+        .args(["-qec", r#""$BINARY" protect --yes --ssh-port 22 --confirm 1h --at-console"#, "/dev/null"])
+        .env("BINARY", prerequisites::appliance())
+        .env("APPLIANCE_SOCKET", testbed.node.socket())
+        .env_remove("SSH_CONNECTION");
+    let _command =
+        KillOnDrop(terminal.stdin(Stdio::piped()).stdout(screen.reopen().unwrap()).spawn().unwrap());
+
+    let shown = || {
+        _ = testbed.reaches_udp(8055);
+        fs::read_to_string(screen.path()).unwrap()
+    };
+    let text = eventually("the second question", shown, |text| text.matches("Keep this change?").count() > 1);
+    assert_has(&text, &["Stopped working: 8055/udp from 172.17.0.9", "To allow it"]);
+}
+
+#[test]
 fn vrrp_has_worked_without_an_answer() {
     let testbed = Testbed::new();
     let node = &testbed.node;
@@ -111,7 +137,7 @@ fn named_clients_late_packets_and_strangers_keep_the_change() {
 
     // The file names 8055, and forgets 8056. The port 8057 is closed without it too.
     let rules = "protect h1 --ssh-port 22\ndeny 8055/tcp --to h1\n";
-    let line = format!("sync -f - {SHORT}");
+    let line = format!("sync --yes -f - {SHORT}");
     let sync = || node.ctl_with(&Vec::from_iter(line.split(' ')), rules);
     let fin = [&[0x9c, 0x40], &8056_u16.to_be_bytes()[..], &[0; 8], &[0x50, 0x11], &[0; 6]].concat();
     let kept = during_trial(node, sync, || {
@@ -130,10 +156,14 @@ fn forgotten_rule_bare_deny_and_undo_name_no_connection() {
     let testbed = protected();
     let node = &testbed.node;
     let _ = ctl(node, "allow 8055/tcp --wait").success();
-    let closing = policy("closing", "order: -1, selector: all(), ingress: [{action: Deny}]");
+    let closing = object(
+        "GlobalNetworkPolicy",
+        "name: closing",
+        "order: 1, selector: all(), ingress: [{action: Deny}]",
+    );
 
     for (command, input) in
-        [("undo", ""), ("sync -f -", "protect h1 --ssh-port 22\n"), ("apply -f -", &closing)]
+        [("undo", ""), ("sync --yes -f -", "protect h1 --ssh-port 22\n"), ("apply -f -", &closing)]
     {
         eventually_true("the earlier rules", || testbed.reaches6(8055));
 
@@ -160,6 +190,32 @@ fn ssh_session_keeps_the_removal_of_a_used_rule_but_no_lock_out() {
         during_trial(node, || run(format!("allow 8055/tcp --remove {SHORT}")), || _ = testbed.reaches(8055));
     assert_has(&kept.err, &["Stopped working: 8055/tcp"]);
     assert_has(&kept.success(), &["Kept"]);
+}
+
+#[test]
+fn node_names_the_cause_and_the_command_for_a_forwarded_client() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, &format!("port-forward 9000/tcp --to {}:8055 --on eth0 --masquerade", testbed.h2.ipv4));
+
+    for (command, cause, advice) in [
+        ("block 172.17.0.9", "AddedDenial", "unblock 172.17.0.9"),
+        ("port-forward 9000/tcp --on eth0 --remove", "RemovedRule", "port-forward 9000/tcp --to"),
+    ] {
+        eventually_true("the port forward", || testbed.reaches(9000));
+        let trial = trial_name(&change(node, &format!("{command} --confirm 1h --detach")));
+        assert!(!testbed.reaches(9000));
+
+        let spec = json!({"spec": {"trial": trial}});
+        let first_flow = || {
+            let response = node.api().ask("POST", "/apis/appliance/v1/impacts?observed=true", Some(&spec));
+            response.unwrap().body["status"]["stoppedWorking"]["flows"][0].clone()
+        };
+        let stopped = eventually("the stopped flow", first_flow, Value::is_object);
+        assert_eq!(stopped["cause"], cause);
+        assert_has(&stopped["flow"]["advice"]["command"].to_string(), &[advice]);
+        change(node, "trial abort");
+    }
 }
 
 #[test]

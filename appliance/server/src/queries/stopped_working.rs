@@ -85,7 +85,7 @@ async fn describe(
         let adviser = Adviser::new(&after, may_continue);
         for StoppedFlow { flow, .. } in &mut stopped.flows {
             names.describe(flow, now);
-            adviser.add_to(flow);
+            flow.description.advice = adviser.for_stopped_flow(flow, &before);
         }
         stopped
     });

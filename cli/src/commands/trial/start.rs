@@ -167,10 +167,7 @@ pub(crate) async fn follow(
         return Ok(report(env, client, &trial, ended).await);
     }
 
-    if flags.detach || !flags.probe.is_empty() {
-        env.console.say_either("", format!("{}\n", trial.countdown()));
-    }
-    ask_for_login(env, client, flags, trial.name(), risk);
+    say_how_to_keep(env, client, flags, &trial, risk);
     if flags.detach {
         return Ok(ExitStatus::Success);
     }
@@ -194,8 +191,19 @@ fn announce(env: &mut Environment, Started { name, duration, objects, .. }: &Sta
     );
 }
 
-/// Says which new login proves that the change is safe.
-fn ask_for_login(env: &mut Environment, client: &Client, flags: &TrialFlags, name: &str, risk: &Risk) {
+/// Says how much time is left, and which new login proves that the change is safe.
+fn say_how_to_keep(
+    env: &mut Environment,
+    client: &Client,
+    flags: &TrialFlags,
+    trial: &RunningTrial<'_>,
+    risk: &Risk,
+) {
+    if flags.detach || !flags.probe.is_empty() {
+        env.console.say_either("", format!("{}\n", trial.countdown()));
+    }
+
+    let name = trial.name();
     let endangered = other_hosts(risk);
     if let Some(hosts) = &endangered {
         env.console.err(format!(

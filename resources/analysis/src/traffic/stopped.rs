@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use appliance_planner::as_command::{is_shared, rule_of};
 use appliance_resources::packet::Packet;
-use appliance_resources::packet::check::Check;
 use appliance_resources::{Action, Rule};
 use serde::{Deserialize, Serialize};
 
-use super::flow::{Decision, Flow, Outcome};
-use crate::evaluator::{Evaluator, MatchingRule};
+use super::flow::Flow;
+use crate::evaluator::{Evaluator, MatchingRule, Reason};
 use crate::tracer::Tracer;
 
 /// The flows that worked before a trial, and whose new connections the kernel has dropped since it began.
@@ -88,7 +87,7 @@ impl StopCause {
         after: PolicyState<'_>,
         changes_only_lists: bool,
     ) -> StopCause {
-        let is_blocked = Decision::of(Outcome::Deny, &after.host.evaluate(packet)).is(Check::Blocked);
+        let is_blocked = matches!(after.host.explain(packet).reason, Reason::Blocked(_));
         let mut denials = after.rules_about(packet, Action::Deny);
         let mut permissions = before.rules_about(packet, Action::Allow);
 
@@ -129,7 +128,7 @@ impl<'a> PolicyState<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::traffic::flow::{Direction, Key};
+    use crate::traffic::flow::{Decision, Direction, Key};
 
     fn reply(cause: StopCause) -> StoppedWorking {
         let key =
