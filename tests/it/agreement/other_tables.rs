@@ -19,7 +19,7 @@ const SEED: u64 = 1;
 const COMMANDS: [&str; 4] = [
     "protect HOST --ssh-port 22 --forward closed --outgoing closed",
     "allow 80/tcp",
-    "allow 80/tcp 53/udp --out",
+    "allow 80/tcp --out",
     "allow 80/tcp 53/udp --forward --on dmz",
 ];
 
@@ -42,6 +42,7 @@ fn statements_name_the_table_that_drops() {
     let mut script = Script { site: &site, rng: &mut Rng::new(seed), findings: &mut findings };
     COMMANDS.iter().for_each(|line| script.run(line));
 
+    let mut dropped = Vec::new();
     for direction in [Direction::Incoming, Direction::Outgoing, Direction::Forwarded] {
         for family in Family::ALL {
             let named = site.probes.iter().filter(|probe| is_named(probe) && probe.family == family);
@@ -53,8 +54,16 @@ fn statements_name_the_table_that_drops() {
                 |other: &&Probe| other.service.protocol(family) != probe.service.protocol(family);
             let passing = *script.rng.choose(&Vec::from_iter(others.into_iter().filter(has_other_protocol)));
             check(&mut script, probe, passing);
+            dropped.push(probe);
         }
     }
+
+    // A problem outlasts its table by some seconds, so the test waits for all of them together.
+    findings.add_lasting(|| {
+        let views = dropped.iter().map(|probe| trace::view(&site, probe, false)).chain([status(&site)]);
+        let stale = views.filter(|view| view.contains("another program"));
+        stale.map(|view| disagreement("a view names a table that is gone", view)).collect()
+    });
 
     // The log of the node would hide the findings.
     drop(site);
@@ -65,7 +74,8 @@ fn is_named(probe: &Probe) -> bool {
     let hop = &probe.hops[0];
     let has_rule = match hop.direction {
         Direction::Incoming => hop.arriving == Some("eth0"),
-        Direction::Outgoing => true,
+        // Outgoing DNS needs no rule.
+        Direction::Outgoing => hop.service == Service::Tcp(80),
         Direction::Forwarded => hop.arriving != Some("eth0") && hop.leaving == Some("eth0"),
     };
     let is_for_group = probe.is_broadcast() || probe.destination.is_multicast();
@@ -85,11 +95,6 @@ fn check(script: &mut Script<'_>, probe: &Probe, passing: &Probe) {
     script.findings.add_lasting(|| while_dropped(site, &table, probe, passing));
 
     assert_eq!(host.shell(&format!("nft delete table {}", table.name)), "");
-    script.findings.add_lasting(|| {
-        let views = [status(site), trace::view(site, probe, false)];
-        let stale = views.iter().filter(|view| view.contains(&table.name));
-        stale.map(|view| disagreement("a view names a table that is gone", view)).collect()
-    });
 }
 
 fn while_dropped(site: &Site, table: &OtherTable, probe: &Probe, passing: &Probe) -> Vec<Disagreement> {
@@ -112,7 +117,7 @@ fn while_dropped(site: &Site, table: &OtherTable, probe: &Probe, passing: &Probe
     expect("trace lacks the table", trace::view(site, probe, false), &|view| view.contains(&table.place));
     expect("no open row of status has the table", status(site), &|view| {
         let mut rows = view.lines().filter(|line| !line.contains("Problem:") && !line.contains("nobody"));
-        rows.any(|row| row.contains("another program drops")) && view.contains(&table.place)
+        rows.any(|row| row.contains(probe.family.select("over IPv4", "over IPv6"))) && view.contains(&table.place)
     });
     for view in [drops(passing), trace::view(site, passing, false)] {
         expect("a view blames the table for a packet that passes", view, &|view| !view.contains(&table.name));
