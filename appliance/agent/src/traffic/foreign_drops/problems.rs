@@ -14,9 +14,9 @@ use appliance_resources::packet::Packet;
 
 use super::scanners::Scanners;
 
-/// A client keeps trying if it loses so many packets, over at least so many seconds.
-const ATTEMPTS_MIN: u32 = 3;
-const ATTEMPTS_SECONDS_MIN: u32 = 2;
+/// A client keeps trying if it loses so many packets over at least so many seconds, for one of these pairs. The first attempts of a
+/// slow client only start the trace, so two further ones must be enough.
+const REPEATED: [(u32, u32); 2] = [(3, 2), (2, 3)];
 
 /// After a pause of this length, the attempts of a client are counted from zero.
 const PAUSE_SECONDS: u32 = 60;
@@ -291,7 +291,9 @@ fn count(clients: &mut BTreeMap<IpAddr, Client>, now: u32, address: IpAddr) -> C
 
 impl Client {
     fn keeps_trying(self) -> bool {
-        self.attempts >= ATTEMPTS_MIN && self.last >= self.first + ATTEMPTS_SECONDS_MIN
+        REPEATED
+            .into_iter()
+            .any(|(packets, seconds)| self.attempts >= packets && self.last >= self.first + seconds)
     }
 }
 

@@ -65,7 +65,7 @@ fn problem() -> Problems {
 #[test]
 fn only_repeated_attempts_of_one_client_are_a_problem() {
     let is_problem = |seconds: &[u32]| tries(&mut Problems::default(), seconds.to_vec(), || attempt(1, 80));
-    assert!(is_problem(&[1, 3, 7]));
+    assert!(is_problem(&[1, 2, 3]) && is_problem(&[3, 7]));
     assert!(!is_problem(&[1, 3]) && !is_problem(&[1, 1, 1, 2]) && !is_problem(&[1, 100, 200]));
 
     let mut problems = Problems::default();
