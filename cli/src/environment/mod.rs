@@ -177,6 +177,14 @@ impl Environment {
         Ok(line.trim().to_string())
     }
 
+    /// Asks a question whose default is no. What the user has typed before it does not count.
+    pub(crate) fn agrees(&mut self, question: &str) -> Result<bool, CommandError> {
+        (self.discard_typed)();
+        self.console.err(format!("{question} [y/N] "));
+
+        Ok(["y", "yes"].contains(&self.read_line()?.to_lowercase().as_str()))
+    }
+
     /// Reads all of standard input. On a terminal, asks for one line, which is not shown.
     pub(crate) fn read_secret(&mut self, prompt: &str) -> Result<String, CommandError> {
         if !self.interactive {

@@ -19,4 +19,4 @@ pub use self::read::{read_file, read_live};
 pub use self::switch::Switch;
 pub use self::switch::shell_line::ShellLine;
 pub use self::translate::host::Host;
-pub use self::translate::{ConvertedNat, Import, convertible_nat, translate};
+pub use self::translate::{BypassedPort, ConvertedNat, Import, convertible_nat, translate};

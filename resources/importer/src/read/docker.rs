@@ -7,12 +7,21 @@ use std::net::IpAddr;
 
 use appliance_resources::address::Ranges;
 use appliance_resources::host::other_firewalls::{DOCKER, owner_of};
+use appliance_resources::nat::PAST_DOCKER_CHAIN;
 use appliance_resources::network::docker::{MAIN_CHAIN, Match, Networks, POLICY_CHAIN};
 
 use crate::model::firewall::{Condition, Phase, Rule, Table, Target};
 use crate::model::packets::{Field, ICMP_V6, PING};
 
-/// Sets the owner of these rules.
+/// Leaves out what the node maintains for `--past-docker`.
+pub(super) fn remove_own_rules(table: &mut Table) {
+    table.chains.remove(PAST_DOCKER_CHAIN);
+    if let Some(chain) = table.chains.get_mut(POLICY_CHAIN) {
+        chain.rules.retain(|rule| !matches!(&rule.target, Target::Jump(name) if name == PAST_DOCKER_CHAIN));
+    }
+}
+
+/// Sets the owner of Docker's rules.
 pub(super) fn mark_rules(tables: &mut [Table]) {
     let has_docker = tables.iter().any(|table| table.chains.contains_key(MAIN_CHAIN));
     let networks = networks(tables);

@@ -8,6 +8,7 @@ use crate::model::packets::Field;
 
 /// Reads the patterns in the tables of all programs.
 pub(super) fn recognise(tables: &mut [Table]) {
+    tables.iter_mut().for_each(docker::remove_own_rules);
     docker::mark_rules(tables);
 
     let mut other_lists = BTreeSet::new();

@@ -2,9 +2,10 @@
 
 use appliance_resources::Message;
 use appliance_resources::address::Ranges;
+use appliance_resources::network::StableNames;
 use appliance_resources::packet::UDP;
 use appliance_resources::packet::always_open::DHCP;
-use appliance_resources::protection::{Bridge, DNS_PORT};
+use appliance_resources::protection::{DNS_PORT, is_generated_name};
 
 use super::decision::{Decision, Direction, Verdict, reached};
 use super::hooks;
@@ -141,12 +142,22 @@ fn admit_later_networks(route: &Route<'_>, decisions: &mut Vec<Decision>, findin
     if !decisions.last().is_some_and(Decision::denies) {
         return;
     }
-    if route.host.network.interfaces.keys().any(|name| name.starts_with("br-") && Bridge::of(name).is_none())
-    {
-        return findings
-            .note("Each network that Docker creates later needs `allow any --forward --on BRIDGE`.");
+
+    let network = &route.host.network;
+    let mut packets = route.packets.with(Field::Arriving, interfaces::matching("br-*"));
+    if network.interfaces.keys().any(|name| name.starts_with("br-") && !network.has_containers(name)) {
+        findings.note("Each network that Docker creates later needs `allow any --forward --on BRIDGE`.");
+
+        let generated = network.interfaces.keys().filter(|name| is_generated_name(name));
+        let present = StableNames::of([network]).replace(generated).into_iter().flat_map(|end| end.networks);
+        packets[Field::Source] = Ranges::new(present.filter_map(|net| route.family.range(&net)));
+        if packets[Field::Source].is_empty() {
+            return;
+        }
+        findings.note("The addresses of Docker's networks are forwarded from br-*, because Docker renames their bridges.");
+    } else {
+        findings.note("Forwarding from br-* is allowed, for the networks that Docker creates later.");
     }
-    findings.note("Forwarding from br-* is allowed, for the networks that Docker creates later.");
-    let packets = route.packets.with(Field::Arriving, interfaces::matching("br-*"));
+
     decisions.insert(decisions.len() - 1, Decision::new(packets, Verdict::ALLOW));
 }

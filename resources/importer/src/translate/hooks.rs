@@ -163,7 +163,12 @@ fn with_limits(decisions: Vec<Decision>, findings: &mut Findings) -> Result<Vec<
     Ok(result)
 }
 
-fn both(first: Vec<Decision>, second: &Decisions, findings: &mut Findings) -> Result<Vec<Decision>, String> {
+/// The decisions for packets that must pass both lists.
+pub(super) fn both(
+    first: Vec<Decision>,
+    second: &Decisions,
+    findings: &mut Findings,
+) -> Result<Vec<Decision>, String> {
     let mut result = Vec::new();
     for one in first {
         let next =

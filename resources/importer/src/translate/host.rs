@@ -8,13 +8,14 @@ use appliance_resources::Message;
 use appliance_resources::is_visible_to_others;
 use appliance_resources::network::HostNetwork;
 
+use super::bypassed::{BypassedPort, BypassedPorts};
 use crate::model::firewall::Origin;
 
 /// Upper limit for the rules that the jumps, returns and tables of a firewall expand to.
 const EXPANDED_MAX: usize = 2_000_000;
 
 /// The host of the import, and the options of the user.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Host {
     /// The hosts that get the rules, as for `--to`.
     pub to: String,
@@ -30,6 +31,8 @@ pub struct Host {
     pub includes_other_hosts: bool,
     /// The ids of the unknown rules to leave out.
     pub skipped: BTreeSet<String>,
+    /// The published ports to which the incoming rules of the other firewall shall apply.
+    pub closed_ports: Vec<BypassedPort>,
 }
 
 impl Host {
@@ -47,6 +50,7 @@ pub(super) struct Findings {
     pub(super) notes: BTreeMap<String, Message>,
     /// The rules that are not understood, and can change a verdict.
     pub(super) unknown: BTreeSet<Rc<Origin>>,
+    pub(super) bypassed: BypassedPorts,
     expanded: usize,
 }
 

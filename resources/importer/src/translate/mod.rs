@@ -2,13 +2,14 @@
 //!
 //! 1. [`walk`] flattens a base chain for the packets of a [`route`], of which [`conditions`] finds those that a rule matches.
 //!    [`hooks`] combines the chains into one list of [`decision`]s.
-//! 2. [`published`] adds those for DNAT, and [`differences`] makes the intended changes.
+//! 2. [`published`] adds those for DNAT, and finds the [`bypassed`] ports. [`differences`] makes the intended changes.
 //! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing. It lets
 //!    [`narrow`] reduce the end of a zone to the packets that a later rule would allow.
 //! 4. [`nat`] converts the NAT rules that our commands can express.
 //! 5. [`commands`] takes what needs no order, and the rest is [`ordered`].
 
 mod blocks;
+mod bypassed;
 mod commands;
 mod conditions;
 mod decision;
@@ -31,6 +32,7 @@ use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::{BatchSpec, ProtectSpec};
 
+pub use self::bypassed::BypassedPort;
 use self::commands::Commands;
 use self::decision::{Decision, Direction, Verdict};
 use self::host::{Findings, Host};
@@ -57,6 +59,8 @@ pub struct Import {
     pub nat: Vec<ConvertedNat>,
     /// Where the result differs from the other firewall, as sentences.
     pub differences: Vec<Message>,
+    /// The published ports that stay open although the other firewall has meant to close them.
+    pub bypassed: Vec<BypassedPort>,
     /// Whether the other firewall denies the connections to the host that no rule names.
     pub filters_incoming: bool,
 }
@@ -105,6 +109,7 @@ fn translate_with(
         batch,
         nat,
         differences: findings.notes.into_values().chain(differences::general(firewall, host)).collect(),
+        bypassed: findings.bypassed.into_vec(),
         filters_incoming,
     })
 }

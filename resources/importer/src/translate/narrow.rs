@@ -4,7 +4,6 @@
 //! mean "the rest". But only the packets that a later rule allows need a denial, and those are usually a few ports.
 
 use appliance_resources::address::Ranges;
-use appliance_resources::protection::Bridge;
 
 use super::commands::has_flags;
 use super::decision::{Decision, Decisions, Kind, Verdict};
@@ -71,7 +70,7 @@ pub(super) fn is_forged_by_container(
     let has_other_addresses = |bridge: &String| {
         let links = route.host.network.links().filter(|(name, _)| name == bridge);
         let own = Ranges::new(links.filter_map(|(_, net)| route.family.range(&net)));
-        Bridge::of(bridge) == Some(Bridge::Containers)
+        route.host.network.has_containers(bridge)
             && !own.is_empty()
             && !own.overlaps(&denial.packets[Field::Source])
     };

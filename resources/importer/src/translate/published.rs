@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::address::Ranges;
+use appliance_resources::address::{Family, Ranges};
 use appliance_resources::protection::Bridge;
 
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
@@ -19,6 +19,8 @@ use crate::model::packets::{Field, Packets};
 pub(super) struct Published {
     pub(super) incoming: Vec<Decision>,
     pub(super) forwarded: Vec<Decision>,
+    /// The decisions for the ports of the host itself. They are calculated for the first published port.
+    for_host: Option<Decisions>,
 }
 
 impl Published {
@@ -68,8 +70,20 @@ impl Published {
         }
         let route = translated_route(arrival, nat, to);
         let is_forwarded = route.direction == Direction::Forwarded;
+        let mut decisions = hooks::decide(firewall, &route, findings)?;
+        if let Some(publisher) = nat.owner()
+            && is_forwarded
+            && !is_on_loopback(nat, family)
+        {
+            let for_host = self.for_host(firewall, arrival)?;
+            decisions = close_chosen_ports(decisions, for_host, arrival, findings)?;
+
+            let opened = opened_on_purpose(firewall, &route)?;
+            findings.bypassed.add(publisher, family, &decisions, for_host, &opened);
+        }
+
         let mut denials = Decisions::default();
-        for decision in hooks::decide(firewall, &route, findings)? {
+        for decision in decisions {
             if decision.allows() && is_forwarded {
                 if nat.owner().is_some() {
                     let ports = services::names(&decision.packets).unwrap_or_default().join(",");
@@ -101,6 +115,49 @@ impl Published {
         }
         Ok(())
     }
+
+    fn for_host(&mut self, firewall: &Firewall, arrival: &Route<'_>) -> Result<&Decisions, String> {
+        let decisions = match self.for_host.take() {
+            Some(known) => known,
+            None => Decisions::from_iter(hooks::decide(firewall, arrival, &mut Findings::default())?),
+        };
+        Ok(self.for_host.insert(decisions))
+    }
+}
+
+fn is_on_loopback(nat: &Decision, family: Family) -> bool {
+    nat.packets[Field::Destination].iter().all(|(first, _)| family.address(first).is_loopback())
+}
+
+/// The rules of the administrator that allow these forwarded packets, such as those of `ufw route allow`.
+fn opened_on_purpose(firewall: &Firewall, route: &Route<'_>) -> Result<Decisions, String> {
+    let mut decisions = Vec::new();
+    for (table, chain, base) in hooks::base_chains(firewall, route, Hook::Forward) {
+        decisions.extend(walk::flatten(route, table, chain, base, &mut Findings::default())?);
+    }
+
+    decisions.retain(|decision| decision.allows() && decision.kind == Kind::Explicit);
+    Ok(Decisions::from_iter(decisions))
+}
+
+/// Applies the decisions for the host to the published ports that the user wants to close.
+fn close_chosen_ports(
+    decisions: Vec<Decision>,
+    for_host: &Decisions,
+    arrival: &Route<'_>,
+    findings: &mut Findings,
+) -> Result<Vec<Decision>, String> {
+    let mut chosen = Vec::new();
+    for port in &arrival.host.closed_ports {
+        let packets = port.packets(arrival.family);
+        chosen.extend(decisions.iter().filter_map(|decision| decision.within(&packets)));
+    }
+    if chosen.is_empty() {
+        return Ok(decisions);
+    }
+
+    let closed = hooks::both(chosen, for_host, findings)?;
+    Ok(hooks::reachable([closed, decisions].concat()))
 }
 
 /// The note for a rule that forwards the connections of a DNAT rule. It cannot tell them from others to the same server.
@@ -151,7 +208,9 @@ fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) ->
     // Docker does not translate for its bridges, whose containers reach the port through its proxy.
     let excepted = interfaces::patterns(&nat.packets[Field::Arriving].complement());
     if nat.owner().is_some()
-        && excepted.iter().all(|name| Bridge::of(name).is_some() || Some(name) == leaving.as_ref())
+        && excepted.iter().all(|name| {
+            Bridge::of(name).is_some() || network.has_containers(name) || Some(name) == leaving.as_ref()
+        })
     {
         route.packets[Field::Arriving] = Ranges::all();
     }

@@ -34,6 +34,7 @@ pub(crate) fn import(import: &Import) -> Vec<String> {
     lines.extend(batch.port_forward.iter().map(|rule| RuleCommand::PortForward(rule.clone()).to_string()));
     lines.extend(batch.masquerade.iter().map(|rule| RuleCommand::Masquerade(rule.clone()).to_string()));
 
+    lines.extend(import.bypassed.iter().map(|port| format!("bypassed by {}: {port}", port.publisher)));
     if !import.filters_incoming {
         lines.push("the other firewall does not filter incoming connections".to_owned());
     }

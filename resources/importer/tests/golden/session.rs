@@ -73,7 +73,15 @@ impl ImporterSession<'_> {
 
     fn import(&mut self, arguments: &str, body: &str) -> Result<Vec<String>, String> {
         let firewall = self.read(arguments, body)?;
-        let import = translate(&firewall, &self.host(arguments))?;
+        let mut host = self.host(arguments);
+        let mut import = translate(&firewall, &host)?;
+
+        // `--close` stands for the user's consent at a terminal.
+        if let Some(chosen) = flag(arguments, "--close") {
+            host.closed_ports = import.bypassed;
+            host.closed_ports.retain(|port| chosen.split(',').any(|name| name == port.to_string()));
+            import = translate(&firewall, &host)?;
+        }
 
         let is_shown = |text: &String| !self.hidden.iter().any(|hidden| text.starts_with(hidden));
         let differences = import
@@ -123,6 +131,7 @@ impl ImporterSession<'_> {
             is_whole_cluster,
             includes_other_hosts: false,
             skipped: skipped.map(str::to_owned).collect(),
+            closed_ports: Vec::new(),
         }
     }
 }

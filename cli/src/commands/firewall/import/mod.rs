@@ -1,5 +1,6 @@
 //! `import`: lets the importer translate another firewall, and sends the result as one `protect` with its rules.
 
+mod bypassed;
 mod system;
 mod text;
 
@@ -98,10 +99,9 @@ async fn import(
         is_whole_cluster: hosts.len() == nodes.len(),
         includes_other_hosts: has_other_host,
         skipped: args.skip.iter().cloned().collect(),
+        closed_ports: Vec::new(),
     };
-    let activity = client.progress().begin("translating its rules");
-    let mut import = translate(firewall, &host).map_err(without_control_codes)?;
-    drop(activity);
+    let mut import = translate_with_choices(args, env, firewall, host)?;
 
     if args.to.is_some() {
         import
@@ -141,6 +141,30 @@ async fn import(
         Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(too_large(&error.message).into()),
         result => Ok((result?, import.nat)),
     }
+}
+
+/// Lets the user choose which of the bypassed ports to close, and warns of the others.
+fn translate_with_choices(
+    args: &Import,
+    env: &mut Environment,
+    firewall: &Firewall,
+    mut host: Host,
+) -> Result<appliance_importer::Import, CommandError> {
+    let activity = env.console.progress().begin("translating its rules");
+    let mut import = translate(firewall, &host).map_err(without_control_codes)?;
+    drop(activity);
+
+    if env.interactive && !args.yes && !args.commands && !args.change.is_dry_run() {
+        host.closed_ports = bypassed::ask(env, &import.bypassed)?;
+    }
+    if !host.closed_ports.is_empty() {
+        import = translate(firewall, &host).map_err(without_control_codes)?;
+    }
+
+    for warning in bypassed::warnings(firewall, &host, &import) {
+        env.console.warn(warning);
+    }
+    Ok(import)
 }
 
 /// The node advises several smaller trials, but an import cannot be divided. The released error of `--json` is the refusal with
