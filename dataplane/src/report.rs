@@ -112,6 +112,15 @@ impl Reporter {
         }
     }
 
+    /// Reports why iptables cannot be changed for `--past-docker`.
+    pub(crate) fn docker_problems(&mut self, gaps: Vec<Gap>) {
+        if self.report.docker_problems != gaps {
+            warn_of_new(&gaps, &self.report.docker_problems);
+            self.report.docker_problems = gaps;
+            self.publish();
+        }
+    }
+
     /// Reports the last trial.
     pub(crate) fn trial(&mut self, trial: &TrialReport) {
         if self.report.trial.as_ref() != Some(trial) {

@@ -89,6 +89,19 @@
           register: result
           failed_when: result is not failed or "line 2" not in result.msg
 
+        - name: Refuse to watch a change that is no trial
+          appliance.firewall.rule: {port: 8081/tcp, keep_if_quiet: true}
+          register: result
+          failed_when: result is not failed or "needs `confirm`" not in result.msg
+
+        - name: Revert a quiet trial that would lock the play out
+          appliance.firewall.rules_file:
+            content: protect web1 --ssh-from 192.0.2.0/24
+            confirm: 120
+            keep_if_quiet: true
+          register: result
+          failed_when: result.rc | default(0) != 3 or result is changed
+
         - name: Refuse to narrow SSH without a trial
           appliance.firewall.rules_file:
             content: protect web1 --ssh-from 192.0.2.0/24

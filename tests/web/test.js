@@ -110,6 +110,18 @@ describe('the page', () => {
     await other.close();
   });
 
+  it('does not repeat a query for the effects that the node has refused', async () => {
+    let queries = 0;
+    const refuse = route => route.fulfill({ status: 422, json: { message: `refusal ${++queries}` } });
+    const other = await open(browser, url, other => other.route('**/impacts?*', refuse));
+    for (const view of ['changes', 'blocks', 'changes']) await show(other, view);
+
+    await sees('refusal 1', other);
+    assert.equal(queries, 1);
+    await other.unrouteAll({ behavior: 'ignoreErrors' });
+    await other.close();
+  });
+
   it('names the person behind a change, and a restricted host', async () => {
     // The login of whoever runs the tests is not known, and the cluster has only voters.
     const edit = (other, path, change) =>
@@ -190,6 +202,7 @@ describe('the page', () => {
 
   it('lists only the flows that a trial stops', async () => {
     await cluster.startTrial('10m');
+    await page.locator('.note.trial').getByText(/Stopped working: web1 → db1 5432\/tcp \(db1 dropped/).waitFor();
     await show(page, 'changes');
     await sees('It stops 2 flows');
     const effects = await page.locator('.stopped').innerText();

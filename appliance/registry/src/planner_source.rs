@@ -125,6 +125,11 @@ impl Source for StoreSource<'_> {
         feature_level::why_below(self.reader, feature_level::INTERFACES, "this command").map_err(unreadable)
     }
 
+    fn all_find_bridges(&self) -> Result<bool, PlanError> {
+        let why_not = feature_level::why_below(self.reader, feature_level::FOUND_BRIDGES, "protect");
+        Ok(why_not.map_err(unreadable)?.is_none())
+    }
+
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
         Ok(spared::members(self.reader).map_err(unreadable)?.into_keys().collect())
     }

@@ -19,8 +19,9 @@ pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Rep
         report: api.options.report.clone(),
         dns: api.options.dns.clone(),
     };
+    let drops = api.options.traffic.drop_problems.clone();
     let own = request.nodes.take(&cluster.node_name);
-    let own = async { Some((own?, Reply::new(local, request.clone()).await?)) };
+    let own = async { Some((own?, Reply::new(local, drops, request.clone()).await?)) };
     let others = async {
         if request.nodes.is_empty() || cluster.restricted {
             return BTreeMap::new();

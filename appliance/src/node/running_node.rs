@@ -173,6 +173,7 @@ impl ApiServers {
             history: registry.history().clone(),
             report: enforcer.report(),
             packets: enforcer.traffic.packets.clone(),
+            drop_problems: enforcer.traffic.drop_problems.clone(),
             dns: enforcer.dns.clone(),
             load: load.clone(),
             start: SystemTime::now(),

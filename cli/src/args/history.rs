@@ -103,6 +103,9 @@ pub(crate) struct RestoreFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "60s", conflicts_with = "now")]
     #[arg(help_heading = TRIAL)]
     pub(crate) confirm: Duration,
+    /// Keep the change unless it stops a connection
+    #[arg(long, conflicts_with_all = ["now", "detach"], help_heading = TRIAL)]
+    pub(crate) keep_if_quiet: bool,
     /// Confirm without a question if new TCP connections to this address work; can be repeated
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "now", help_heading = TRIAL)]
     pub(crate) probe: Vec<String>,

@@ -113,8 +113,13 @@ async fn restore(
     command.kind = WriteKind::Restore;
     let choice = Choice { is_dry_run, now: flags.now, confirm: false };
     if command.mode(env, choice).await? != WriteMode::Direct {
-        let (confirm, probe) = (Some(flags.confirm), flags.probe.clone());
-        let flags = TrialFlags { confirm, probe, detach: flags.detach, at_console: flags.at_console };
+        let flags = TrialFlags {
+            confirm: Some(flags.confirm),
+            keep_if_quiet: flags.keep_if_quiet,
+            probe: flags.probe.clone(),
+            detach: flags.detach,
+            at_console: flags.at_console,
+        };
         return command.try_out(env, &flags, report).await;
     }
     let status = command.write(env, is_dry_run).await?;

@@ -10,6 +10,7 @@ use appliance_analysis::exposure::{
 };
 use appliance_planner::text::quoted_words;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::network::StableEnd;
 use appliance_resources::packet::UDP;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 use appliance_resources::services::port_text;
@@ -81,10 +82,11 @@ impl Preview {
                 .filter(|service| closes_for_guests(service) && service.forwarded_at.is_none())
                 .take(ADVICE_MAX)
             {
-                let (port, on) =
-                    (service_lines::name(service), joined(service.closes_on.iter().filter(is_bridge)));
-                let command = quoted_words(["allow", &port, "--on", &on, "--to", &host.name]);
-                advice.push(Message::from(format!("To keep {port} for guests: ")).ctl(command));
+                let port = service_lines::name(service);
+                for clients in forwarding.stable_names.replace(service.closes_on.iter().filter(is_bridge)) {
+                    let command = allow(&[&port], &clients, &StableEnd::default(), ["--to", &host.name]);
+                    advice.push(Message::from(format!("To keep {port} for guests: ")).ctl(command));
+                }
             }
             lines.extend(paths(forwarding));
             advice.extend(advice_for_paths(&host.name, forwarding));
@@ -262,22 +264,34 @@ fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<Message> {
         let what = if is_direct { "direct access to containers" } else { "forwarding" };
         // A command that is copied without thought must not open everything to the internet.
         let is_uplink = forwarding.paths.iter().any(|path| path.from == from && path.from_uplink);
-        for to in Vec::from_iter(leaving).chunks(PATTERNS_MAX) {
-            let command = quoted_words([
-                "allow",
-                if is_uplink { "PORT" } else { "any" },
-                "--forward",
-                "--on",
-                from,
-                "--out-on",
-                &joined(to),
-                "--at",
-                host,
-            ]);
-            advice.push(Message::from(format!("To keep {what} from {from}: ")).ctl(command));
+        let ports = if is_uplink { "PORT" } else { "any" };
+
+        let names = &forwarding.stable_names;
+        let Some(clients) = names.replace([from]).pop() else { continue };
+        let from = joined(&clients.interfaces);
+        for servers in Vec::from_iter(leaving).chunks(PATTERNS_MAX).flat_map(|to| names.replace(to)) {
+            let command = allow(&[ports, "--forward"], &clients, &servers, ["--at", host]);
+            let line = Message::from(format!("To keep {what} from {from}: ")).ctl(command);
+            if !advice.contains(&line) {
+                advice.push(line);
+            }
         }
     }
     advice
+}
+
+/// An `allow` with the flags for both ends between its `first` and its `last` arguments.
+fn allow(first: &[&str], clients: &StableEnd, servers: &StableEnd, last: [&str; 2]) -> String {
+    let flags = [
+        ("--on", joined(&clients.interfaces)),
+        ("--out-on", joined(&servers.interfaces)),
+        ("--from", joined(&clients.networks)),
+        ("--to", joined(&servers.networks)),
+    ];
+    let given =
+        flags.iter().filter(|(_, value)| !value.is_empty()).flat_map(|(flag, value)| [*flag, value.as_str()]);
+
+    quoted_words(["allow"].into_iter().chain(first.iter().copied()).chain(given).chain(last))
 }
 
 /// The value of a flag.

@@ -124,7 +124,8 @@ fn add_duration_of_trial(words: &mut Vec<String>, command: &str) {
     let has = |flag: &str| words.iter().any(|word| word.split('=').next() == Some(flag));
 
     let is_trial = command != "suggest" || has("--enforce");
-    if is_trial && !has("--confirm") && ["--detach", "--probe", "--at-console"].into_iter().any(has) {
+    let has_trial_flag = ["--detach", "--probe", "--at-console", "--keep-if-quiet"].into_iter().any(has);
+    if is_trial && has_trial_flag && !has("--confirm") {
         words.push(format!("--confirm={duration}"));
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod report;
 pub(crate) mod screen;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod stopped_working;
 pub(crate) mod table;
 pub(crate) mod trace;
 pub(crate) mod words;

@@ -112,7 +112,7 @@ fn notes(answer: &Answer) -> Vec<&String> {
     let below = answer.remarks.iter().filter(|remark| match remark.kind {
         NoteKind::TrialLeftOut | NoteKind::ForeignDrop => false,
         NoteKind::NotForwarded => !is_only_for_nat,
-        NoteKind::Unprotected | NoteKind::Other => true,
+        NoteKind::Unprotected | NoteKind::OnlyOwnRules | NoteKind::Other => true,
     });
     below.map(|remark| &remark.text).collect()
 }

@@ -29,6 +29,8 @@ pub enum RemedyKind {
     RemoveDeny,
     /// It ends a block.
     Unblock,
+    /// It adds the port forward or the masquerading that a trial removes.
+    RestoreNat,
     /// A remedy of a later version.
     #[serde(other)]
     Other,

@@ -82,6 +82,11 @@ pub trait Source {
     /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
     fn why_no_interfaces(&self) -> Result<Option<String>, PlanError>;
 
+    /// Whether all members recognise bridges by facts.
+    fn all_find_bridges(&self) -> Result<bool, PlanError> {
+        Ok(false)
+    }
+
     /// The verified addresses of all members.
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError>;
 

@@ -8,7 +8,6 @@ use std::fmt;
 use super::other_firewalls::{DOCKER, ForeignDrop};
 use crate::ProtocolName;
 use crate::message::Message;
-use crate::packet::origin::Reference;
 use crate::schema::{object, string_enum};
 
 /// Upper limit for the problems that one host reports.
@@ -91,18 +90,15 @@ impl DropProblem {
 
 /// The observed problems among `known`, and the predicted ones that say something else.
 pub fn with_predicted(mut known: Vec<DropProblem>, mut predicted: Vec<DropProblem>) -> Vec<DropProblem> {
-    let subject = |problem: &DropProblem| (problem.connections.policy(), problem.connections.ip_version);
+    let subject = |problem: &DropProblem| {
+        let NamedConnections { kind, namespace, name, ip_version, .. } = problem.connections.clone();
+        (kind, namespace, name, ip_version)
+    };
+
     known.retain(|problem| !problem.is_predicted);
     predicted.retain(|problem| known.iter().all(|observed| subject(observed) != subject(problem)));
 
     known.into_iter().chain(predicted).take(DROP_PROBLEMS_MAX).collect()
-}
-
-impl NamedConnections {
-    /// The policy that has the rule.
-    pub fn policy(&self) -> Reference {
-        Reference { kind: self.kind.clone(), namespace: self.namespace.clone(), name: self.name.clone() }
-    }
 }
 
 /// For example `incoming IPv4 connections to 443/tcp`.

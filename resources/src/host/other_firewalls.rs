@@ -45,7 +45,7 @@ object! {
         "table" => table: String,
         /// The chain in that table.
         "chain" => chain: String,
-        /// The number that nft --handle list ruleset shows for the rule. The policy of a chain has none.
+        /// The handle of the rule in nftables. The policy of a chain has none.
         "handle" => handle: Option<u64>,
         /// The comment of the rule.
         "comment" => comment: String,

@@ -83,6 +83,8 @@ object! {
         "fullLimits" => full_limits: Vec<Gap>,
         /// Why rules by name do not follow DNS.
         "dnsProblems" => dns_problems: Vec<Gap>,
+        /// Why the node cannot change iptables for rules with --past-docker.
+        "dockerProblems" => docker_problems: Vec<Gap>,
         /// The rules and blocks that root has added with --local.
         "localRules" => local_rules: Vec<Gap>,
         /// The objects that the host cannot enforce.

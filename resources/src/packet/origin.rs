@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::host::drop_problem::NamedConnections;
 use crate::{PolicyType, ResourceKey};
 
 /// A change in the store.
@@ -40,6 +41,13 @@ impl From<&ResourceKey> for Reference {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
         }
+    }
+}
+
+impl NamedConnections {
+    /// The policy that has the rule.
+    pub fn policy(&self) -> Reference {
+        Reference { kind: self.kind.clone(), namespace: self.namespace.clone(), name: self.name.clone() }
     }
 }
 

@@ -117,7 +117,8 @@ fn while_dropped(site: &Site, table: &OtherTable, probe: &Probe, passing: &Probe
     expect("trace lacks the table", trace::view(site, probe, false), &|view| view.contains(&table.place));
     expect("no open row of status has the table", status(site), &|view| {
         let mut rows = view.lines().filter(|line| !line.contains("Problem:") && !line.contains("nobody"));
-        rows.any(|row| row.contains(probe.family.select("over IPv4", "over IPv6"))) && view.contains(&table.place)
+        rows.any(|row| row.contains(probe.family.select("over IPv4", "over IPv6")))
+            && view.contains(&table.place)
     });
     for view in [drops(passing), trace::view(site, passing, false)] {
         expect("a view blames the table for a packet that passes", view, &|view| !view.contains(&table.name));

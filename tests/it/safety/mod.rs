@@ -7,6 +7,7 @@ mod impact;
 mod live_trace;
 mod plan;
 mod policy_tests;
+mod quiet_trials;
 mod trace;
 mod trace_routed;
 mod trial_confirmations;

@@ -3,16 +3,18 @@
 //! The open connections and the recorded flows of a preview are both judged here.
 
 use appliance_analysis::evaluator::{Evaluator, Host};
-use appliance_analysis::traffic::{Decision, Outcome};
+use appliance_analysis::traffic::{Decision, Outcome, PolicyState, StopCause};
 use appliance_registry::expanded_change::States;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Message, Packet};
 use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{AnyResource, ResourceKey};
 
 /// This host before and after a change.
 pub(crate) struct ChangedHost {
+    states: States,
     before: Evaluator,
     after: Evaluator,
     /// Both networks include the NAT of their policy.
@@ -23,6 +25,7 @@ pub(crate) struct ChangedHost {
 impl ChangedHost {
     pub(crate) fn new(states: &States, host: Host, network: &HostNetwork) -> ChangedHost {
         ChangedHost {
+            states: states.clone(),
             network_before: states.before.with_own_nat(&host.name, network).into_owned(),
             network_after: states.after.with_own_nat(&host.name, network).into_owned(),
             before: states.before.evaluator_for(host.clone()),
@@ -42,6 +45,23 @@ impl ChangedHost {
 
         let has_other_nat = self.after.loses_nat_of(&self.before, first) || self.gets_another_server(first);
         has_other_nat.then(|| Decision::by(Outcome::Deny, Check::NatEnds))
+    }
+
+    /// The part of the change that causes such a denial.
+    pub(crate) fn cause(&self, first: &Packet, changes_only_lists: bool) -> StopCause {
+        let before = PolicyState { cluster: &self.states.before, host: &self.before };
+        let after = PolicyState { cluster: &self.states.after, host: &self.after };
+        StopCause::of(first, before, after, changes_only_lists)
+    }
+
+    /// Whether this object has `--past-docker` only before the change.
+    pub(crate) fn loses_past_docker(&self, key: &ResourceKey) -> bool {
+        let has_flag = |object: &AnyResource| match object {
+            AnyResource::NatPolicy(nat) => nat.spec.past_docker,
+            policy => policy.rules().any(|rule| rule.options().past_docker),
+        };
+        self.states.before.object(key).is_some_and(has_flag)
+            && !self.states.after.object(key).is_some_and(has_flag)
     }
 
     /// A new forward takes its ports from the local service.

@@ -34,7 +34,8 @@ pub(crate) fn search(
     let network = network::read()?;
     let forwarding = KernelForwarding::for_open_connections(&network);
     let host =
-        ChangedHost::new(states, Host { interfaces: network.addresses(), forwarding, ..host }, &network);
+        Host { interfaces: network.addresses(), found_bridges: network.found_bridges(), forwarding, ..host };
+    let host = ChangedHost::new(states, host, &network);
 
     let mut kernel = Connections::open()?;
     let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use appliance_analysis::traffic::{Decision, Direction};
+use appliance_analysis::traffic::{Decision, Direction, StopCause};
 
 /// What the policy says about a connection that the kernel has let pass.
 #[derive(Clone)]
@@ -13,6 +13,17 @@ pub(super) struct Decided {
     pub(super) decision: Arc<Decision>,
     /// The id of the rule.
     pub(super) rule: Option<u32>,
+}
+
+/// What the evaluator expects of a flow during a trial.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TrialEffect {
+    /// The stored policy denies it too.
+    DeniedAnyway,
+    Stops(StopCause),
+    Passes,
+    /// It is forwarded, and the trial removes a `--past-docker`. So the trial can be why another table drops it.
+    PassesOwnTable,
 }
 
 /// Lets equal decisions share their memory, because many rows have the same one.

@@ -11,6 +11,7 @@ use super::archive::Archive;
 use super::decisions::Decided;
 use super::recent::Recent;
 use super::records::Records;
+use super::worked::Worked;
 
 pub(super) const NOW: u32 = 100;
 
@@ -20,6 +21,7 @@ pub(super) fn empty_records() -> Records {
     Records::new(
         Recent::new(1_000_000, 0),
         archive,
+        Worked::new(100_000),
         watch::Sender::default().subscribe(),
         Default::default(),
         0,

@@ -73,6 +73,9 @@ const HOST_BLOCKS: u32 = 14;
 /// From this level on, the leader records the hosts without a connection. An older leader would not delete such a record.
 pub const SILENT_HOSTS: u32 = 14;
 
+/// From this level on, a protected host recognises bridges by facts.
+pub const FOUND_BRIDGES: u32 = 14;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },
@@ -166,6 +169,14 @@ const FEATURES: &[Feature] = &[
         level: HOST_BLOCKS,
         name: "a block for one host",
         used_by: |object| only_host(object.meta()).is_some(),
+    },
+    Feature {
+        level: 14,
+        name: "--past-docker",
+        used_by: |object| match object {
+            AnyResource::NatPolicy(nat) => nat.spec.past_docker,
+            _ => object.rules().any(|rule| rule.options().past_docker),
+        },
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

@@ -59,7 +59,7 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
     if let Some(own) = status.members.iter_mut().find(|member| member.id == status.node) {
         // A removed node may have lost its record.
         own.name.clone_from(&api.cluster().node_name);
-        own.host_state = Some(host.state(api.registry.raft()));
+        own.host_state = Some(host.state(api.registry.raft(), &api.options.traffic.drop_problems));
     }
 }
 

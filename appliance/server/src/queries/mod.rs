@@ -12,6 +12,7 @@ mod login_check;
 mod plan;
 pub(crate) mod rule_usage;
 pub(crate) mod ssh_access;
+mod stopped_working;
 pub(crate) mod test_run;
 pub(crate) mod trace;
 pub(crate) mod traffic;

@@ -229,6 +229,21 @@ pub(crate) fn takes_advice(query: &str) -> bool {
     Query(query).flag("advice").unwrap_or(false)
 }
 
+/// Whether the client of an Impact asks what the kernel has dropped during a trial.
+pub(crate) fn wants_observed(query: &str) -> bool {
+    Query(query).flag("observed").unwrap_or(false)
+}
+
+/// Whether the client decides about the trial by that response.
+pub(crate) fn is_decisive(query: &str) -> bool {
+    Query(query).flag("decisive").unwrap_or(false)
+}
+
+/// Whether the confirmation of a trial comes from `--keep-if-quiet`.
+pub(crate) fn confirms_as_quiet(query: &str) -> bool {
+    Query(query).flag("quiet").unwrap_or(false)
+}
+
 pub(crate) fn enforcement_query(query: &str) -> Result<EnforcementQuery, ApiError> {
     let query = Query(query);
     let revision = |name| {

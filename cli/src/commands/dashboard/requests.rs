@@ -50,12 +50,13 @@ const WITH_PLAN: &str = "/apis/appliance/v1/impacts?plan=true";
 const WITH_LAGGING: &str = "/apis/appliance/v1/traces?lagging=true";
 
 /// The queries that the page sends. None of them changes anything.
-const QUERIES: [&str; 10] = [
+const QUERIES: [&str; 11] = [
     WITH_LAGGING,
     WITH_ACCESS,
     WITH_PLAN,
     "/apis/appliance/v1/exposures",
     "/apis/appliance/v1/impacts",
+    "/apis/appliance/v1/impacts?observed=true",
     "/apis/appliance/v1/ruleusages",
     "/apis/appliance/v1/traces",
     "/apis/appliance/v1/traffics",
@@ -72,7 +73,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 26] = files!(
+const FILES: [(&str, &str); 27] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -90,6 +91,7 @@ const FILES: [(&str, &str); 26] = files!(
     "/protocols.js",
     "/rule_form.js",
     "/rules.js",
+    "/stopped.js",
     "/views/overview.js",
     "/views/blocks.js",
     "/views/host.js",

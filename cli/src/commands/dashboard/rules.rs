@@ -5,9 +5,22 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The fields that the page may set. None of them names a file or a URL.
-const RULE_FIELDS: &[&str] =
-    &["ports", "from", "to", "out", "forward", "at", "on", "outOn", "limit", "reject", "comment"];
-const NAT_FIELDS: &[&str] = &["ports", "to", "masquerade", "from", "on", "outOn", "at", "comment"];
+const RULE_FIELDS: &[&str] = &[
+    "ports",
+    "from",
+    "to",
+    "out",
+    "forward",
+    "at",
+    "on",
+    "outOn",
+    "limit",
+    "reject",
+    "pastDocker",
+    "comment",
+];
+const NAT_FIELDS: &[&str] =
+    &["ports", "to", "masquerade", "from", "on", "outOn", "at", "pastDocker", "comment"];
 
 /// A change of one rule.
 #[derive(Default, Deserialize)]
@@ -93,7 +106,7 @@ mod tests {
             json!({"allow": {"ports": ["80"], "limit": "none", "list": "office", "remove": true}}),
             json!({"deny": {"ports": ["80"], "reject": false, "forSeconds": 90}}),
             json!({"portForward": {"ports": ["80"], "remove": true}}),
-            json!({"masquerade": {"forSeconds": 7_200}}),
+            json!({"masquerade": {"forSeconds": 7_200, "pastDocker": false}}),
         ];
         for rule in examples().into_iter().chain(unstored) {
             assert_eq!(parsed(RuleCommand::deserialize(&rule).unwrap().to_words()), rule);

@@ -358,6 +358,7 @@ impl Command {
             revision: status.revision,
             duration,
             objects: status.written.len() + status.deleted.len(),
+            named: start::Named::of_command(&self.spec),
         };
         let risk = self.risk.unwrap_or(Risk::None);
         let exit =

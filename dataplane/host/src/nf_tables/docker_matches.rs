@@ -19,7 +19,8 @@ enum Field {
     Port,
 }
 
-pub(super) fn read(expressions: &[u8]) -> Vec<Match> {
+/// The conditions in the expressions of a rule.
+pub fn read(expressions: &[u8]) -> Vec<Match> {
     let mut matches = Vec::new();
     let mut loaded = None;
 

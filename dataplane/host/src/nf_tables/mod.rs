@@ -1,8 +1,8 @@
 //! Reads nf_tables by netlink. `nat_rules`, `forward_policies` and `other_tables` are about the tables of other programs. The dataplane
 //! reads and changes its own table with the same socket. Calls block as long as the kernel works.
 
-mod container_networks;
 mod base_chains;
+mod container_networks;
 pub mod docker_matches;
 mod extensions;
 mod forward_policies;

@@ -10,6 +10,14 @@ options:
       - The tasks C(confirm) of the role C(appliance.firewall.node) keep the change if new connections work.
       - A cluster has one open trial at a time, so add C(run_once).
     type: int
+  keep_if_quiet:
+    description:
+      - With C(confirm), the task waits and decides about the trial by itself, so its C(trial) is null.
+      - It reverts the change and fails if a connection stops working that the task does not name.
+      - It also does so if the change can lock you out, or if the result is unknown.
+      - A client that is silent during the trial is not noticed.
+    type: bool
+    default: false
   wait:
     description: Waits until every node enforces the change. A trial ignores this option.
     type: bool

@@ -322,11 +322,11 @@ impl fmt::Display for Access {
     }
 }
 
-/// `anyone on eth0 (with a route to the target)`.
+/// `by a route to the target: anyone on eth0`.
 impl fmt::Display for Detour {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)?;
-        formatter.write_str(" (with a route to the target)")
+        formatter.write_str("by a route to the target: ")?;
+        self.0.fmt(formatter)
     }
 }
 

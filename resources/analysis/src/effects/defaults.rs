@@ -6,6 +6,7 @@ use appliance_planner::rule::id::RuleId;
 use appliance_planner::rule_command::RuleCommand;
 use appliance_planner::text::quoted_words;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
+use appliance_resources::network::{StableEnd, StableNames};
 use appliance_resources::protection::{HOST, configuration_key, host_label};
 use appliance_resources::{Message, ResourceKey};
 use serde_json::json;
@@ -90,23 +91,29 @@ pub(super) fn uncovered_guests(findings: &Findings, cluster: &Tracer) -> Vec<Mes
         guests.bridges.insert(bridge.as_str());
         guests.hosts.extend(connections.hosts());
     }
-    by_ends.into_values().filter_map(Guests::warning).collect()
+
+    let mut warnings = Vec::new();
+    for guests in by_ends.into_values() {
+        let names = StableNames::of(guests.hosts.iter().filter_map(|host| cluster.network(host)));
+        warnings.extend(names.replace(&guests.bridges).into_iter().filter_map(|end| guests.warning(end)));
+    }
+    warnings
 }
 
 impl Guests<'_> {
-    fn warning(self) -> Option<Message> {
-        let bridges = first_names(&self.bridges, NAMED_MAX);
+    fn warning(&self, clients: StableEnd) -> Option<Message> {
+        let bridges = first_names(&clients.interfaces, NAMED_MAX);
         let hosts = first_names(&self.hosts, NAMED_MAX);
 
         let RuleCommand::Deny(mut rule) = self.rule.to_command() else { return None };
         rule.out = false;
         rule.forward = true;
-        rule.out_on = rule.on.replace(self.bridges.into_iter().map(str::to_owned).collect());
-        rule.from = None;
-        rule.at = Some(self.hosts.into_iter().map(str::to_owned).collect());
+        rule.from = clients.peers();
+        rule.out_on = rule.on.replace(clients.interfaces);
+        rule.at = Some(self.hosts.iter().map(ToString::to_string).collect());
 
         // In `53,80/tcp`, the protocol would also count for 53, so the ports without one come last.
-        rule.ports = Vec::from_iter(self.ports);
+        rule.ports = Vec::from_iter(self.ports.clone());
         rule.ports.sort_by_key(|ports| !ports.contains('/'));
 
         let text =

@@ -126,13 +126,12 @@ impl Judge<'_> {
     /// The bridges whose guests can open the same connection as the host does with this packet.
     fn passing_guests(&self, packet: &Packet) -> Vec<String> {
         let Path::Out { to } = &packet.path else { return Vec::new() };
-        let Some(scope) = self.after.scope() else { return Vec::new() };
-        if scope.bridge(to).is_some() {
+        if self.after.scope().is_none() || self.after.leads_to_guests(to) {
             return Vec::new();
         }
 
         let mut bridges = Vec::new();
-        for (bridge, net) in self.network.links().filter(|(name, _)| scope.bridge(name).is_some()) {
+        for (bridge, net) in self.network.links().filter(|(name, _)| self.after.leads_to_guests(name)) {
             let Some(guest) = net.hosts().find(|address| *address != net.addr()) else { continue };
             let path = Path::Through { from: bridge.to_owned(), to: to.clone() };
 

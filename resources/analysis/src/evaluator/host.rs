@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use appliance_resources::kinds::felix_configuration::{FelixConfigurationSpec, ProtoPort};
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::parse_net;
+use appliance_resources::protection::FoundBridge;
 use appliance_resources::rule::interface;
 use ipnet::IpNet;
 use regex_lite::Regex;
@@ -22,6 +23,8 @@ pub struct Host {
     pub interfaces: BTreeMap<String, Vec<IpAddr>>,
     /// The names of the HostEndpoints that keep an interface although it has another name or address now, by interface.
     pub protected: BTreeMap<String, String>,
+    /// The bridges that the host has recognised by facts.
+    pub found_bridges: BTreeMap<String, FoundBridge>,
     /// What policy cannot close.
     pub always_open: AlwaysOpen,
     /// What the host forwards without our NAT. If that is not known, it counts as forwarding everything.

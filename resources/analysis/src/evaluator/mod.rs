@@ -33,6 +33,7 @@ mod host;
 mod interfaces;
 mod kernel_forwarding;
 mod members;
+mod named_connections;
 mod objects;
 mod open_ports;
 mod outline;

@@ -19,7 +19,7 @@ type NamingRule = (ResourceKey, Option<usize>);
 
 impl Evaluator {
     /// The connections that a rule allows together with this one. `None` if the policy denies it, or allows it only by default.
-    /// The packet must have its translation.
+    /// A packet that was dropped in prerouting can lack the translation of our own port forward.
     pub fn named_connections(&self, first: &Packet) -> Option<NamedConnections> {
         let direction = match first.path {
             Path::Loopback => return None,
@@ -66,10 +66,11 @@ impl Evaluator {
         let arriving = first.path.interface(InterfaceSide::Arriving);
         let client = first.source.ip();
 
-        match (self.own_translation(first)?, &first.path) {
-            (OwnTranslation::Masquerade, Path::Through { from, to }) => {
+        match (self.own_translation(first), &first.path) {
+            (Some(OwnTranslation::Masquerade), Path::Through { from, to }) => {
                 self.nat.iter().find(|nat| nat.masquerades(from, to, client))
             }
+            _ if !self.host.has_address(first.destination.ip()) => None,
             _ => self.nat.iter().find(|nat| {
                 nat.forward()
                     .is_some_and(|forward| forward.has_port(first.protocol, first.destination.port()))

@@ -99,7 +99,7 @@ impl Evaluator {
 
     pub(crate) fn leads_to_guests(&self, interface: &str) -> bool {
         if self.scope().is_some() {
-            self.bridge(interface).is_some()
+            self.bridge(interface).is_some() || self.is_named_bridge(interface)
         } else {
             Bridge::of(interface).is_some()
         }

@@ -112,9 +112,11 @@ pub(super) fn named<'a>(
     // A host can have hundreds of guest bridges, so one stands for all of its kind.
     let mut bridges = BTreeMap::new();
     for name in states.iter().flat_map(|host| host.host.interfaces.keys()) {
-        bridges.entry(states.map(|host| host.bridge(name))).or_insert(name.as_str());
+        bridges
+            .entry(states.map(|host| (host.bridge(name), host.is_named_bridge(name))))
+            .or_insert(name.as_str());
     }
-    bridges.remove(&[None, None]);
+    bridges.remove(&[(None, false); 2]);
     names.extend(bridges.into_values());
     names.remove(ANY_INTERFACE);
     names

@@ -5,7 +5,7 @@ use appliance_resources::packet::stage::{
     AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
 };
 use appliance_resources::packet::{ConnectionState, LOOPBACK, Packet, Path, TCP, UNPOLICED};
-use appliance_resources::protection::{Bridge, Scope};
+use appliance_resources::protection::{Bridge, FoundBridge, Scope};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::Evaluator;
@@ -138,7 +138,30 @@ impl Evaluator {
 
     /// The kind of an interface of a protected host, if it is a bridge for guests without an endpoint of its own.
     pub(super) fn bridge(&self, interface: &str) -> Option<Bridge> {
-        if self.interfaces.own.contains_key(interface) { None } else { self.scope()?.bridge(interface) }
+        if self.interfaces.own.contains_key(interface) {
+            None
+        } else {
+            self.scope()?.bridge_with(interface, self.found_bridge(interface))
+        }
+    }
+
+    /// What the host has found behind an interface without an endpoint of its own.
+    fn found_bridge(&self, interface: &str) -> Option<&FoundBridge> {
+        if self.interfaces.own.contains_key(interface) {
+            None
+        } else {
+            self.host.found_bridges.get(interface)
+        }
+    }
+
+    /// Whether this is a bridge of containers with a name of its own, and the protection closes it.
+    pub(super) fn is_named_bridge(&self, interface: &str) -> bool {
+        self.scope().is_some_and(|scope| scope.closes(self.found_bridge(interface)))
+    }
+
+    /// Whether the protection of an older version leaves the containers behind this interface open.
+    pub(crate) fn leaves_containers_open(&self, interface: &str) -> bool {
+        self.scope().is_some_and(|scope| scope.leaves_open(self.found_bridge(interface)))
     }
 
     /// Whether the packet goes to a port of the cluster, from a network that the ClusterAccess does not name.

@@ -4,8 +4,9 @@ use std::fmt;
 use std::ops::Not;
 
 use appliance_resources::address::Family;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{HostNetwork, StableNames};
 use appliance_resources::packet::{Packet, Path};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Excerpts, Side, State, Way};
@@ -47,6 +48,9 @@ pub struct Forwarding {
     /// Each pair of interfaces, in a preview and in the response about one host.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<ForwardedPath>,
+    /// In a preview: how its advice names the interfaces.
+    #[serde(skip_serializing_if = "StableNames::is_empty")]
+    pub stable_names: StableNames,
 }
 
 /// The connections from one interface to another, without DNAT and without a rule for their protocol or port.
@@ -90,6 +94,7 @@ impl Forwarding {
                 .cloned()
                 .collect(),
             paths: Vec::new(),
+            stable_names: StableNames::default(),
         }
     }
 
@@ -135,6 +140,13 @@ impl fmt::Display for ForwardedPath {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} to {}{}", self.from, self.to, if self.partly { " (partly)" } else { "" })
     }
+}
+
+/// The networks of the containers that the protection of an older version leaves open at their own addresses.
+pub(super) fn open_container_networks(State { network, evaluator, .. }: &State<'_>) -> Vec<IpNet> {
+    let open = network.links().filter(|(name, _)| evaluator.leaves_containers_open(name));
+
+    open.map(|(_, net)| net).filter(|net| network.forwards(net.addr())).collect()
 }
 
 fn connects_its_clients(network: &HostNetwork, side: &Side<'_>) -> bool {

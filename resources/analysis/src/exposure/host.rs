@@ -8,17 +8,17 @@ use appliance_resources::blocks;
 use appliance_resources::expiry::Time;
 use appliance_resources::host::state::{GapKind, HostState, Protection};
 use appliance_resources::nat::Nat;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{HostNetwork, StableNames};
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{PROTECTED, SSH_PORT};
 use appliance_resources::{EnforcementState, Kind, Message, ResourceKey};
 use serde::{Deserialize, Serialize};
 
 use super::exemptions::Exemptions;
-use super::forwarding::{Forwarding, UNNAMED_PROTOCOL};
+use super::forwarding::{Forwarding, UNNAMED_PROTOCOL, open_container_networks};
 use super::ineffective::Search;
 use super::reach;
-use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing};
+use super::rules::{EndpointExposure, FailsafePort, LastChange, Listing, RuleDrop};
 use super::service::{Opening, Service};
 use crate::access::{AccessTable, Excerpts, Inventory, Side, State};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
@@ -77,6 +77,12 @@ pub struct ListedNat {
     /// Whether it has no effect for IPv6, because the host does not forward that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_ipv6_forwarding: bool,
+    /// Those of its connections that another program drops.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drops: Vec<RuleDrop>,
+    /// The name of its NatPolicy. Only the responding node knows it.
+    #[serde(skip)]
+    pub name: String,
 }
 
 /// Whether an [`Exposure`] lists the rules. Those of all hosts together can be millions.
@@ -167,6 +173,8 @@ impl ListedNat {
                 rule: command.unwrap_or_else(|| key.to_string()),
                 expires: nat.end.map(|end| end.to_string()),
                 lacks_ipv6_forwarding: network.lacks_ipv6_forwarding(nat),
+                drops: Vec::new(),
+                name: nat.name.clone(),
             }
         };
 
@@ -308,6 +316,11 @@ impl Exposure {
         let sides = Side::all(inventory, &state.evaluator);
         let forwarding = self.forwarding.insert(Forwarding::new(&state));
 
+        if before.is_some() {
+            forwarding.stable_names = StableNames::of([&inventory.network]);
+        }
+        let open_networks = open_container_networks(&state);
+
         let services = inventory.services();
         let states = Vec::from_iter(before.into_iter().chain([state]));
         let excerpts =
@@ -318,6 +331,14 @@ impl Exposure {
         (self.protocols, self.services) = services.partition(|service| service.port == 0);
         if detail != Detail::WithoutRules {
             forwarding.add_paths(&excerpts, &inventory.network, &sides);
+        }
+
+        for service in self.services.iter_mut().filter(|service| !service.is_open) {
+            if service.targets.iter().any(|target| open_networks.iter().any(|net| net.contains(&target.ip())))
+            {
+                service.is_open = true;
+                service.is_open_by_gap = true;
+            }
         }
     }
 

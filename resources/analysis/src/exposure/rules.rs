@@ -73,6 +73,19 @@ pub struct RuleExposure {
     /// Its matches on this host, if the request asks for them and the host has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<RuleUsage>,
+    /// Those of its connections that another program drops.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drops: Vec<RuleDrop>,
+}
+
+/// The remark beside a rule whose connections another program drops.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleDrop {
+    /// The protocol number and the port. `None` if the remark is about the whole rule.
+    pub service: Option<(u8, u16)>,
+    /// For example `Docker drops it over IPv4`.
+    pub text: String,
 }
 
 /// Who has last written an object.

@@ -54,6 +54,10 @@ pub enum NoteKind {
     TrialLeftOut,
     /// A host on the way does not forward the packet.
     NotForwarded,
+    /// The answer says nothing about other firewalls.
+    OnlyOwnRules,
+    /// Our rules allow the connection, but another program drops it.
+    ForeignDrop,
     /// Any other note.
     #[serde(other)]
     Other,

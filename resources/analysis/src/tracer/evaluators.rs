@@ -64,6 +64,7 @@ impl Tracer {
     fn host_in(&self, node: &str, network: &HostNetwork) -> Host {
         let mut host = self.topology.host(node);
         host.interfaces = network.addresses();
+        host.found_bridges = network.found_bridges();
         host.forwarding = KernelForwarding::of(network);
         host.protected = self.inherited_endpoints(node, network);
         host.always_open.resolvers.clone_from(&network.resolvers);

@@ -48,6 +48,9 @@ impl Tracer {
         let stops =
             Vec::from_iter(ways.iter().filter_map(|way| way.iter().find_map(|at| self.stop(at, states))));
 
+        if !stops.is_empty() {
+            answer.remarks.retain(|remark| remark.kind != NoteKind::OnlyOwnRules);
+        }
         for (kind, note) in stops.iter().flat_map(|stop| self.notes_of(stop, stops.len() == ways.len())) {
             let note = printable(&note);
             if !answer.notes.contains(&note) {

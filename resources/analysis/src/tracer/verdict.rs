@@ -208,10 +208,11 @@ impl Tracer {
             notes.push(format!("{} is no member of the cluster, so it does not enforce this", half.node));
         }
         notes.dedup();
-        if answer.verdict == Some(Verdict::Allow) {
-            notes.push("not evaluated: other nftables tables, and firewalls between the hosts".to_owned());
-        }
         answer.add_notes(notes);
+        if answer.verdict == Some(Verdict::Allow) {
+            let note = "not evaluated: other nftables tables, and firewalls between the hosts";
+            answer.note(NoteKind::OnlyOwnRules, note);
+        }
     }
 }
 

@@ -2,7 +2,9 @@
 
 mod advice;
 mod flow;
+mod foreign_fields;
 mod names;
+mod stopped;
 mod suggest;
 #[cfg(test)]
 mod tests;
@@ -10,10 +12,12 @@ mod tests;
 pub use appliance_resources::network::is_public;
 
 pub use self::advice::Adviser;
+pub(crate) use self::flow::service;
 pub use self::flow::{
     Broadcasts, Decision, Description, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total,
 };
 pub use self::names::Names;
+pub use self::stopped::{PolicyState, StopCause, StoppedFlow, StoppedWorking};
 pub use self::suggest::{
     NamedFlow, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion,
 };

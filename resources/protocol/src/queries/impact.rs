@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::CaseReport;
+use appliance_analysis::traffic::StoppedWorking;
 use appliance_resources::command::CommandWarning;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,15 @@ pub struct ImpactStatus {
 pub struct TrialImpact {
     /// The flows of the last hour that the trial denies.
     pub flows: TrafficStatus,
+}
+
+/// The status of an Impact with `trial` and `?observed=true`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ObservedImpact {
+    /// `None` if the trial is not open, or if the node is older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_working: Option<StoppedWorking>,
 }
 
 /// The status of an Impact with `joined`.

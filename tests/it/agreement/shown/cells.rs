@@ -37,6 +37,10 @@ pub(super) fn admits(site: &Site, cell: &str, hop: &Hop) -> Reading {
     if let Some((rest, lost)) = cell.split_once(", without ") {
         return Ok(admits(site, rest, hop)? && !admits(site, lost, hop)?);
     }
+    // Those clients connect to another address than the probe does.
+    if let Some((rest, _)) = cell.split_once("by a route to the target: ") {
+        return any(rest.strip_suffix("; "), |admitted| admits(site, admitted, hop));
+    }
 
     let peer = if hop.direction == Direction::Outgoing { hop.destination } else { hop.source };
 

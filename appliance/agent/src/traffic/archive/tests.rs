@@ -21,8 +21,8 @@ const BYTES: usize = 200_000;
 const CLOCK: u64 = 1_900_000_000;
 const SERVER: [u8; 4] = [10, 0, 0, 100];
 
-const ANSWERED: Counts = Counts { samples: 0, connections: 1, answered: 1 };
-const UNANSWERED: Counts = Counts { samples: 1, connections: 0, answered: 0 };
+const ANSWERED: Counts = Counts { samples: 0, late: 0, connections: 1, answered: 1 };
+const UNANSWERED: Counts = Counts { samples: 1, late: 0, connections: 0, answered: 0 };
 
 fn row(source: impl Into<IpAddr>, port: u16) -> Row {
     let key = Key { source: source.into(), destination: SERVER.into(), protocol: 6, port };

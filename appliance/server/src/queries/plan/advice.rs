@@ -16,8 +16,9 @@ use appliance_registry::expanded_change::States;
 use appliance_resources::Message;
 use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
-use appliance_resources::network::is_public;
+use appliance_resources::network::{StableEnd, StableNames, is_public};
 use appliance_resources::packet::{ECHO_REQUEST, ICMP, LOOPBACK, UDP};
+use appliance_resources::rule::interface;
 
 /// Upper limit for the commands that are tested for one plan.
 const TESTS_MAX: usize = 5;
@@ -26,13 +27,14 @@ const TESTS_MAX: usize = 5;
 const CLIENTS_MAX: usize = 3;
 
 /// Some of the access that a row loses. An empty list is no condition.
+#[derive(PartialEq)]
 struct Need {
     hosts: Vec<String>,
     way: Way,
     ports: Ports,
     peers: Vec<IpAddr>,
-    on: Vec<String>,
-    out_on: Vec<String>,
+    on: StableEnd,
+    out_on: StableEnd,
     /// What follows "To keep".
     what: String,
 }
@@ -72,14 +74,28 @@ fn needs(group: &HostGroup, scope: &ChangeScope, is_join: bool) -> Vec<Need> {
     let targets =
         group.rows.iter().map(|row| &row.target).chain(group.unchanged.iter().map(|row| &row.target));
 
+    let inventories = group.hosts.iter().filter_map(|host| scope.inventories.get(host));
+    let networks = Vec::from_iter(inventories.map(|inventory| &inventory.network));
+    let names = StableNames::of(networks.iter().copied());
+
+    // The many paths between networks of containers must not use up the tests before their way out.
+    let has_containers = |name: &String| networks.iter().any(|network| network.has_containers(name));
+    let mut rows = Vec::from_iter(losing().filter(|row| Need::of_tunnel(row).is_none()));
+    rows.sort_by_key(|row| !row.target.out_on.is_empty() && row.target.out_on.iter().all(has_containers));
+
     let mut needs = Vec::from_iter(losing().filter_map(Need::of_tunnel));
     needs.extend(targets.filter_map(Need::of_sender).filter(|need| !need.is_met_in(group)));
-    for row in losing().filter(|row| Need::of_tunnel(row).is_none()) {
-        let of_interfaces = Need::of_interfaces(row, &inner_interfaces(group, scope));
-        match of_interfaces.or_else(|| Need::of_losers(row)) {
-            Some(need) => needs.push(need),
-            None if is_join => needs.extend(Need::of_program(row)),
-            None => {}
+    for row in rows {
+        if let Some(of_interfaces) = Need::of_interfaces(row, &inner_interfaces(group, scope), &names) {
+            for need in of_interfaces {
+                if !needs.contains(&need) {
+                    needs.push(need);
+                }
+            }
+        } else if let Some(need) = Need::of_losers(row) {
+            needs.push(need);
+        } else if is_join {
+            needs.extend(Need::of_program(row));
         }
     }
     needs
@@ -105,8 +121,8 @@ impl Need {
             way,
             ports: ports.clone(),
             peers: Vec::new(),
-            on: Vec::new(),
-            out_on: Vec::new(),
+            on: StableEnd::default(),
+            out_on: StableEnd::default(),
             what,
         }
     }
@@ -136,7 +152,7 @@ impl Need {
     }
 
     /// A forwarded path from inner interfaces, or a service that closes only at such interfaces, as for guests.
-    fn of_interfaces(row: &ChangedRow, inner: &BTreeSet<&str>) -> Option<Need> {
+    fn of_interfaces(row: &ChangedRow, inner: &BTreeSet<&str>, names: &StableNames) -> Option<Vec<Need>> {
         let Target { way, ports, out_on, .. } = &row.target;
         let parts = &row.lost.0;
 
@@ -147,11 +163,19 @@ impl Need {
 
         let what = match (way, ports) {
             _ if on.is_empty() || returns(&on, out_on) => return None,
-            (Way::Forwarded, Ports::AllOthers { .. }) => format!("forwarding from {}", on.join(", ")),
-            _ if is_only_inner && service(&row.target).is_some() => format!("{ports} on {}", on.join(", ")),
+            (Way::Forwarded, Ports::AllOthers { .. }) => "forwarding from".to_owned(),
+            _ if is_only_inner && service(&row.target).is_some() => format!("{ports} on"),
             _ => return None,
         };
-        Some(Need { on, out_on: out_on.clone(), ..Need::new(*way, ports, what) })
+
+        let mut needs = Vec::new();
+        for on in names.replace(on) {
+            for out_on in names.replace(out_on) {
+                let what = format!("{what} {}", on.interfaces.join(", "));
+                needs.push(Need { on: on.clone(), out_on, ..Need::new(*way, ports, what) });
+            }
+        }
+        Some(needs)
     }
 
     /// The few real clients of a port, at the hosts that they use. A stranger in the internet may be a scanner, and gets no advice.
@@ -190,11 +214,18 @@ impl Need {
         let peers = given(&Vec::from_iter(self.peers.iter().map(IpAddr::to_string)));
         let ports = if first_port(&self.ports).is_some() { self.ports.to_string() } else { "any".to_owned() };
 
-        let rule = RuleSpec { ports: vec![ports], on: given(&self.on), ..RuleSpec::default() };
+        let rule = RuleSpec { ports: vec![ports], on: given(&self.on.interfaces), ..RuleSpec::default() };
         match self.way {
-            Way::Incoming => RuleSpec { from: peers, to: hosts, ..rule },
+            Way::Incoming => RuleSpec { from: peers.or(self.on.peers()), to: hosts, ..rule },
             Way::Outgoing => RuleSpec { out: true, from: hosts, to: peers, ..rule },
-            Way::Forwarded => RuleSpec { forward: true, at: hosts, out_on: given(&self.out_on), ..rule },
+            Way::Forwarded => RuleSpec {
+                forward: true,
+                at: hosts,
+                out_on: given(&self.out_on.interfaces),
+                from: self.on.peers(),
+                to: self.out_on.peers(),
+                ..rule
+            },
         }
     }
 
@@ -207,15 +238,21 @@ impl Need {
         let Target { way, ports, out_on, .. } = &row.target;
         let shares_ports = first_port(&self.ports).is_none() || self.ports.overlaps(ports);
 
+        // One address stands for each network of containers.
+        let containers = self.on.networks.iter().filter_map(|net| net.hosts().nth(2));
+        let peers = Vec::from_iter(self.peers.iter().copied().chain(containers));
         let has_peer = |part: &PeersPart| {
-            self.peers.is_empty()
-                || self.peers.iter().any(|peer| part.addresses.contains(*peer) != Some(false))
+            peers.is_empty() || peers.iter().any(|peer| part.addresses.contains(*peer) != Some(false))
         };
         *way == self.way
             && shares_ports
-            && overlap(out_on, &self.out_on)
-            && !returns(&self.on, out_on)
-            && row.lost.0.iter().any(|part| overlap(&part.on, &self.on) && has_peer(part))
+            && interface::overlap(out_on, &self.out_on.interfaces)
+            && !returns(&self.on.interfaces, out_on)
+            && row
+                .lost
+                .0
+                .iter()
+                .any(|part| interface::overlap(&part.on, &self.on.interfaces) && has_peer(part))
     }
 }
 
@@ -239,11 +276,6 @@ fn first_port(ports: &Ports) -> Option<(u8, u16)> {
 /// Whether a path arrives and leaves at the same interface. Such peers reach each other directly, so they need no rule.
 fn returns(on: &[String], out_on: &[String]) -> bool {
     on.len() == 1 && on == out_on
-}
-
-/// Whether two lists of interfaces have one in common. An empty list stands for all.
-fn overlap(one: &[String], other: &[String]) -> bool {
-    one.is_empty() || other.is_empty() || one.iter().any(|name| other.contains(name))
 }
 
 #[cfg(test)]

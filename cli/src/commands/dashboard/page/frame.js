@@ -6,6 +6,7 @@
 import { act, query, request } from './api.js';
 import { button, byId, code, h, icon, link, update } from './dom.js';
 import { duration, many, time, who } from './format.js';
+import { followStopped, stoppedWorking } from './stopped.js';
 
 /** @typedef {Member & {icon: Icon, text: string}} Host */
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
@@ -19,6 +20,8 @@ const SILENCE_MS = 5000;
 const TOAST_MS = 6000;
 /** The seconds of a trial that a screen reader announces. */
 const ANNOUNCED = [60, 10];
+/** The notice of a trial stays above each view, so it lists only this number of connections. */
+const STOPPED_MAX = 3;
 
 /** @type {Record<string, {icon: Icon, text: string}>} */
 const PROTECTION = {
@@ -62,6 +65,8 @@ export async function readState() {
     if (!state.user.name) [state.user, state.facts] = await Promise.all([readUser(), request('/facts')]);
     const isChanged = cluster.revision !== state.cluster.revision || state.cluster.members.length === 0;
     if (isChanged) await Promise.all([readEndpoints(), readTrial()]);
+    // A slow host must not delay the rest of the page.
+    if (state.trial) void followStopped(state.trial.name, cluster.members.length);
     // The state of a host also changes without a revision, for example when it is disarmed.
     const hasOtherStates = hostStates(cluster) !== hostStates(state.cluster);
     Object.assign(state, { cluster, members: new Map(cluster.members.map(member => [member.name, member])), answered: new Date(), error: '' });
@@ -269,6 +274,7 @@ function trialNotice({ name, author, reason }, left) {
       canKeep && writingButton('Keep…', () => askToKeep(name)),
     ),
     !canKeep && h('p.whole', 'To keep it, log in again over SSH and run ', code(`sudo appliance trial confirm ${name}`)),
+    stoppedWorking(name, STOPPED_MAX),
   );
 }
 
@@ -277,7 +283,7 @@ function askToKeep(name) {
   const text = h('p', 'The change is then stored, and does not end by itself. “Review” shows what it denies.');
   showDialog(
     `Keep ${name}?`,
-    text,
+    [text, stoppedWorking(name)],
     button('Keep', () => runAction('keep', { name })),
   );
 }

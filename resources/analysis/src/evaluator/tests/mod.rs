@@ -16,6 +16,7 @@ mod exposure;
 mod forwarding;
 mod large_sets;
 mod many_rules;
+mod named_connections;
 mod protected_host;
 pub(crate) mod random;
 mod rules;

@@ -50,7 +50,7 @@ fn before_nat(state: &Tracer, flow: &Flow) -> Option<Key> {
     Some(Key { destination: published.at.unwrap_or(own).addr(), port: published.port, ..flow.key })
 }
 
-fn routed_ways(state: &Tracer, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
+pub(super) fn routed_ways(state: &Tracer, flow: &Flow, key: Key) -> Vec<Vec<PacketAt>> {
     let message = message(key);
     let Ok(mut question) = Question::new(&message.client(key.source), &message.server(key.destination))
     else {

@@ -7,6 +7,7 @@
 mod candidates;
 mod denial;
 mod flow_ways;
+mod lost_nat;
 mod planning;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, ResourceKey};
 
 use self::denial::Denial;
+use self::lost_nat::LostNat;
 use super::flow::{Flow, Outcome};
 use super::names::Names;
 use crate::evaluator::Changes;
@@ -96,6 +98,14 @@ impl<'a> Adviser<'a> {
             Outcome::WouldDeny => self.after_observation.get_or_init(|| self.state.as_if_enforced(&[])),
         };
         self.for_packets(state, &flow_ways::denied_way(state, flow)?)
+    }
+
+    /// The same for a flow that has worked in the state `before`.
+    pub fn for_stopped_flow(&self, flow: &Flow, before: &Tracer) -> Option<Remedy> {
+        match LostNat::find(before, self.state, flow) {
+            Some(lost) => lost.remedy(self.state),
+            None => self.for_flow(flow),
+        }
     }
 
     /// The policy after a wider `allow` that the caller has chosen, so that the caller can test it.

@@ -5,12 +5,13 @@
 /** @import {Content} from '../dom.js' */
 /** @import {Impact} from '../impact.js' */
 
-import { orError, query, request, revisions } from '../api.js';
+import { Refusal, orError, query, request, revisions } from '../api.js';
 import { proposeButton } from '../commands.js';
 import { address, button, code, h, search } from '../dom.js';
 import { many, summary, time, who } from '../format.js';
 import { obstacle, state } from '../frame.js';
 import { plan, stoppedFlows } from '../impact.js';
+import { stoppedWorking } from '../stopped.js';
 
 /** @typedef {{kind: 'Equal' | 'Removed' | 'Added' | 'Omitted', text: string}} Line */
 /**
@@ -20,6 +21,9 @@ import { plan, stoppedFlows } from '../impact.js';
 /** @typedef {{flows: Traffic}} TrialImpact */
 
 const PAGE = 50;
+
+/** With these statuses, the node refuses the same query until the rules change. */
+const LASTING_REFUSALS = [400, 403, 404, 409, 413, 422];
 
 /** @type {string[]} The tokens of the pages that the user has gone back. */
 const older = [];
@@ -86,8 +90,9 @@ async function describe(id, heading) {
   const ofTrial = trial && orError(query('impacts', { trial: id }));
   const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
 
-  // The next update of the view repeats a failed query.
-  if (impact instanceof Error) last = undefined;
+  // The next update of the view repeats a query whose failure can pass.
+  const isRefused = impact instanceof Refusal && LASTING_REFUSALS.includes(impact.status);
+  if (impact instanceof Error && !isRefused) last = undefined;
 
   const origin = revision ? `${who(revision.spec)}, ${time(new Date(revision.spec.time))}` : trial?.author;
   const commands = revision?.spec.commands ?? change.commands;
@@ -107,6 +112,7 @@ async function describe(id, heading) {
     impact && [
       h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
       impact instanceof Error ? h('p.dim.remedy', impact.message) : plan(impact),
+      trial && stoppedWorking(id),
       stopped && !(stopped instanceof Error) && stoppedFlows(stopped.flows),
     ],
     hasManifest ? differences : h('details.objects', h('summary', 'Details in YAML'), differences),
