@@ -175,6 +175,32 @@ fn forgotten_rule_bare_deny_and_undo_name_no_connection() {
 }
 
 #[test]
+fn address_that_is_missing_in_a_list_is_not_named_by_an_unchanged_deny() {
+    let testbed = protected();
+    let node = &testbed.node;
+    let office =
+        |net| object("GlobalNetworkSet", "name: office, labels: {office: a}", &format!("nets: [{net}]"));
+    let rules = "order: 1, selector: all(), ingress: [{action: Allow, source: {selector: has(office)}}, {action: Deny, protocol: TCP}]";
+    node.apply(&office("172.17.0.9/32"));
+    node.apply(&object("GlobalNetworkPolicy", "name: database", rules));
+    eventually_true("the rule", || testbed.reaches(8055));
+
+    let line = format!("apply -f - {LONG}");
+    let command = || node.ctl_with(&Vec::from_iter(line.split(' ')), &office("192.0.2.1/32"));
+    assert_reverted(&during_trial(node, command, || _ = testbed.reaches(8055)), &["does not name"]);
+}
+
+#[test]
+fn result_is_unknown_after_a_restart_during_the_trial() {
+    let mut testbed = protected();
+    change(&testbed.node, "deny 8055/tcp --confirm 1h --detach");
+
+    testbed.node.stop();
+    testbed.node.run();
+    eventually("the doubt", || ctl(&testbed.node, "trial status").err, |text| text.contains("has restarted"));
+}
+
+#[test]
 fn ssh_session_keeps_the_removal_of_a_used_rule_but_no_lock_out() {
     let testbed = protected();
     let node = &testbed.node;

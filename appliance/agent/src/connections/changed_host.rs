@@ -54,14 +54,21 @@ impl ChangedHost {
         StopCause::of(first, before, after, changes_only_lists)
     }
 
-    /// Whether this object has `--past-docker` only before the change.
+    /// Whether the change removes or alters a rule of this object that has `--past-docker`.
     pub(crate) fn loses_past_docker(&self, key: &ResourceKey) -> bool {
-        let has_flag = |object: &AnyResource| match object {
-            AnyResource::NatPolicy(nat) => nat.spec.past_docker,
-            policy => policy.rules().any(|rule| rule.options().past_docker),
-        };
-        self.states.before.object(key).is_some_and(has_flag)
-            && !self.states.after.object(key).is_some_and(has_flag)
+        let after = self.states.after.object(key);
+
+        match self.states.before.object(key) {
+            Some(AnyResource::NatPolicy(nat)) => {
+                nat.spec.past_docker
+                    && !matches!(after, Some(AnyResource::NatPolicy(kept)) if kept.spec == nat.spec)
+            }
+            Some(policy) => {
+                let is_kept = |rule| after.is_some_and(|after| after.rules().any(|kept| kept == rule));
+                policy.rules().any(|rule| rule.options().past_docker && !is_kept(rule))
+            }
+            None => false,
+        }
     }
 
     /// A new forward takes its ports from the local service.

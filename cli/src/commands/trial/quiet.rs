@@ -61,7 +61,8 @@ async fn observe(
     let left = trial.time_to_confirm();
     let last_query = Instant::now() + left.saturating_sub((left / 3).clamp(RESERVE_MIN, RESERVE_MAX));
 
-    probe::repeat(probes).await.map_err(|why| format!("a probe has failed: {why}"))?;
+    let failed_probe = |why| Message::from(format!("a probe has failed: {why}"));
+    probe::repeat(probes).await.map_err(failed_probe)?;
     let premises = Premises { has_probe_succeeded: !probes.is_empty(), ..premises };
     premises.check(Moment::Start)?;
 
@@ -74,7 +75,18 @@ async fn observe(
 
     let observation = watch.ask_for_decision(trial.time_to_confirm()).await;
     print(env, &mut watch, &observation);
-    premises.check(Moment::ShortlyBeforeEnd(&observation))
+    premises.check(Moment::ShortlyBeforeEnd(&observation))?;
+
+    // A slow host can have had its earlier rules during the first probes.
+    probe::connect(probes).await.map_err(failed_probe)?;
+
+    if observation.is_ok_and(|stopped| stopped.count() > 0) {
+        watch::print(
+            env,
+            vec!["The command names these connections, so they do not revert the change.".into()],
+        );
+    }
+    Ok(())
 }
 
 fn print(env: &mut Environment, watch: &mut Watch<'_>, observation: &Observation) {
@@ -90,7 +102,7 @@ async fn revert(env: &mut Environment, trial: &RunningTrial<'_>) -> Ended {
         // The node refuses to abort a trial that has just ended.
         Err(_) => trial.ended().await,
     };
-    if !matches!(ended, Ended::NoAnswer { .. }) {
+    if !matches!(ended, Ended::NoAnswer { may_be_confirmed: false }) {
         return ended;
     }
 

@@ -91,7 +91,12 @@ impl StopCause {
         let mut denials = after.rules_about(packet, Action::Deny);
         let mut permissions = before.rules_about(packet, Action::Allow);
 
-        if is_blocked || denials.any(|(place, rule)| changes_only_lists || !before.has(&place, rule)) {
+        let matched_before =
+            |rule| before.rules_about(packet, Action::Deny).any(|(_, earlier)| earlier == rule);
+        let is_added =
+            |(place, rule)| !before.has(&place, rule) || (changes_only_lists && !matched_before(rule));
+
+        if is_blocked || denials.any(is_added) {
             StopCause::AddedDenial
         } else if permissions.any(|(place, rule)| !after.has(&place, rule)) {
             StopCause::RemovedRule
