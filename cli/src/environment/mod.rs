@@ -181,7 +181,11 @@ impl Environment {
     pub(crate) fn agrees(&mut self, question: &str) -> Result<bool, CommandError> {
         (self.discard_typed)();
         self.console.err(format!("{question} [y/N] "));
+        self.read_yes()
+    }
 
+    /// Reads the answer to a question whose default is no.
+    pub(crate) fn read_yes(&mut self) -> Result<bool, CommandError> {
         Ok(["y", "yes"].contains(&self.read_line()?.to_lowercase().as_str()))
     }
 

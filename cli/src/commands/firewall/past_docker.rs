@@ -90,7 +90,7 @@ fn agrees(env: &mut Environment) -> Result<bool, CommandError> {
         env.console.err("\n");
         return Ok(false);
     }
-    Ok(["y", "yes"].contains(&env.read_line()?.to_lowercase().as_str()))
+    env.read_yes()
 }
 
 fn has_input_within(seconds: i64) -> bool {

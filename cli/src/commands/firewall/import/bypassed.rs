@@ -68,17 +68,23 @@ fn closing_commands(
         return None;
     }
 
-    let removal = |rule| RuleSpec { remove: true, comment: None, ..rule };
-    let mut commands =
-        Vec::from_iter(only_in(&open.allow, &closed.allow).map(removal).map(RuleCommand::Allow));
+    // The removals come last, so that the remaining clients keep their access in between.
+    let removal = |rule| RuleCommand::Allow(RuleSpec { remove: true, ..without_comment(&rule) });
+    let mut commands = Vec::from_iter(only_in(&closed.allow, &open.allow).map(RuleCommand::Allow));
     commands.extend(only_in(&closed.deny, &open.deny).map(RuleCommand::Deny));
-    commands.extend(only_in(&closed.allow, &open.allow).map(RuleCommand::Allow));
+    commands.extend(only_in(&open.allow, &closed.allow).map(removal));
 
     (!commands.is_empty()).then_some(commands)
 }
 
 fn only_in(rules: &[RuleSpec], others: &[RuleSpec]) -> impl Iterator<Item = RuleSpec> {
-    rules.iter().filter(|rule| !others.contains(rule)).cloned()
+    let others = Vec::from_iter(others.iter().map(without_comment));
+    rules.iter().filter(move |rule| !others.contains(&without_comment(rule))).cloned()
+}
+
+/// Commands that differ only in their comments write the same rule.
+fn without_comment(rule: &RuleSpec) -> RuleSpec {
+    RuleSpec { comment: None, ..rule.clone() }
 }
 
 fn denial(port: &BypassedPort, host: &Host) -> RuleCommand {

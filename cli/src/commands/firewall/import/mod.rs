@@ -160,6 +160,11 @@ fn translate_with_choices(
     if !host.closed_ports.is_empty() {
         import = translate(firewall, &host).map_err(without_control_codes)?;
     }
+    for port in &host.closed_ports {
+        import.differences.push(
+            format!("The published port {port} closes to the clients that the other firewall denies.").into(),
+        );
+    }
 
     for warning in bypassed::warnings(firewall, &host, &import) {
         env.console.warn(warning);
