@@ -223,6 +223,11 @@ impl<N: Nft> ControlLoop<N> {
                 }
             }
         }
+
+        // The chains that observe other tables would slow packets down until the next start.
+        if self.foreign_drops.end() && matches!(self.state, State::Enforced) {
+            let _ = tokio::time::timeout(STOP_TIMEOUT, self.enforce()).await;
+        }
         if self.save_at.is_some() {
             self.save();
         }

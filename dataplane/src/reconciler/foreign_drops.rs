@@ -40,7 +40,7 @@ impl ForeignDrops {
         }
     }
 
-    /// Adopts the wish of the observer. Returns whether the kernel must change.
+    /// Adopts what the observer requests. Returns whether the kernel must change.
     pub(super) fn update(&mut self) -> bool {
         let wanted = self.wanted.borrow();
         let is_changed = *wanted != self.current && self.paused_until <= Instant::now();
@@ -71,9 +71,14 @@ impl ForeignDrops {
         Ok(())
     }
 
+    /// Leaves the chains out of the next change. Returns whether there were any.
+    pub(super) fn end(&mut self) -> bool {
+        !std::mem::take(&mut self.current).spans.is_empty()
+    }
+
     /// Leaves the chains out after an error, so that they never keep policy from being enforced. Returns whether there were any.
     pub(super) fn pause_after(&mut self, error: &NftError) -> bool {
-        if std::mem::take(&mut self.current).spans.is_empty() {
+        if !self.end() {
             return false;
         }
 

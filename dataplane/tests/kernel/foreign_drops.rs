@@ -77,7 +77,7 @@ fn later_table_is_found_in_each_hook_and_the_chains_go_with_it() {
                     chain early { type filter hook prerouting priority -450; udp dport 1 drop comment "no one"; }
                     chain bans { drop; }
                     chain in { type filter hook input priority 200; policy drop; ip saddr 127.0.0.1 udp dport 2 jump bans; udp dport 6 accept; }
-                    chain out { type filter hook output priority -20; ip6 saddr != ::2 udp dport 3 reject; }
+                    chain out { type filter hook output priority -20; ip6 saddr != ::2 udp dport 3 limit rate 1000/second reject; }
                     chain late { type filter hook postrouting priority 0; udp dport vmap { 4 : drop }; }
                     chain moves { type nat hook output priority -100; udp dport 7 redirect to :4; }
                 }"#,
@@ -121,7 +121,7 @@ fn scan_from_many_sources_hides_neither_a_named_port_nor_a_repeated_attempt() {
             };
             for packet in observed.attempts(["127.0.0.1:443", "127.0.0.1:7"], scan).await {
                 let (by, is_ban) = cause(&packet);
- assert_eq!((&by.table[..], is_ban), ("ip guard", false));
+                assert_eq!((&by.table[..], is_ban), ("ip guard", false));
             }
         });
     });

@@ -81,7 +81,9 @@ impl DropProblem {
         let is_of_docker = self.by.program.as_deref() == Some(DOCKER);
         match self.by.handle {
             _ if self.by.table.is_empty() => "Look for rules of iptables-legacy, and for BPF programs",
-            None if is_of_docker => "Repeat the command of the rule with --past-docker",
+            None if is_of_docker => {
+                "The rule needs --past-docker, or a published port if it leads to a container"
+            }
             None => "Allow them in that chain too, or switch the other firewall off",
             Some(_) => "Remove the rule in that chain, or add an exception before it",
         }

@@ -13,6 +13,10 @@ use crate::host::nat::NatCondition;
 use crate::host::other_firewalls::ForeignDrop;
 use crate::packet::UDP;
 use crate::rule::interface::matches;
+use crate::text::printable;
+
+/// The limit of the kernel for the name of a table or a chain.
+const NAME_MAX: usize = 256;
 
 /// Upper limit for the values in all exceptions of a stored policy.
 const STORED_VALUES_MAX: usize = 512;
@@ -107,11 +111,11 @@ impl ForwardPolicy {
 
     /// The policy with printable names and a bounded size. Its exceptions can be wider, but never narrower.
     pub(super) fn summary(&self) -> ForwardPolicy {
-        let printable = |text: &String| text.replace(char::is_control, " ");
+        let name = |text: &String| String::from_iter(printable(text).chars().take(NAME_MAX));
         let by = ForeignDrop {
-            table: printable(&self.by.table),
-            chain: printable(&self.by.chain),
-            program: self.by.program.as_ref().map(printable),
+            table: name(&self.by.table),
+            chain: name(&self.by.chain),
+            program: self.by.program.as_ref().map(name),
             ..ForeignDrop::default()
         };
 
@@ -120,7 +124,7 @@ impl ForwardPolicy {
             // Docker has a rule for each published port, and these differ only in their addresses and ports.
             exceptions = without_addresses_and_ports(exceptions);
         }
-        let bridges = self.bridges.iter().take(STORED_VALUES_MAX).map(printable).collect();
+        let bridges = self.bridges.iter().take(STORED_VALUES_MAX).map(name).collect();
 
         ForwardPolicy { by, bridges, exceptions, ..*self }
     }

@@ -83,6 +83,18 @@ fn later_table_is_a_problem_until_it_is_gone() {
 }
 
 #[test]
+fn stopped_node_leaves_its_policy_without_the_observing_chains() {
+    let mut bed = protected();
+    guard(&bed.h1, "postrouting", "tcp dport 9 drop");
+    let chains = || bed.h1.namespace.shell("nft list chains");
+    eventually("the chains", chains, |chains| chains.contains("watch/"));
+
+    bed.node.stop();
+    assert!(!chains().contains("watch/"));
+    assert!(!bed.reaches(8055));
+}
+
+#[test]
 fn drops_and_rejects_are_found_in_all_directions_and_end_with_their_rule() {
     let routed = Routed::new();
     let Routed { node, r1, p0, p1, .. } = &routed;

@@ -257,6 +257,9 @@ impl Recent {
         let mut counts = entries.iter().filter_map(|(_, _, entry)| entry.map(|entry| entry.counts));
         if row.decision.verdict != Outcome::Deny {
             flow.answered_seconds_ago = answered;
+        } else if row.decision.foreign.is_some() {
+            // After a later answer, the other program may have stopped dropping the flow.
+            flow.answered_seconds_ago = answered.filter(|age| *age > flow.last_seconds_ago);
         } else if counts.any(|counts| counts.attempts() > 0) {
             // An older connection can get replies after a new one was denied.
             flow.answered_seconds_ago = answered.map(|age| age.max(flow.last_seconds_ago));

@@ -62,7 +62,7 @@ const GAUGES: [Gauge; 7] = [
     (
         "member_foreign_drop_problems",
         "Allowed ports and paths of the host whose connections another program drops",
-        |member| member.report.is_some().then(|| number(member.state.drop_problems.len() as u64)),
+        |member| member.report.as_ref()?.connected.then(|| number(member.state.drop_problems.len() as u64)),
     ),
     ("member_disk_low", "1 if the disk of the host is nearly full", |member| {
         Some(flag(member.record.disk_low))

@@ -19,6 +19,12 @@ const PAYLOAD_PLACE: [u16; 3] = [2, 3, 4];
 const NETWORK_HEADER: u32 = 1;
 const MATCH_NAME: u16 = 1;
 const MATCH_DATA: u16 = 3;
+const LIMIT_FLAGS: u16 = 5;
+const LIMIT_OVER: u32 = 1;
+/// The offset of the flags in `xt_set_info`, and two of their bits.
+const IPSET_FLAGS: usize = 3;
+const IPSET_INVERTED: u8 = 1;
+const IPSET_SOURCE: u8 = 2;
 
 /// A rule of another table.
 #[derive(Clone, Debug, PartialEq)]
@@ -103,10 +109,19 @@ fn picks_clients(expressions: &[(String, &[u8])]) -> bool {
         }
         "lookup" => std::mem::take(&mut has_source) && number(data, LOOKUP_IS_INVERTED) != Some(1),
         "dynset" => std::mem::take(&mut has_source),
-        "limit" | "connlimit" => true,
-        "match" => matches!(match_name(data).as_str(), "set" | "recent" | "hashlimit" | "connlimit"),
+        "limit" => number(data, LIMIT_FLAGS).is_some_and(|flags| flags & LIMIT_OVER != 0),
+        "connlimit" => true,
+        "match" => match match_name(data).as_str() {
+            "set" => finds_source_in_ipset(data),
+            name => matches!(name, "recent" | "hashlimit" | "connlimit"),
+        },
         _ => false,
     })
+}
+
+fn finds_source_in_ipset(data: &[u8]) -> bool {
+    let flags = attribute(data, MATCH_DATA).and_then(|info| info.get(IPSET_FLAGS));
+    flags.is_some_and(|flags| flags & (IPSET_INVERTED | IPSET_SOURCE) == IPSET_SOURCE)
 }
 
 /// Whether it loads a whole source address of IPv4 or IPv6.

@@ -10,6 +10,7 @@ use appliance_host::nf_tables::{
     family_name, table_flags, table_of,
 };
 use appliance_resources::host::other_firewalls::{ForeignDrop, bans_clients, owner_of_chain};
+use tokio::time::Instant;
 
 use crate::nft::netlink::RULE_HANDLE;
 use crate::nft::netlink::counters::COUNTER_PACKETS;
@@ -22,12 +23,20 @@ use crate::nft::ruleset::{Hook, Verdict};
 const CHAIN_COUNTERS: u16 = 8;
 const DROP: u32 = 0;
 
+/// A fingerprint is reused for this multiple of the time that it took, because a large table can change all the time.
+const FINGERPRINT_REUSE: u32 = 50;
+
 /// A socket for queries about other tables. Each table is named with its family, as in `ip filter`.
 pub struct OtherRules {
     tables: NfTables,
-    /// The generation of the ruleset to which `fingerprints` belong.
+    fingerprints: BTreeMap<String, Fingerprint>,
+}
+
+struct Fingerprint {
+    value: u64,
+    /// The generation of the ruleset to which it belongs.
     generation: u32,
-    fingerprints: BTreeMap<String, u64>,
+    reused_until: Instant,
 }
 
 /// A rule, or without a handle the policy of a chain.
@@ -52,7 +61,7 @@ pub(crate) struct OtherChain {
 impl OtherRules {
     /// Opens a socket in the network namespace of the calling thread.
     pub fn open() -> io::Result<OtherRules> {
-        Ok(OtherRules { tables: NfTables::open()?, generation: 0, fingerprints: BTreeMap::new() })
+        Ok(OtherRules { tables: NfTables::open()?, fingerprints: BTreeMap::new() })
     }
 
     /// Whether the rule or the policy still drops packets. That is assumed for a filter without a table.
@@ -75,11 +84,11 @@ impl OtherRules {
     pub fn fingerprint(&mut self, drop: &ForeignDrop) -> io::Result<u64> {
         let Some((_, name)) = drop.table.split_once(' ') else { return Ok(0) };
         let generation = self.generation()?;
-        if std::mem::replace(&mut self.generation, generation) != generation {
-            self.fingerprints.clear();
-        }
+        let start = Instant::now();
+
+        self.fingerprints.retain(|_, known| known.generation == generation || start < known.reused_until);
         if let Some(known) = self.fingerprints.get(&drop.table) {
-            return Ok(*known);
+            return Ok(known.value);
         }
 
         let mut hasher = DefaultHasher::new();
@@ -88,8 +97,11 @@ impl OtherRules {
                 (rule.chain, rule.handle, rule.drops).hash(&mut hasher);
             }
         }
-        self.fingerprints.insert(drop.table.clone(), hasher.finish());
-        Ok(hasher.finish())
+
+        let value = hasher.finish();
+        let reused_until = start + start.elapsed() * FINGERPRINT_REUSE;
+        self.fingerprints.insert(drop.table.clone(), Fingerprint { value, generation, reused_until });
+        Ok(value)
     }
 
     pub(crate) fn generation(&self) -> io::Result<u32> {
