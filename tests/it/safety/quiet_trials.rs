@@ -197,7 +197,11 @@ fn result_is_unknown_after_a_restart_during_the_trial() {
 
     testbed.node.stop();
     testbed.node.run();
-    eventually("the doubt", || ctl(&testbed.node, "trial status").err, |text| text.contains("has restarted"));
+    eventually(
+        "the doubt",
+        || ctl(&testbed.node, "trial status").err,
+        |text| text.contains("Not checked for dropped connections: h1"),
+    );
 }
 
 #[test]

@@ -56,8 +56,6 @@ pub(super) struct Recorder {
     foreign_drops: ForeignDrops,
     records: Records,
     trial_judge: TrialJudge,
-    /// The trial that was open when the node started. Its earlier drops are lost.
-    interrupted_trial: Option<u64>,
     file: PathBuf,
 }
 
@@ -91,10 +89,7 @@ impl Recorder {
         let (archive, now) = Archive::load(&file, tenth, OffsetDateTime::now_utc().into());
         let start = Instant::now();
         let recent = Recent::new(5 * tenth, now);
-        let open = open_trial::read(local.registry.reader()).ok().flatten();
-
         Ok(Recorder {
-            interrupted_trial: open.map(|open| open.revision.0),
             kernel: Kernel { samples, counters: Counters::open(TABLE)?, names },
             clock: Clock { start, seconds_at_start: now },
             schedule: Schedule::new(start),
@@ -268,9 +263,7 @@ impl Recorder {
 
         let mut stopped = StoppedWorking { flows, ..StoppedWorking::default() };
         stopped.keep_first(limit);
-
-        let restart = (self.interrupted_trial == Some(created)).then_some("has restarted during the trial");
-        if let Some(why) = not_tried.as_deref().or(restart).or(doubt) {
+        if let Some(why) = not_tried.as_deref().or(doubt) {
             stopped.unknown.insert(self.local().node_name.clone(), why.to_owned());
         }
         Ok(stopped)

@@ -93,8 +93,9 @@ impl StopCause {
 
         let matched_before =
             |rule| before.rules_about(packet, Action::Deny).any(|(_, earlier)| earlier == rule);
-        let is_added =
-            |(place, rule)| !before.has(&place, rule) || (changes_only_lists && !matched_before(rule));
+        let is_added = |(place, rule)| {
+            !before.has(&place, rule) || (changes_only_lists && can_use_lists(rule) && !matched_before(rule))
+        };
 
         if is_blocked || denials.any(is_added) {
             StopCause::AddedDenial
@@ -104,6 +105,10 @@ impl StopCause {
             StopCause::SideEffect
         }
     }
+}
+
+fn can_use_lists(rule: &Rule) -> bool {
+    [&rule.source, &rule.destination].iter().any(|end| !end.selector.is_empty())
 }
 
 impl<'a> PolicyState<'a> {
