@@ -52,7 +52,7 @@ fn older_protection_shows_its_open_containers_until_the_next_protect() {
 
     let gap = "neighbours reach the containers on br-inner";
     let status = eventually(gap, || site.at_terminal("status"), |status| status.contains(gap));
-    assert!(between(&status, "8080/tcp", "\n").contains("with a route"), "{status}");
+    assert!(between(&status, "8080/tcp", "\n").contains("by a route to the target"), "{status}");
     assert!(between(&status, "5432/tcp", "\n").contains("nobody"), "{status}");
 
     site.shell("appliance export | appliance sync -f - --check");
