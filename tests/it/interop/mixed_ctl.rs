@@ -3,11 +3,13 @@
 //! `check_commands` runs the same commands on two hosts. The first has only the newest release, and the second must store the same
 //! objects after each command.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::prerequisites::{appliance, newest_release};
+use serde_json::{Value, json};
 
 use super::installation::{Installation, PORT};
 
@@ -123,6 +125,16 @@ fn check_trial_and_rollback(hosts: &Comparison) {
     hosts.wait_open(false);
 }
 
+/// This annotation tells a new protection from one of 0.5.0, whose bridges an upgrade must not close.
+fn without_found_bridges(mut objects: BTreeMap<String, Value>) -> BTreeMap<String, Value> {
+    if let Some(endpoint) = objects.get_mut("hostendpoints/protected-h1")
+        && endpoint["annotations"] == json!({"appliance/bridges": "found"})
+    {
+        endpoint["annotations"] = Value::Null;
+    }
+    objects
+}
+
 /// Two hosts with the same name and addresses, each in a network of its own.
 struct Comparison {
     reference: Installation,
@@ -142,7 +154,7 @@ impl Comparison {
         }
         let after = self.tested.objects();
         assert_ne!(after, before, "`{line}` has changed nothing");
-        assert_eq!(after, self.reference.objects(), "after `{line}`");
+        assert_eq!(without_found_bridges(after), self.reference.objects(), "after `{line}`");
     }
 
     /// Repeats a command that reads, because the report of a node follows a change with a delay.
