@@ -107,21 +107,25 @@ fn check_nat(hosts: &Comparison) {
 fn check_trial_and_rollback(hosts: &Comparison) {
     hosts.write("allow 8055/tcp --remove", "Removed: allow 8055/tcp");
     hosts.wait_open(false);
-    let before = hosts.tested.objects();
+    let before = hosts.both().map(Installation::objects);
     let revisions = hosts.both().map(Installation::revision);
 
     for host in hosts.both() {
         host.succeeds("allow 8055/tcp --confirm 10m --detach", "", "in force on 1 of 1 nodes");
     }
     hosts.wait_open(true);
-    assert_eq!(hosts.tested.objects(), before, "a trial stores nothing before its confirmation");
+    assert_eq!(
+        hosts.both().map(Installation::objects),
+        before,
+        "a trial stores nothing before its confirmation"
+    );
     hosts.write("trial confirm --at-console", "Kept as revision");
     hosts.wait_open(true);
 
     for (host, revision) in hosts.both().into_iter().zip(revisions) {
         host.succeeds(&format!("rollback {revision} --now"), "", "delete GlobalNetworkPolicy(allow-8055-tcp");
-        assert_eq!(host.objects(), before, "after the rollback");
     }
+    assert_eq!(hosts.both().map(Installation::objects), before, "after the rollback");
     hosts.wait_open(false);
 }
 
