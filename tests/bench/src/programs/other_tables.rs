@@ -57,7 +57,7 @@ impl Bed {
         host.namespace.ip(&["link", "set", "eth0", "down"]);
 
         let node = Node::start_with(&host, "h1", flags);
-        let rules = "protect --all --ssh-port 22\nallow 443-444/tcp\nallow 443-9999/udp\n";
+        let rules = "protect --all --ssh-port 22\nallow 443-444/tcp --to h1\nallow 443-9999/udp --to h1\n";
         let _ = node.ctl_with(&["sync", "-f", "-", "--yes", "--wait"], rules).success();
         Bed { node, client, host }
     }
