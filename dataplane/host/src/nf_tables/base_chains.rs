@@ -17,8 +17,8 @@ use crate::nf_tables::{
 const MEMBERS_MAX: usize = 64;
 
 /// `NFPROTO_IPV4` and `NFPROTO_IPV6`.
-const IPV4: u8 = 2;
-const IPV6: u8 = 10;
+pub(crate) const IPV4: u8 = 2;
+pub(crate) const IPV6: u8 = 10;
 
 /// `NFTA_CHAIN_HOOK` and `NFTA_CHAIN_TYPE`.
 const CHAIN_HOOK: u16 = 4;

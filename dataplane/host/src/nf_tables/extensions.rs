@@ -47,7 +47,8 @@ pub(super) fn xt_match(name: &str, revision: u32, info: &[u8], family: Family) -
             negated_if(NatCondition::Ports(vec![ports]), is_negated)
         }
         ("multiport", 1) if *info.first()? == 1 => {
-            let (mut ranges, mut next) = (Vec::new(), 0);
+            let mut ranges = Vec::new();
+            let mut next = 0;
             while next < usize::from(*info.get(1)?) {
                 let last = next + usize::from(*info.get(32 + next)? != 0);
                 ranges.push((number(2 + 2 * next)?, number(2 + 2 * last)?));
@@ -98,7 +99,9 @@ pub(super) fn xt_target(info: &[u8], has_address: bool, family: Family) -> Optio
     let pair = |at: usize, step: usize, bytes: usize| {
         info.get(at..at + bytes).filter(|first| info.get(at + step..at + step + bytes) == Some(first))
     };
-    let (addresses, flags) = (flags + 4, u32::from_ne_bytes(*info.get(flags..)?.first_chunk()?));
+    let addresses = flags + 4;
+    let flags = u32::from_ne_bytes(*info.get(flags..)?.first_chunk()?);
+
     let address = match has_address && flags & 1 != 0 {
         true => ip_address(pair(addresses, width, family.select(4, 16))?),
         false => None,

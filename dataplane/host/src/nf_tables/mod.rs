@@ -15,7 +15,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::net::netlink;
 
-pub(crate) use self::other_tables::OtherFilters;
+pub(crate) use self::base_chains::{IPV4, IPV6};
+pub(crate) use self::other_tables::{CHAIN_NAME, OtherFilters};
 pub use self::other_tables::{
     CHAIN_POLICY, GET_CHAIN, GET_SETS, RULE_EXPRESSIONS, TABLE, VERDICT_CODE, family_name, has_drop, table_of,
 };

@@ -24,7 +24,7 @@ const KEY_DESCRIPTION: u8 = 3;
 /// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
 pub const TABLE: u16 = 1;
 /// `NFTA_CHAIN_NAME`.
-pub(super) const CHAIN_NAME: u16 = 3;
+pub(crate) const CHAIN_NAME: u16 = 3;
 /// `NFTA_CHAIN_POLICY`.
 pub const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.

@@ -5,19 +5,13 @@ use std::io;
 use appliance_resources::address::Family;
 
 use crate::netlink::wire::{Message, Writer, text};
-use crate::nf_tables::{GET_CHAIN, INET, NfTables, TABLE};
+use crate::nf_tables::{CHAIN_NAME, GET_CHAIN, INET, IPV4, IPV6, NfTables, TABLE};
 
 /// The base chain that our table has while a stored rule or a rule on trial has `--past-docker`.
 pub const MARKING_CHAIN: &str = "nat-before-docker";
 
 /// The mark follows this text in the name of a chain. A trial puts its prefix before it.
 const BEFORE_MARK: &str = "nat/past_docker/mark_";
-
-/// `NFTA_CHAIN_NAME`.
-const CHAIN_NAME: u16 = 3;
-/// `NFPROTO_IPV4` and `NFPROTO_IPV6`.
-const IPV4: u8 = 2;
-const IPV6: u8 = 10;
 
 /// The name of the chain that selects the connections. It records the mark, which depends on a setting.
 pub fn chain_with_mark(mark: u32) -> String {
