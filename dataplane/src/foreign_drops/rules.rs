@@ -27,6 +27,7 @@ pub(crate) const SWITCH: &str = "watch/on";
 const NAMED_PORTS: &str = "watch/ports";
 /// Records the destination that a traced packet had before DNAT, which its events lack.
 pub(super) const TRANSLATED: &str = "watch/translated";
+const REMEMBER: &str = "watch/remember";
 const PASSED: &str = "watch/passed";
 
 // The chains of each span.
@@ -41,6 +42,9 @@ const PENDING: &str = "pending";
 /// New pending attempts in a second, so that a scan does not fill their set.
 const PENDING_RATE: u32 = 1_500;
 const PENDING_SECONDS: u32 = 4;
+/// How often in a second one attempt becomes pending. A deleted member stays in its hash bucket until the kernel collects it, so
+/// without this limit, each connection of a busy client would have to search past hundreds of its earlier ones.
+const PENDING_SHARE: u32 = 10;
 /// The sets that [`TRANSLATED`] fills.
 pub(super) const ORIGINALS: &str = "originals";
 const ORIGINAL_SECONDS: u32 = 5;
@@ -130,6 +134,13 @@ fn add_shared_part(ruleset: &mut Ruleset) {
     ruleset.sets.insert(NAMED_PORTS.to_owned(), Set::new(SetKind::ProtocolPorts, ports));
     ruleset.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
 
+    let mut remember = Vec::new();
+    for [family, is_over] in keyed(ruleset, "frequent", Attempt, KeyUse::OverRate(PENDING_SHARE)) {
+        remember.push(vec![family, is_over, Expr::ret()]);
+    }
+    remember.extend(keyed(ruleset, PENDING, Attempt, KeyUse::Renew(PENDING_SECONDS)).map(Vec::from));
+    add_chain(ruleset, REMEMBER, remember);
+
     let passed = keyed(ruleset, PENDING, Attempt, KeyUse::Delete).map(Vec::from);
     add_chain(ruleset, PASSED, passed.into());
 
@@ -157,9 +168,7 @@ fn add_sampling(ruleset: &mut Ruleset, span: Span, rate: u32) {
     for [family, is_pending] in keyed(ruleset, PENDING, Attempt, KeyUse::Find) {
         rules.push(vec![family, is_pending, Expr::goto(span.chain(REPEATED.name))]);
     }
-    for [family, add] in keyed(ruleset, PENDING, Attempt, KeyUse::Renew(PENDING_SECONDS)) {
-        rules.push(vec![family, limit(PENDING_RATE), add]);
-    }
+    rules.push(vec![limit(PENDING_RATE), Expr::jump(REMEMBER)]);
     rules.push(vec![Expr::goto(span.chain(OTHER.name))]);
     add_chain(ruleset, &choose, rules);
 
