@@ -7,15 +7,9 @@ use appliance_resources::address::Family;
 use appliance_resources::host::nat::{NatCondition, NatRule};
 use appliance_resources::network::ForwardPolicy;
 
-use crate::nf_tables::OtherFilters;
-use crate::nf_tables::{NfTables, OWN_TABLE};
+use crate::legacy_tables;
+use crate::nf_tables::{NfTables, OWN_TABLE, OtherFilters};
 use crate::routes::Routes;
-
-/// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.
-const LEGACY_TABLES: [(&str, Family); 2] = [
-    ("/proc/thread-self/net/ip_tables_names", Family::V4),
-    ("/proc/thread-self/net/ip6_tables_names", Family::V6),
-];
 
 /// Reads the rules in the network namespace of the thread that opens it.
 pub struct NatReader {
@@ -57,14 +51,15 @@ impl NatReader {
                 None => {}
             }
         }
-        rules.extend(LEGACY_TABLES.into_iter().filter(|(path, _)| has_table(path, "nat")).map(
-            |(_, family)| NatRule {
+        for family in Family::ALL.into_iter().filter(|family| legacy_tables::loaded(*family).contains("nat"))
+        {
+            rules.push(NatRule {
                 table: "nat of iptables-legacy".to_owned(),
                 conditions: vec![NatCondition::Family(family)],
                 unless: Vec::new(),
                 target: None,
-            },
-        ));
+            });
+        }
         Ok(rules)
     }
 
@@ -84,13 +79,9 @@ impl NatReader {
             Some((known, names)) if *known == generation => names.clone(),
             _ => self.firewalls.insert((generation, self.netlink.other_firewalls(OWN_TABLE)?)).1.clone(),
         };
-        if LEGACY_TABLES.iter().any(|(path, _)| has_table(path, "filter")) {
+        if Family::ALL.into_iter().any(|family| legacy_tables::loaded(family).contains("filter")) {
             names.firewalls.insert("iptables-legacy (if it has rules)".to_owned());
         }
         Ok(names)
     }
-}
-
-fn has_table(path: &str, name: &str) -> bool {
-    std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == name))
 }

@@ -12,9 +12,11 @@
 //!  rules  ──► trace samples for some seconds ──► follower ──► FirstPacket
 //! ```
 //!
-//! The `observer` reads the kernel, the `schedule` chooses the step, and `reconciler::foreign_drops` changes the table.
+//! The `observer` reads the kernel, the `schedule` chooses the step, and `reconciler::foreign_drops` changes the table. While all
+//! drops are harmless, such as bans, `attention` keeps the chains out of the table for most of the time.
 //! `docs/design/nftables.md` has the measurements.
 
+mod attention;
 mod first_packet;
 mod follower;
 mod gauge;

@@ -1,6 +1,6 @@
 //! The task that reads counters and traces, and tells the reconciler which chains it needs. It changes nothing in the kernel.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -9,17 +9,19 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
+use crate::foreign_drops::attention::{Attention, News};
 use crate::foreign_drops::first_packet::{Fate, FirstPacket};
 use crate::foreign_drops::gauge::Gauge;
 use crate::foreign_drops::ip_statistics::IpStatistics;
 use crate::foreign_drops::rules::{ENTERED, LEFT};
 use crate::foreign_drops::schedule::{Schedule, Watch};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::{Survey, legacy_spans};
+use crate::foreign_drops::survey::{Purpose, Survey, legacy_spans};
 use crate::foreign_drops::tracer::Tracer;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::other_rules::OtherRules;
 use crate::rule_renderer::samples;
+use crate::traffic::RuleNames;
 
 /// The pause between two steps, without our chains and with them.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
@@ -28,8 +30,17 @@ const ACTIVE_PAUSE: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_FACTOR: u32 = 50;
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// What the observer knows about the rest of the node.
+pub(crate) struct Context {
+    /// The name of our table.
+    pub(crate) table: String,
+    pub(crate) rule_names: watch::Receiver<RuleNames>,
+    /// Changes when a user asks for the dropped connections.
+    pub(crate) queries: watch::Receiver<()>,
+}
+
 struct Observer {
-    table: String,
+    context: Context,
     own: Netlink,
     others: OtherRules,
     survey: Survey,
@@ -39,22 +50,23 @@ struct Observer {
     /// The packets that the whole IP stack has lost, without those that our table has denied.
     lost_in_stack: Gauge,
     /// The drops that the other tables have counted.
-    counted_drops: BTreeMap<Span, Gauge>,
+    counted_drops: BTreeMap<(Span, Purpose), Gauge>,
     /// The first packets that were lost between our chains.
     lost_in_span: BTreeMap<Span, Gauge>,
     schedule: Schedule,
+    attention: Attention,
     watch: Watch,
     tracer: Option<Tracer>,
 }
 
 /// Observes the network namespace of the calling thread. It never returns, because enforcement does not depend on it.
 pub(crate) async fn run(
-    table: String,
+    context: Context,
     packets: Option<mpsc::Sender<FirstPacket>>,
     watch: watch::Sender<Watch>,
 ) {
     if let Some(packets) = packets
-        && let Err(error) = observe(table, &packets, &watch).await
+        && let Err(error) = observe(context, &packets, &watch).await
     {
         warn!("cannot observe the drops of other tables: {error}");
     }
@@ -63,11 +75,11 @@ pub(crate) async fn run(
 }
 
 async fn observe(
-    table: String,
+    context: Context,
     packets: &mpsc::Sender<FirstPacket>,
     watch: &watch::Sender<Watch>,
 ) -> io::Result<()> {
-    let mut observer = Observer::open(table)?;
+    let mut observer = Observer::open(context)?;
 
     while !packets.is_closed() {
         let (result, returned) = spawn_blocking(move || (observer.step(), observer)).await?;
@@ -87,9 +99,9 @@ async fn observe(
 }
 
 impl Observer {
-    fn open(table: String) -> io::Result<Observer> {
+    fn open(context: Context) -> io::Result<Observer> {
         Ok(Observer {
-            table,
+            context,
             own: Netlink::open()?,
             others: OtherRules::open()?,
             survey: Survey::default(),
@@ -99,6 +111,7 @@ impl Observer {
             counted_drops: BTreeMap::new(),
             lost_in_span: BTreeMap::new(),
             schedule: Schedule::default(),
+            attention: Attention::new(Instant::now()),
             watch: Watch::default(),
             tracer: None,
         })
@@ -107,9 +120,14 @@ impl Observer {
     fn step(&mut self) -> io::Result<Vec<FirstPacket>> {
         let now = Instant::now();
         self.update_survey(now)?;
-        self.read_their_counters(now)?;
-        self.read_statistics(now)?;
-        self.read_our_counters(now)?;
+
+        let mut drops = self.read_their_counters(now)?;
+        drops.extend(self.read_statistics(now)?);
+        drops.extend(self.read_our_counters(now)?);
+
+        let has_rules = self.context.rule_names.borrow().has_rules();
+        let was_queried = self.context.queries.borrow_and_update().has_changed();
+        self.attention.on_step(now, &News { drops, has_rules, was_queried });
 
         let packets = match &mut self.tracer {
             Some(tracer) => tracer.read(&self.own, &self.others, &self.survey),
@@ -119,11 +137,13 @@ impl Observer {
             self.schedule.on_explained(now);
         }
 
-        let watch = self.schedule.watch(now, self.survey.spans.iter().map(|(span, _)| *span).collect());
+        let wanted = self.schedule.watch(now, self.survey.spans.iter().map(|(span, _)| *span).collect());
+        let watch = if self.attention.may_observe(now) { wanted } else { Watch::default() };
+
         if watch.trace_ends.is_none() {
             self.tracer = None;
         } else if self.tracer.is_none() || watch.spans != self.watch.spans {
-            self.tracer = Some(Tracer::open(&self.table, &watch.spans)?);
+            self.tracer = Some(Tracer::open(&self.context.table, &watch.spans)?);
         }
         self.watch = watch;
         Ok(packets)
@@ -135,46 +155,50 @@ impl Observer {
             return Ok(());
         }
 
-        let survey = Survey::read(&self.others, &format!("inet {}", self.table), &current.1);
+        let survey = Survey::read(&self.others, &format!("inet {}", self.context.table), &current.1);
         self.next_survey = now + (now.elapsed() * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX);
         self.survey = survey?;
 
         // The drops from before the start of the node need no explanation, but all those of a later table do.
         let is_first = self.surveyed.replace(current).is_none();
         let mut earlier = std::mem::take(&mut self.counted_drops);
-        for (span, _) in &self.survey.spans {
+        for (span, purpose, _) in self.survey.counters() {
             let new = if is_first { Gauge::default() } else { Gauge::zero() };
-            self.counted_drops.insert(*span, earlier.remove(span).unwrap_or(new));
+            self.counted_drops.insert((span, purpose), earlier.remove(&(span, purpose)).unwrap_or(new));
         }
         Ok(())
     }
 
-    fn read_their_counters(&mut self, now: Instant) -> io::Result<()> {
-        for (span, counters) in &self.survey.spans {
+    /// This and the next two methods return the purposes of the rules that may have dropped a packet since the last step.
+    fn read_their_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
+        let mut purposes = BTreeSet::new();
+        for (span, purpose, counters) in self.survey.counters() {
             let Some(places) = counters else { continue };
             let mut sum = 0;
             for place in places {
                 sum += i128::from(self.others.packets(place)?);
             }
 
-            if self.counted_drops.entry(*span).or_default().update(sum..=sum).is_le() {
+            if self.counted_drops.entry((span, purpose)).or_default().update(sum..=sum).is_le() {
                 continue;
             }
+            purposes.insert(purpose);
+
             // Our counters are better, because they ignore the later packets of a connection.
-            if self.watch.spans.contains(span) {
-                self.schedule.on_suspicion(now, *span);
+            if self.watch.spans.contains(&span) {
+                self.schedule.on_suspicion(now, span);
             } else {
-                self.schedule.on_loss(now, *span);
+                self.schedule.on_loss(now, span);
             }
         }
-        Ok(())
+        Ok(purposes)
     }
 
-    fn read_statistics(&mut self, now: Instant) -> io::Result<()> {
-        let uncounted = Vec::from_iter(self.survey.spans.iter().filter(|(_, counters)| counters.is_none()));
-        if uncounted.is_empty() {
+    fn read_statistics(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
+        let mut purposes = BTreeSet::new();
+        if self.survey.uncounted().next().is_none() {
             self.lost_in_stack = Gauge::default();
-            return Ok(());
+            return Ok(purposes);
         }
 
         let first = IpStatistics::read();
@@ -187,34 +211,39 @@ impl Observer {
         // A falling number counts too, because its cause could hide as many drops.
         let lost = first.entered() - second.left() - denied..=second.entered() - first.left() - denied;
         let has_changed = self.lost_in_stack.update(lost).is_ne();
-        for (span, _) in uncounted {
+        for (span, purpose) in self.survey.uncounted() {
             if has_changed || !first.cover(span.point) {
-                self.schedule.on_suspicion(now, *span);
+                self.schedule.on_suspicion(now, span);
+                purposes.insert(purpose);
             }
         }
-        Ok(())
+        Ok(purposes)
     }
 
-    fn read_our_counters(&mut self, now: Instant) -> io::Result<()> {
+    fn read_our_counters(&mut self, now: Instant) -> io::Result<BTreeSet<Purpose>> {
         self.lost_in_span.retain(|span, _| self.watch.spans.contains(span));
 
+        let mut purposes = BTreeSet::new();
         for span in &self.watch.spans {
             let left_before = self.packets(&span.chain(LEFT))?;
             let entered = self.packets(&span.chain(ENTERED))?;
             let left_after = self.packets(&span.chain(LEFT))?;
 
             let gauge = self.lost_in_span.entry(*span).or_insert_with(Gauge::zero);
-            if gauge.update(entered - left_after..=entered - left_before).is_gt() {
-                self.schedule.on_loss(now, *span);
-                if let Some(tracer) = &mut self.tracer {
-                    tracer.on_loss(now, *span);
-                }
+            if gauge.update(entered - left_after..=entered - left_before).is_le() {
+                continue;
+            }
+            purposes.extend(self.survey.uncounted().filter(|(at, _)| at == span).map(|(_, purpose)| purpose));
+
+            self.schedule.on_loss(now, *span);
+            if let Some(tracer) = &mut self.tracer {
+                tracer.on_loss(now, *span);
             }
         }
-        Ok(())
+        Ok(purposes)
     }
 
     fn packets(&self, chain: &str) -> io::Result<i128> {
-        self.own.packets(&self.table, chain).map(i128::from)
+        self.own.packets(&self.context.table, chain).map(i128::from)
     }
 }

@@ -7,9 +7,7 @@ use tokio::time::Instant;
 
 use crate::foreign_drops::span::Span;
 
-/// How long a span is counted after the last sign of a loss.
-const COUNT_TIME: Duration = Duration::from_secs(60);
-/// How long a trace waits for its first drop. A person needs some time to try again.
+/// How long the counters wait for the next loss, and a trace for its first drop. A person needs some time to try again.
 const WAIT_TIME: Duration = Duration::from_secs(20);
 /// How long a trace runs once it has found a drop.
 const TRACE_TIME: Duration = Duration::from_secs(5);
@@ -36,7 +34,7 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Packets may get lost in this span.
     pub(super) fn on_suspicion(&mut self, now: Instant, span: Span) {
-        self.counted_until.insert(span, now + COUNT_TIME);
+        self.counted_until.insert(span, now + WAIT_TIME);
     }
 
     /// A packet was lost in this span.
@@ -93,5 +91,5 @@ fn only_a_loss_starts_a_trace_and_all_chains_go_away_afterwards() {
     assert_eq!(state(&mut schedule, 8), (2, Some(at(13))));
 
     assert_eq!(state(&mut schedule, 23), (1, None));
-    assert_eq!(state(&mut schedule, 68), (0, None));
+    assert_eq!(state(&mut schedule, 28), (0, None));
 }

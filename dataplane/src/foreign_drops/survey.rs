@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use appliance_resources::host::other_firewalls::{DOCKER, owner_of, owner_of_chain};
-use appliance_resources::network::docker::{self, Match, Networks};
+use appliance_host::legacy_tables;
+use appliance_resources::address::Family;
+use appliance_resources::host::other_firewalls::{DOCKER, bans_clients, owner_of, owner_of_chain};
+use appliance_resources::network::docker::{self, Networks};
 
-use crate::foreign_drops::ip_statistics::network_file;
 use crate::foreign_drops::span::Span;
 use crate::nft::netlink::other_rule::OtherRule;
 use crate::nft::netlink::other_rules::{OtherChain, OtherRules, Place};
@@ -14,7 +15,7 @@ use crate::nft::{Hook, HookPoint, Verdict};
 
 /// Further spans are not observed.
 const SPANS_MAX: usize = 32;
-/// The counters of one span that are read in each step. A span with more counts as one without counters.
+/// The counters of one span and purpose that are read in each step. More rules count as rules without counters.
 const COUNTERS_MAX: usize = 100;
 
 /// The tables of iptables-legacy that are meant for filtering, with their priority and their hooks.
@@ -23,26 +24,53 @@ const LEGACY_TABLES: [(&str, i32, &[HookPoint]); 2] = [
     ("filter", 0, &[HookPoint::Input, HookPoint::Forward, HookPoint::Output]),
 ];
 
-/// All rules and policies that drop in a span. `None` if one of them has no counter.
+/// Why a rule drops packets, as far as its conditions and its chain show that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    /// The rule picks out single clients, so its drops are never a problem.
+    Ban,
+    /// The rule can drop all clients of a service.
+    Other,
+}
+
+/// The rules and policies with one purpose in a span. `None` if one of them has no counter.
 pub(super) type Counters = Option<Vec<Place>>;
 
 /// The other tables at one moment.
 #[derive(Default)]
 pub(super) struct Survey {
-    pub(super) spans: Vec<(Span, Counters)>,
+    /// What can drop packets in each span.
+    pub(super) spans: Vec<(Span, BTreeMap<Purpose, Counters>)>,
     /// The tables with Docker's main chain.
     docker_tables: BTreeSet<String>,
-    /// The conditions that name Docker's bridges.
-    docker_bridges: Vec<Match>,
+    docker_networks: Networks,
     ufw_tables: BTreeSet<String>,
 }
 
 /// What the rules of one chain can do with a packet.
 #[derive(Default)]
 struct Exits {
-    /// The rules that drop, and whether each has a counter.
-    drops: Vec<(Place, bool)>,
-    targets: BTreeSet<String>,
+    drops: Vec<DroppingRule>,
+    /// The chains to which they jump, with the purpose that the conditions of the jump show.
+    targets: BTreeSet<(String, Purpose)>,
+}
+
+/// A rule, or the policy of a chain.
+#[derive(Clone)]
+struct DroppingRule {
+    place: Place,
+    purpose: Purpose,
+    is_counted: bool,
+}
+
+impl Purpose {
+    /// For a rule that drops, or that jumps to another chain. `table` has its family.
+    pub(super) fn of(table: &str, rule: &OtherRule) -> Purpose {
+        let (_, name) = table.split_once(' ').unwrap_or_default();
+        let is_of_banning_program = owner_of_chain(name, &rule.chain).is_some_and(bans_clients);
+
+        if rule.picks_clients || is_of_banning_program { Purpose::Ban } else { Purpose::Other }
+    }
 }
 
 impl Survey {
@@ -55,7 +83,9 @@ impl Survey {
         let chains = if tables.is_empty() { Vec::new() } else { kernel.chains()? };
 
         let mut survey = Survey::default();
-        survey.spans.extend(legacy.iter().map(|span| (*span, None)));
+        survey.spans.extend(legacy.iter().map(|span| (*span, [(Purpose::Other, None)].into())));
+
+        let mut docker_matches = Vec::new();
         for table in &tables {
             let rules = kernel.rules(table)?;
             let exits = exits(kernel, table, &rules)?;
@@ -64,12 +94,24 @@ impl Survey {
             }
 
             let of_docker = rules.into_iter().filter(|rule| owner_of(&rule.chain) == Some(DOCKER));
-            let matches = of_docker.flat_map(|rule| rule.docker_matches);
-            survey.docker_bridges.extend(matches.filter(|condition| matches!(condition, Match::Leaving(_))));
+            docker_matches.extend(of_docker.flat_map(|rule| rule.docker_matches));
         }
 
+        survey.docker_networks = Networks::new(docker_matches);
         survey.join_spans();
         Ok(survey)
+    }
+
+    /// The counters of each span and purpose.
+    pub(super) fn counters(&self) -> impl Iterator<Item = (Span, Purpose, &Counters)> {
+        self.spans.iter().flat_map(|(span, by_purpose)| {
+            by_purpose.iter().map(|(purpose, counters)| (*span, *purpose, counters))
+        })
+    }
+
+    /// The spans and purposes whose drops no counter of the other tables shows.
+    pub(super) fn uncounted(&self) -> impl Iterator<Item = (Span, Purpose)> {
+        self.counters().filter(|(.., counters)| counters.is_none()).map(|(span, purpose, _)| (span, purpose))
     }
 
     /// The program that maintains a rule, or without `rule` a policy.
@@ -78,9 +120,8 @@ impl Survey {
         let is_of_docker = match rule {
             None => place.chain == docker::POLICY_CHAIN && self.docker_tables.contains(&place.table),
             Some(rule) => {
-                let networks = Networks::new(self.docker_bridges.clone());
                 !self.docker_tables.is_empty()
-                    && networks.is_isolation(table, &place.chain, rule.docker_matches.clone())
+                    && self.docker_networks.is_isolation(table, &place.chain, rule.docker_matches.clone())
             }
         };
 
@@ -106,38 +147,47 @@ impl Survey {
         let Some(hook) = chain.hook else { return };
         let mut drops = reachable_drops(&chain.name, exits);
         if chain.policy_drops {
-            let policy = Place { table: chain.table.clone(), chain: chain.name.clone(), handle: None };
-            drops.push((policy, chain.is_counted));
+            let place = Place { table: chain.table.clone(), chain: chain.name.clone(), handle: None };
+            drops.push(DroppingRule { place, purpose: Purpose::Other, is_counted: chain.is_counted });
         }
-        if !drops.is_empty() {
-            let counters = drops.into_iter().map(|(place, is_counted)| is_counted.then_some(place)).collect();
-            self.spans.push((Span::around(hook), counters));
+
+        let mut by_purpose = BTreeMap::new();
+        for DroppingRule { place, purpose, is_counted } in drops {
+            add_counters(&mut by_purpose, purpose, is_counted.then(|| vec![place]));
+        }
+        if !by_purpose.is_empty() {
+            self.spans.push((Span::around(hook), by_purpose));
         }
     }
 
     fn join_spans(&mut self) {
         self.spans.sort();
-        self.spans.dedup_by(|(next, more), (kept, counters)| {
+        self.spans.dedup_by(|(next, more), (kept, by_purpose)| {
             let Some(joined) = kept.join(*next) else { return false };
             *kept = joined;
-            *counters = counters.take().zip(more.take()).map(|(first, second)| [first, second].concat());
+            for (purpose, counters) in std::mem::take(more) {
+                add_counters(by_purpose, purpose, counters);
+            }
             true
         });
-
         self.spans.truncate(SPANS_MAX);
-        for (_, counters) in &mut self.spans {
-            counters.take_if(|places| places.len() > COUNTERS_MAX);
-        }
     }
+}
+
+fn add_counters(by_purpose: &mut BTreeMap<Purpose, Counters>, purpose: Purpose, more: Counters) {
+    let counters = by_purpose.entry(purpose).or_insert(Some(Vec::new()));
+    let all = counters.take().zip(more).map(|(first, second)| [first, second].concat());
+
+    *counters = all.filter(|places| places.len() <= COUNTERS_MAX);
 }
 
 /// The spans of iptables-legacy in the network namespace of the calling thread.
 pub(super) fn legacy_spans() -> Vec<Span> {
-    let loaded = ["ip_tables_names", "ip6_tables_names"].map(network_file).concat();
+    let loaded = Family::ALL.map(legacy_tables::loaded);
 
     let mut spans = Vec::new();
     for (name, priority, points) in LEGACY_TABLES {
-        if loaded.lines().any(|line| line == name) {
+        if loaded.iter().any(|tables| tables.contains(name)) {
             let span = |point| Span { has_legacy: true, ..Span::around(Hook::filter(point, priority)) };
             spans.extend(points.iter().copied().map(span));
         }
@@ -157,27 +207,35 @@ fn exits<'a>(
             None => Vec::new(),
         };
 
+        let purpose = Purpose::of(table, rule);
+        let targets = rule.target.as_deref().into_iter().chain(mapped.iter().filter_map(Verdict::target));
+
         let exits = by_chain.entry(&rule.chain).or_default();
-        exits.targets.extend(rule.target.clone());
-        exits.targets.extend(mapped.iter().filter_map(Verdict::target).map(str::to_owned));
+        exits.targets.extend(targets.map(|target| (target.to_owned(), purpose)));
         if rule.drops || mapped.contains(&Verdict::Drop) {
             let place =
                 Place { table: table.to_owned(), chain: rule.chain.clone(), handle: Some(rule.handle) };
-            exits.drops.push((place, rule.is_counted));
+            exits.drops.push(DroppingRule { place, purpose, is_counted: rule.is_counted });
         }
     }
     Ok(by_chain)
 }
 
-fn reachable_drops(base: &str, exits: &BTreeMap<&str, Exits>) -> Vec<(Place, bool)> {
+/// Each rule behind a jump that picks out clients is a ban. If another jump leads there too, the rule occurs with both purposes.
+fn reachable_drops(base: &str, exits: &BTreeMap<&str, Exits>) -> Vec<DroppingRule> {
     let mut drops = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut waiting = vec![base];
+    let mut waiting = vec![(base, Purpose::Other)];
 
-    while let Some(chain) = waiting.pop() {
+    while let Some((chain, of_jumps)) = waiting.pop() {
         let Some(exits) = exits.get(chain) else { continue };
-        drops.extend(exits.drops.iter().cloned());
-        waiting.extend(exits.targets.iter().map(String::as_str).filter(|target| seen.insert(*target)));
+        let behind_jumps = |own: Purpose| if of_jumps == Purpose::Ban { Purpose::Ban } else { own };
+
+        for rule in &exits.drops {
+            drops.push(DroppingRule { purpose: behind_jumps(rule.purpose), ..rule.clone() });
+        }
+        let targets = exits.targets.iter().map(|(target, own)| (target.as_str(), behind_jumps(*own)));
+        waiting.extend(targets.filter(|target| seen.insert(*target)));
     }
     drops
 }

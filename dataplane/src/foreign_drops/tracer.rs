@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use appliance_resources::host::other_firewalls::{ForeignDrop, bans_clients};
+use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::packet::live_trace::Flow;
 use tokio::time::Instant;
@@ -13,10 +13,11 @@ use crate::foreign_drops::first_packet::{Fate, FirstPacket};
 use crate::foreign_drops::follower::{Follower, Path};
 use crate::foreign_drops::rules::{ORIGINALS, set_name};
 use crate::foreign_drops::span::Span;
-use crate::foreign_drops::survey::Survey;
+use crate::foreign_drops::survey::{Purpose, Survey};
 use crate::nft::Family;
 use crate::nft::netlink::Netlink;
 use crate::nft::netlink::members::Translation;
+use crate::nft::netlink::other_rule::OtherRule;
 use crate::nft::netlink::other_rules::{OtherRules, Place};
 use crate::nft::netlink::trace::TraceSocket;
 
@@ -108,9 +109,8 @@ fn dropped(place: &Place, jumps: &[Place], others: &OtherRules, survey: &Survey)
     let rule = if place.handle.is_some() { Some(read(place)?) } else { None };
     let program = survey.program(place, rule.as_ref());
 
-    let is_ban = program.is_some_and(bans_clients)
-        || rule.as_ref().is_some_and(|rule| rule.picks_clients)
-        || jumps.iter().filter_map(read).any(|jump| jump.picks_clients);
+    let bans = |rule: &OtherRule| Purpose::of(&place.table, rule) == Purpose::Ban;
+    let is_ban = rule.as_ref().is_some_and(bans) || jumps.iter().filter_map(read).any(|jump| bans(&jump));
     let by = ForeignDrop {
         table: place.table.clone(),
         chain: place.chain.clone(),

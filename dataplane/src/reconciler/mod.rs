@@ -108,6 +108,8 @@ pub struct Options {
     pub dns_names: Names,
     /// Receives samples of new connections while other tables drop some. `None` switches that observation off.
     pub first_packets: Option<mpsc::Sender<FirstPacket>>,
+    /// Changes when a user asks for the dropped connections. Until then, harmless drops are sampled only once a minute.
+    pub drop_queries: watch::Receiver<()>,
 }
 
 impl Options {
@@ -126,6 +128,7 @@ impl Options {
             rule_names: watch::Sender::default(),
             dns_names: Names::default(),
             first_packets: None,
+            drop_queries: watch::channel(()).1,
         }
     }
 }
@@ -158,7 +161,12 @@ pub async fn run(
     let (interfaces_sender, interfaces) = watch::channel(None);
     let kernel = Kernel::open(&options.nft, &options.table);
     let (watch_sender, watched) = watch::channel(Default::default());
-    let observing = observer::run(options.table.clone(), options.first_packets.clone(), watch_sender);
+    let context = observer::Context {
+        table: options.table.clone(),
+        rule_names: options.rule_names.subscribe(),
+        queries: options.drop_queries.clone(),
+    };
+    let observing = observer::run(context, options.first_packets.clone(), watch_sender);
     let mut control_loop = ControlLoop::new(options, kernel, report);
     control_loop.foreign_drops.wanted = watched;
     let (iptables, keeping_iptables) = past_docker::task(control_loop.render.table.clone());

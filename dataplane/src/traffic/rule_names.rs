@@ -52,6 +52,11 @@ impl RuleNames {
         self.structures.iter().any(|structure| !structure.nat.is_empty())
     }
 
+    /// Whether any rule applies to this host.
+    pub fn has_rules(&self) -> bool {
+        self.has_endpoints() || self.has_nat()
+    }
+
     /// Whether this policy or profile is in the kernel.
     pub fn has(&self, key: &ResourceKey) -> bool {
         self.sorted().iter().any(|all| all.binary_search_by(|rules| (*rules.key).cmp(key)).is_ok())

@@ -1,12 +1,14 @@
 //! Tests that the reconciler finds the rules of other tables that drop first packets.
 
 use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use appliance_dataplane::Options;
 use appliance_dataplane::foreign_drops::{Fate, FirstPacket, OtherRules};
 use appliance_dataplane::nft::HookPoint;
 use appliance_resources::host::other_firewalls::ForeignDrop;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
 
 use crate::netns::{Namespace, eventually, inside};
 use crate::reconciler::{POLICY, Running};
@@ -15,15 +17,20 @@ use crate::reconciler::{POLICY, Running};
 struct Observed {
     running: Running,
     packets: mpsc::Receiver<FirstPacket>,
+    queries: watch::Sender<()>,
 }
 
 impl Observed {
     async fn start() -> Observed {
         let (sender, packets) = mpsc::channel(4_096);
-        let mut running =
-            Running::start_with(Options { first_packets: Some(sender), ..Options::new("here") });
+        let (queries, drop_queries) = watch::channel(());
+        let mut running = Running::start_with(Options {
+            first_packets: Some(sender),
+            drop_queries,
+            ..Options::new("here")
+        });
         running.enforce(POLICY).await;
-        Observed { running, packets }
+        Observed { running, packets, queries }
     }
 
     /// Calls `noise` and sends to all servers, until a packet to each of them is reported.
@@ -125,4 +132,61 @@ fn scan_from_many_sources_hides_neither_a_named_port_nor_a_repeated_attempt() {
             }
         });
     });
+}
+
+/// Bans as fail2ban writes them with nft and with iptables, a ban behind a jump, and at port 4 a rule that is no ban.
+const BANS: &str = "
+    table inet f2b-table {
+        set banned { type ipv4_addr; elements = { 127.0.0.1 }; }
+        chain f2b-chain { type filter hook input priority -1; udp dport 1 ip saddr @banned reject; }
+    }
+    table ip6 filter {
+        chain f2b-sshd { drop; }
+        chain refuse { reject; }
+        chain INPUT {
+            type filter hook input priority 0; udp dport 2 jump f2b-sshd; ip6 saddr ::1 udp dport 3 jump refuse; udp dport 4 counter drop;
+        }
+    }";
+const BANNED: [&str; 3] = ["127.0.0.1:1", "[::1]:2", "[::1]:3"];
+
+/// Checks that constant bans lose their chains, and that `wake` keeps them for longer than a look at bans takes.
+fn check_pause_for_bans(wake: impl Fn(&Observed) + Send) {
+    inside(move |namespace, runtime| {
+        runtime.block_on(async {
+            namespace.nft(BANS);
+            let mut observed = Observed::start().await;
+            let ban = || BANNED.into_iter().for_each(|server| send("[::]:0", server.parse().unwrap()));
+            let wait_for_chains = async |expected: bool, work: &dyn Fn()| {
+                eventually(async || {
+                    work();
+                    if has_chains(namespace) == expected { Ok(()) } else { Err("other chains") }
+                })
+                .await;
+            };
+
+            assert!(observed.attempts(BANNED, || {}).await.iter().all(|packet| cause(packet).1));
+            wait_for_chains(false, &ban).await;
+
+            let both = || {
+                ban();
+                wake(&observed);
+            };
+            wait_for_chains(true, &both).await;
+            for _ in 0..24 {
+                sleep(Duration::from_millis(500)).await;
+                both();
+                assert!(has_chains(namespace));
+            }
+        });
+    });
+}
+
+#[test]
+fn constant_bans_have_no_chains_until_another_rule_drops() {
+    check_pause_for_bans(|_| send("[::]:0", "[::1]:4".parse().unwrap()));
+}
+
+#[test]
+fn constant_bans_have_no_chains_until_a_user_asks() {
+    check_pause_for_bans(|observed| observed.queries.send_replace(()));
 }

@@ -41,7 +41,7 @@ pub enum Match {
 }
 
 /// The networks of Docker on one host.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Networks {
     /// A user can choose any name for a bridge.
     bridges: BTreeSet<String>,

@@ -269,7 +269,10 @@ impl Enforcer {
                 names.subscribe(),
                 context.kernel.samples,
             );
-            (start_tasks(context, registry, report_sender, refusals_sender, names, packet_sender), traffic)
+            let queries = traffic.drop_queries();
+            let enforcement =
+                start_tasks(context, registry, report_sender, refusals_sender, names, packet_sender, queries);
+            (enforcement, traffic)
         } else {
             report_sender.send_replace(switched_off());
             (Enforcement::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
@@ -331,6 +334,7 @@ fn start_tasks(
     refusals: watch::Sender<Refusals>,
     rule_names: watch::Sender<RuleNames>,
     first_packets: mpsc::Sender<FirstPacket>,
+    drop_queries: watch::Receiver<()>,
 ) -> Enforcement {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
     context.tracer.connect(&inputs);
@@ -344,6 +348,7 @@ fn start_tasks(
         labels: context.kernel.labels,
         samples: context.kernel.samples && traffic.bytes > 0,
         first_packets: (traffic.foreign_drops && traffic.bytes > 0).then_some(first_packets),
+        drop_queries,
         rule_names,
         dns_names: context.dns.clone(),
         ..Options::new(context.member.name)

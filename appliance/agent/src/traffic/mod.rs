@@ -38,7 +38,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_analysis::traffic::{Filter, HostTraffic, Observation, StoppedWorking};
+use appliance_analysis::traffic::{Filter, HostTraffic, Observation, Outcome, StoppedWorking};
 use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::traffic::RuleNames;
 use appliance_registry::options::Freshness;
@@ -140,6 +140,7 @@ pub struct Traffic {
     recorder: Arc<Mutex<Result<Recorder, String>>>,
     pub packets: watch::Receiver<PolicyPackets>,
     pub drop_problems: DropProblems,
+    drop_queries: watch::Sender<()>,
 }
 
 impl Traffic {
@@ -149,6 +150,7 @@ impl Traffic {
             recorder: Arc::new(Mutex::new(Err(reason.to_owned()))),
             packets: watch::Sender::default().subscribe(),
             drop_problems: watch::Sender::default().subscribe(),
+            drop_queries: watch::Sender::default(),
         }
     }
 
@@ -168,6 +170,7 @@ impl Traffic {
             Ok(recorder) => Traffic {
                 packets: recorder.packets(),
                 drop_problems: recorder.drop_problems(),
+                drop_queries: watch::Sender::default(),
                 recorder: Arc::new(Mutex::new(Ok(recorder))),
             },
             Err(error) => {
@@ -175,6 +178,11 @@ impl Traffic {
                 Traffic::off(&format!("cannot record its traffic: {error}"))
             }
         }
+    }
+
+    /// Changes with each query whose response can have the drops of other programs.
+    pub(crate) fn drop_queries(&self) -> watch::Receiver<()> {
+        self.drop_queries.subscribe()
     }
 
     /// Runs until it is aborted, also if nothing is recorded. It returns only if the recorder has failed.
@@ -200,6 +208,12 @@ impl Traffic {
     }
 
     pub async fn answer(&self, subject: Subject) -> Reply {
+        if let Subject::Flows(Filter { verdicts, .. }) = &subject
+            && (verdicts.is_empty() || verdicts.contains(&Outcome::Deny))
+        {
+            self.drop_queries.send_replace(());
+        }
+
         let answer = async {
             if let Subject::Usage { revision, .. } = subject {
                 let local = self.recorder.lock().await.as_ref().map_err(String::clone)?.local().clone();

@@ -33,13 +33,6 @@ impl Iptables {
         self.family.select("iptables", "ip6tables")
     }
 
-    /// A listing would create the table, so this asks the kernel.
-    pub(super) fn has_legacy_table(self) -> bool {
-        let path = format!("/proc/thread-self/net/{}_tables_names", self.family.select("ip", "ip6"));
-
-        std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == "filter"))
-    }
-
     /// The table `filter`, as commands.
     pub(super) async fn list(self) -> io::Result<String> {
         self.run("", "-S", "").await

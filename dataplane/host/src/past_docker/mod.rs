@@ -20,6 +20,7 @@ use tracing::info;
 pub use self::chains::{MARKING_CHAIN, chain_with_mark};
 use self::iptables::Iptables;
 use self::script::Listing;
+use crate::legacy_tables;
 use crate::nf_tables::NfTables;
 
 /// The time until the next attempt after a failure, and between two listings of iptables-legacy, which announces no change.
@@ -145,7 +146,7 @@ impl FilterTable {
 
     fn needs_listing(&mut self, netlink: &NfTables) -> io::Result<bool> {
         if self.iptables.is_legacy {
-            return Ok(self.iptables.has_legacy_table());
+            return Ok(legacy_tables::loaded(self.iptables.family).contains("filter"));
         }
 
         let family = self.iptables.family;
