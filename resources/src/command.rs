@@ -125,9 +125,9 @@ object! {
         "to" => to: String,
         /// Lists for the rules.
         "lists" => lists: Vec<ListSpec>,
-        /// As for allow, without remove, addresses and download.
+        /// As for allow, without addresses and download. A rule with remove need not exist.
         "allow" => allow: Vec<RuleSpec>,
-        /// As for deny, without remove, addresses and download.
+        /// The same for deny.
         "deny" => deny: Vec<RuleSpec>,
         /// As for block, without download.
         "block" => block: Vec<BlockSpec>,

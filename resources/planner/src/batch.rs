@@ -31,6 +31,8 @@ pub(crate) struct Batch {
     pub(crate) to: Peers,
     pub(crate) lists: Vec<List>,
     pub(crate) rules: Vec<Rules>,
+    /// The rules of an earlier batch that must not stay. They need not exist.
+    pub(crate) removals: Vec<Rules>,
     pub(crate) blocks: Vec<Block>,
     pub(crate) nat: Vec<NatRules>,
     pub(crate) ingress: Vec<Rule>,
@@ -55,6 +57,9 @@ impl Batch {
         let names: Vec<&str> = self.lists.iter().map(|list| list.name.as_str()).collect();
         for rules in &self.rules {
             rules.write(fleet.source, plan, &names, facts)?;
+        }
+        for rules in &self.removals {
+            rules.remove_remaining(fleet.source, plan, facts)?;
         }
         for nat in &self.nat {
             nat.write(fleet.source, plan)?;

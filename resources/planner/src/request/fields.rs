@@ -84,6 +84,7 @@ impl Parser<'_> {
         let to = Peers::parse("--to", std::slice::from_ref(&spec.to))?;
 
         let mut rules = Vec::new();
+        let mut removals = Vec::new();
         let mut blocks = Vec::new();
         let allows = spec.allow.iter().map(|rule| self.rules(Action::Allow, rule));
         let denies = spec.deny.iter().map(|rule| self.rules(Action::Deny, rule));
@@ -91,9 +92,10 @@ impl Parser<'_> {
             let request = request?;
             let needs_download = request.list_to_download().is_some();
             match request {
-                Request::Rules(new) if new.list.is_none() && !new.removes => rules.push(*new),
+                Request::Rules(new) if new.list.is_none() && new.removes => removals.push(*new),
+                Request::Rules(new) if new.list.is_none() => rules.push(*new),
                 Request::Block(block) if !needs_download => blocks.push(block),
-                _ => return Err("with excludes remove and download, and in rules addresses".to_owned()),
+                _ => return Err("with excludes download, and in rules addresses".to_owned()),
             }
         }
 
@@ -102,14 +104,15 @@ impl Parser<'_> {
             .chain(spec.masquerade.iter().map(|nat| self.masquerade(nat)))
             .collect::<Result<_, _>>()?;
         if nat.iter().any(|nat| nat.removes) {
-            return Err("with excludes remove".to_owned());
+            return Err("with excludes remove in NAT".to_owned());
         }
 
-        check_count("with", rules.iter().map(|rules| rules.ports.len().max(1)).sum())?;
+        check_count("with", rules.iter().chain(&removals).map(|rules| rules.ports.len().max(1)).sum())?;
         Ok(Batch {
             to,
             lists,
             rules,
+            removals,
             blocks,
             nat,
             ingress: spec.ingress.clone(),

@@ -189,6 +189,21 @@ impl Rules {
         Ok(ends)
     }
 
+    /// Removes those of the rules that are stored, and that the plan does not write.
+    pub(crate) fn remove_remaining(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        facts: &Facts,
+    ) -> Result<(), PlanError> {
+        for id in self.ids()? {
+            if !plan.decides(&id.key()) && source.get(&id.key())?.is_some() {
+                remove(source, plan, &id, &self.profiles, facts.now)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Says which names are from DNS, because hosts and lists win.
     fn explain_names(&self, ends: &Ends, plan: &mut Plan) {
         let Resolved { domains, hosts, .. } = &ends.other;

@@ -39,7 +39,7 @@ pub(super) fn warnings(firewall: &Firewall, host: &Host, import: &Import) -> Vec
             None => Message::from("To close it to all clients after the import: ").ctl(denial(port, host)),
         };
 
-        warnings.push(Message::from(format!("{} It stays open. ", finding(port))).then(advice));
+        warnings.push(Message::from(format!("{} It is open after the import. ", finding(port))).then(advice));
     }
     warnings
 }
@@ -69,12 +69,16 @@ fn closing_commands(
     }
 
     // The removals come last, so that the remaining clients keep their access in between.
-    let removal = |rule| RuleCommand::Allow(RuleSpec { remove: true, ..without_comment(&rule) });
     let mut commands = Vec::from_iter(only_in(&closed.allow, &open.allow).map(RuleCommand::Allow));
     commands.extend(only_in(&closed.deny, &open.deny).map(RuleCommand::Deny));
-    commands.extend(only_in(&open.allow, &closed.allow).map(removal));
+    commands.extend(removals(open, &closed).map(RuleCommand::Allow));
 
     (!commands.is_empty()).then_some(commands)
+}
+
+/// Takes back the rules that an import has only while it leaves some ports open.
+pub(super) fn removals(open: &BatchSpec, closed: &BatchSpec) -> impl Iterator<Item = RuleSpec> {
+    only_in(&open.allow, &closed.allow).map(|rule| RuleSpec { remove: true, ..without_comment(&rule) })
 }
 
 fn only_in(rules: &[RuleSpec], others: &[RuleSpec]) -> impl Iterator<Item = RuleSpec> {

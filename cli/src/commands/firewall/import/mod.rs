@@ -11,7 +11,7 @@ use appliance_importer::{
     ConvertedNat, Firewall, Host, ShellLine, Switch, convertible_nat, read_file, read_live, translate,
 };
 use appliance_planner::peers::label;
-use appliance_resources::command::{CommandSpec, ProtectSpec};
+use appliance_resources::command::{CommandSpec, ProtectSpec, RuleSpec};
 use appliance_resources::host::state::Protection;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::UDP;
@@ -101,7 +101,7 @@ async fn import(
         skipped: args.skip.iter().cloned().collect(),
         closed_ports: Vec::new(),
     };
-    let mut import = translate_with_choices(args, env, firewall, host)?;
+    let (mut import, removals) = translate_with_choices(args, env, firewall, host)?;
 
     if args.to.is_some() {
         import
@@ -113,6 +113,10 @@ async fn import(
         return Ok((ExitStatus::Success, import.nat));
     }
     let preview = text::preview(&import, &hosts);
+    // An older node refuses these. It names the rules that stay in a warning.
+    if !client.has_older_node() {
+        import.batch.allow.extend(removals);
+    }
     let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
     if spec.ssh_ports.is_empty() {
         spec.ssh_ports = plain.ssh_ports;
@@ -143,13 +147,14 @@ async fn import(
     }
 }
 
-/// Lets the user choose which of the bypassed ports to close, and warns of the others.
+/// Lets the user choose which of the bypassed ports to close, and warns of the others. Also returns the removals of the rules
+/// with which an earlier import may have opened the chosen ports.
 fn translate_with_choices(
     args: &Import,
     env: &mut Environment,
     firewall: &Firewall,
     mut host: Host,
-) -> Result<appliance_importer::Import, CommandError> {
+) -> Result<(appliance_importer::Import, Vec<RuleSpec>), CommandError> {
     let activity = env.console.progress().begin("translating its rules");
     let mut import = translate(firewall, &host).map_err(without_control_codes)?;
     drop(activity);
@@ -157,8 +162,12 @@ fn translate_with_choices(
     if env.interactive && !args.yes && !args.commands && !args.change.is_dry_run() {
         host.closed_ports = bypassed::ask(env, &import.bypassed)?;
     }
+
+    let mut removals = Vec::new();
     if !host.closed_ports.is_empty() {
-        import = translate(firewall, &host).map_err(without_control_codes)?;
+        let closed = translate(firewall, &host).map_err(without_control_codes)?;
+        removals.extend(bypassed::removals(&import.batch, &closed.batch));
+        import = closed;
     }
     for port in &host.closed_ports {
         import.differences.push(
@@ -169,7 +178,7 @@ fn translate_with_choices(
     for warning in bypassed::warnings(firewall, &host, &import) {
         env.console.warn(warning);
     }
-    Ok(import)
+    Ok((import, removals))
 }
 
 /// The node advises several smaller trials, but an import cannot be divided. The released error of `--json` is the refusal with
