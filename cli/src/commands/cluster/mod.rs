@@ -131,10 +131,7 @@ fn confirm(env: &mut Environment, yes: bool, question: impl Into<Message>) -> Re
         return Err(question.into().then("\nnothing was changed: confirm with --yes").into());
     }
     env.console.err(question.into().then("\nContinue? Type yes: "));
-    match env.read_line()?.as_str() {
-        "yes" | "y" => Ok(()),
-        _ => Err("nothing was changed".into()),
-    }
+    if env.read_yes()? { Ok(()) } else { Err("nothing was changed".into()) }
 }
 
 /// The message for an error from `/cluster/…`.

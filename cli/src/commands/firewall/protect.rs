@@ -154,8 +154,5 @@ pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {
     if !env.interactive {
         return Err("nothing was changed, because standard input is no terminal; add --yes".into());
     }
-    match env.read_line()?.to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err("nothing was changed".into()),
-    }
+    if env.read_yes()? { Ok(()) } else { Err("nothing was changed".into()) }
 }
