@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_resources::protection::is_generated_name;
 use appliance_resources::{
     AnyResource, EndpointState, HostEndpoint, ResourceKey, UncoveredInterface, WorkloadEndpoint,
     is_visible_to_others, kinds::host_endpoint::ANY_INTERFACE,
@@ -298,8 +299,10 @@ impl Resolver<'_> {
         let port = |name: &String| Some((name.clone(), self.interfaces.get(name)?.port_of.clone()?));
         if let Some((name, bridge)) = used.iter().filter_map(port).find(|(_, bridge)| !used.contains(bridge))
         {
+            // Docker gives such a bridge another name when it creates the network again.
+            let better = if is_generated_name(&bridge) { "all interfaces ('*')" } else { &bridge };
             let reason = format!(
-                "{name} is a port of {bridge}, so its packets are not filtered here: create a HostEndpoint for {bridge}"
+                "{name} is a port of {bridge}, so its packets are not filtered here: create a HostEndpoint for {better}"
             );
             return LocalState { interfaces: used, ..error(reason) };
         }

@@ -77,6 +77,20 @@ docker1:
         conditions: [{destination: [198.51.100.80/32]}, {protocols: [6]}, {ports: [[443, 443]]}]
         target: {address: 172.17.0.3, port: 8443, interface: docker0}
 
+# A host with a network of Docker Compose.
+compose1:
+  ssh: [22]
+  network:
+    interfaces:
+      eth0: {addresses: [192.0.2.52/24]}
+      br-0123456789ab: {addresses: [172.18.0.1/16], kind: bridge}
+      veth1a2b3c4: {kind: veth, portOf: br-0123456789ab}
+    routing:
+      routes:
+        - {table: 254, to: 172.18.0.0/16, interfaces: [br-0123456789ab]}
+        - {table: 254, to: 0.0.0.0/0, interfaces: [eth0]}
+    forwardsIpv4: true
+
 # VPN servers with Docker's FORWARD policy, with that of another program, and with Docker and an older node.
 vpn1:
   ssh: [22]

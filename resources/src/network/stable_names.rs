@@ -82,6 +82,19 @@ impl StableNames {
     }
 }
 
+impl HostNetwork {
+    /// What to write in place of a port of this bridge, if the bridge has a generated name. The text continues a warning.
+    pub fn advice_for_port_of(&self, bridge: &str) -> Option<String> {
+        let networks = StableNames::of([self]).generated.remove(bridge)?;
+        let networks = Vec::from_iter(networks.iter().map(IpNet::to_string)).join(",");
+        let present = if networks.is_empty() { networks } else { format!(", which is {networks} now") };
+
+        Some(format!(
+            "Docker renames the port and its bridge when it creates them again, so name the containers by their subnet instead{present}"
+        ))
+    }
+}
+
 impl StableEnd {
     /// The networks as a field of a command.
     pub fn peers(&self) -> Option<Vec<String>> {

@@ -272,11 +272,17 @@ impl Check<'_> {
             } else if let Some(upper) =
                 matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>()
             {
-                let message = format!(
-                    "{pattern} of {} is a port of {upper}, so its packets arrive at {upper}; use that interface instead",
-                    self.host,
-                    upper = upper[0]
-                );
+                let (host, upper) = (self.host, upper[0]);
+                let message = match network.advice_for_port_of(upper) {
+                    Some(advice) => {
+                        format!(
+                            "{pattern} of {host} is a port of a bridge, so the rule matches nothing. {advice}"
+                        )
+                    }
+                    None => format!(
+                        "{pattern} of {host} is a port of {upper}, so its packets arrive at {upper}; use that interface instead"
+                    ),
+                };
                 self.plan.warn(WarningReason::NoMatch, message);
             }
         }

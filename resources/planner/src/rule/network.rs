@@ -179,9 +179,16 @@ impl<'a> NetworkCheck<'a> {
         }
         let mut lacking: Vec<&Host<'_>> = Vec::new();
         let mut replaced: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+        let mut of_containers: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
         for host in &self.hosts {
             let replacement = match host.network.why_no_packets(pattern) {
-                Some(NoPackets::PortOf(parent)) => ("is a port of", parent),
+                Some(NoPackets::PortOf(parent)) => {
+                    if let Some(advice) = host.network.advice_for_port_of(parent) {
+                        of_containers.entry(advice).or_default().insert(host.name);
+                        continue;
+                    }
+                    ("is a port of", parent)
+                }
                 Some(NoPackets::Renamed(name)) => ("has the name", name),
                 Some(NoPackets::Absent) => {
                     lacking.push(host);
@@ -202,6 +209,13 @@ impl<'a> NetworkCheck<'a> {
                 "{pattern} {relation} {name} on {hosts}, so the rule matches nothing there; use: "
             ))
             .then(command);
+            plan.warn(WarningReason::NoMatch, message);
+        }
+        for (advice, hosts) in of_containers.into_iter().take(NAMED_MAX) {
+            let hosts = first_names(hosts, NAMED_MAX);
+            let message = format!(
+                "{pattern} is a port of a bridge on {hosts}, so the rule matches nothing there. {advice}"
+            );
             plan.warn(WarningReason::NoMatch, message);
         }
         if let Some(first) = lacking.first() {
