@@ -9,7 +9,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use super::flows::{client, port, server};
 use super::words::many;
 
-/// One line for the connection, and one for each command that it needs.
+/// One line for the connection, and one for each command that it needs. If no command helps, a line names the cause.
 pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
     let version = if flow.key.source.is_ipv6() { " (IPv6)" } else { "" };
     let way = if flow.direction == Direction::Outgoing { " on the way out" } else { "" };
@@ -21,6 +21,9 @@ pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
     for (index, remedy) in commands.enumerate() {
         let start = if index == 0 { "  To allow it: " } else { "  and: " };
         lines.push(Message::from(start).ctl(&remedy.command));
+    }
+    if let (None, Some(why)) = (&flow.description.advice, &flow.description.why) {
+        lines.push(format!("  Why: {why}").into());
     }
     lines
 }

@@ -64,6 +64,7 @@ function connection(flow) {
     code(`${flow.sourceName ?? flow.source} → ${flow.destinationName ?? flow.destination} ${portText(flow)}`),
     ` (${flow.host} dropped ${many(flow.count, 'packet')}).`,
     commands.map(({ command }, index) => [index === 0 ? ' To allow it: ' : ' and ', code(`appliance ${command}`)]),
+    !flow.advice && flow.why && ` Why: ${flow.why}.`,
   );
 }
 

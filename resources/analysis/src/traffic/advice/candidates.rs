@@ -27,14 +27,31 @@ pub(super) struct Candidate {
     pub(super) spec: CommandSpec,
 }
 
-pub(super) fn against(denial: &Denial<'_>, state: &Tracer) -> Vec<Candidate> {
+/// What advice does about a Deny rule in YAML, which no command removes.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum YamlDenial {
+    /// Its author has wanted the denial.
+    Respect,
+    /// The connection worked until the trial, so an `allow` is offered if it comes before that rule.
+    Overrule,
+}
+
+pub(super) fn against(denial: &Denial<'_>, state: &Tracer, yaml: YamlDenial) -> Vec<Candidate> {
+    let allows = |stage: Stage| {
+        if stage == Stage::Input && is_forwarded_for_others(state, denial.at) {
+            return Vec::new();
+        }
+        missing_rules(state, denial.at, stage).into_iter().flatten().map(allow).collect()
+    };
+
     match &denial.obstacle {
         Obstacle::Block(set) => Vec::from_iter(state.object(set).and_then(unblock)),
-        Obstacle::Rule(policy) => Vec::from_iter(state.object(policy).and_then(remove_deny)),
-        Obstacle::NoRule(Stage::Input) if is_forwarded_for_others(state, denial.at) => Vec::new(),
-        Obstacle::NoRule(stage) => {
-            missing_rules(state, denial.at, *stage).into_iter().flatten().map(allow).collect()
-        }
+        Obstacle::Rule(policy, stage) => match state.object(policy).and_then(remove_deny) {
+            Some(removal) => vec![removal],
+            None if yaml == YamlDenial::Overrule => allows(*stage),
+            None => Vec::new(),
+        },
+        Obstacle::NoRule(stage) => allows(*stage),
         Obstacle::Other => Vec::new(),
     }
 }

@@ -20,8 +20,8 @@ pub(super) struct Denial<'p> {
 pub(super) enum Obstacle {
     /// This set blocks the client.
     Block(ResourceKey),
-    /// A rule of this policy denies the packet.
-    Rule(ResourceKey),
+    /// A rule of this policy denies the packet in this stage.
+    Rule(ResourceKey, Stage),
     /// No rule of this stage allows the packet.
     NoRule(Stage),
     /// No command removes the cause.
@@ -47,9 +47,10 @@ impl Obstacle {
     fn of(trace: &StageTrace<'_>, state: &Tracer, at: &PacketAt) -> Obstacle {
         match trace.reason {
             Reason::Blocked(_) => widest_block(state, at).map_or(Obstacle::Other, Obstacle::Block),
-            Reason::Rule => {
-                trace.steps.last().map_or(Obstacle::Other, |step| Obstacle::Rule(step.policy.clone()))
-            }
+            Reason::Rule => trace
+                .steps
+                .last()
+                .map_or(Obstacle::Other, |step| Obstacle::Rule(step.policy.clone(), trace.stage)),
             Reason::TierDefault { tier: DEFAULT_TIER, .. }
             | Reason::NothingAllows
             | Reason::ForwardingClosed

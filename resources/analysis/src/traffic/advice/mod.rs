@@ -20,6 +20,7 @@ use appliance_resources::packet::check::Check;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, ResourceKey};
 
+use self::candidates::YamlDenial;
 use self::denial::Denial;
 use self::lost_nat::LostNat;
 use super::flow::{Flow, Outcome};
@@ -72,7 +73,7 @@ impl<'a> Adviser<'a> {
             let from_host = |way: Vec<PacketAt>| way.into_iter().skip_while(|at| at.host != half.node);
             let packets = Vec::from_iter(self.state.ways(question).into_iter().flat_map(from_host));
 
-            half.advice = self.for_packets(self.state, &packets);
+            half.advice = self.for_packets(self.state, &packets, YamlDenial::Respect);
             half.remedy = half.advice.as_ref().map(Remedy::released_text);
         }
     }
@@ -87,6 +88,18 @@ impl<'a> Adviser<'a> {
 
     /// The commands that admit a flow at the host that has recorded it, and at the hosts behind that one.
     pub fn for_flow(&self, flow: &Flow) -> Option<Remedy> {
+        self.for_denied_flow(flow, YamlDenial::Respect)
+    }
+
+    /// The same for a flow that has worked in the state `before`.
+    pub fn for_stopped_flow(&self, flow: &Flow, before: &Tracer) -> Option<Remedy> {
+        match LostNat::find(before, self.state, flow) {
+            Some(lost) => lost.remedy(self.state),
+            None => self.for_denied_flow(flow, YamlDenial::Overrule),
+        }
+    }
+
+    fn for_denied_flow(&self, flow: &Flow, yaml: YamlDenial) -> Option<Remedy> {
         if flow.allowed_now || !self.may_test() || !self.state.has_host(&flow.host) || !self.knows_cause(flow)
         {
             return None;
@@ -97,15 +110,7 @@ impl<'a> Adviser<'a> {
             Outcome::Deny => self.state,
             Outcome::WouldDeny => self.after_observation.get_or_init(|| self.state.as_if_enforced(&[])),
         };
-        self.for_packets(state, &flow_ways::denied_way(state, flow)?)
-    }
-
-    /// The same for a flow that has worked in the state `before`.
-    pub fn for_stopped_flow(&self, flow: &Flow, before: &Tracer) -> Option<Remedy> {
-        match LostNat::find(before, self.state, flow) {
-            Some(lost) => lost.remedy(self.state),
-            None => self.for_flow(flow),
-        }
+        self.for_packets(state, &flow_ways::denied_way(state, flow)?, yaml)
     }
 
     /// The policy after a wider `allow` that the caller has chosen, so that the caller can test it.
@@ -128,14 +133,14 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    fn for_packets(&self, state: &Tracer, packets: &[PacketAt]) -> Option<Remedy> {
+    fn for_packets(&self, state: &Tracer, packets: &[PacketAt], yaml: YamlDenial) -> Option<Remedy> {
         let mut commands = Vec::new();
         let mut changed = None;
         while let Some(denial) = self.first_denial(changed.as_ref().unwrap_or(state), packets) {
             if commands.len() == COMMANDS_MAX {
                 return None;
             }
-            let (command, after) = self.remove(&denial, changed.as_ref().unwrap_or(state), packets)?;
+            let (command, after) = self.remove(&denial, changed.as_ref().unwrap_or(state), packets, yaml)?;
             commands.push(command);
             changed = Some(after);
         }
@@ -146,8 +151,14 @@ impl<'a> Adviser<'a> {
     }
 
     /// The first command that removes a denial, and the state after it.
-    fn remove(&self, denial: &Denial<'_>, state: &Tracer, packets: &[PacketAt]) -> Option<(Remedy, Tracer)> {
-        for candidate in candidates::against(denial, state) {
+    fn remove(
+        &self,
+        denial: &Denial<'_>,
+        state: &Tracer,
+        packets: &[PacketAt],
+        yaml: YamlDenial,
+    ) -> Option<(Remedy, Tracer)> {
+        for candidate in candidates::against(denial, state, yaml) {
             if let Some(after) = self.plan(state, &candidate.spec)
                 && self.first_denial(&after, packets).as_ref() != Some(denial)
             {

@@ -126,6 +126,26 @@ fn obstacle_that_no_command_removes_leaves_no_advice() {
 }
 
 #[test]
+fn only_a_flow_that_a_trial_has_stopped_gets_an_allow_before_a_deny_in_yaml() {
+    let before = cluster("", json!([]));
+    let policy = json!({"kind": "GlobalNetworkPolicy", "name": "no-web"});
+    let mut flow = denied_flow(Direction::Incoming, "10.0.0.9", "10.0.0.1", 80);
+    flow.decision =
+        Decision { policy: serde_json::from_value(policy).unwrap(), check: None, ..flow.decision };
+
+    for (order, expected) in [("", "allow 80/tcp --from 10.0.0.9 --to a"), ("order: 1,", "")] {
+        let yaml = format!(
+            "GlobalNetworkPolicy | name: no-web | {order} selector: all(), ingress: [{{action: Deny}}]"
+        );
+        let state = cluster(&yaml, json!([]));
+        let adviser = Adviser::new(&state, &|| true);
+
+        assert_eq!(text(adviser.for_stopped_flow(&flow, &before)), expected);
+        assert_eq!(adviser.for_flow(&flow), None);
+    }
+}
+
+#[test]
 fn flow_that_a_local_rule_or_a_limit_has_denied_gets_no_allow() {
     let state = cluster("", json!([]));
     let local = json!({"kind": "GlobalNetworkPolicy", "name": "only-at-the-host"});
