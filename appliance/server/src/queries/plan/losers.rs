@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use appliance_agent::connections::messages::OPEN_FLOWS_MAX;
-use appliance_analysis::access::{ChangedRow, Connection, LostClient, Ports, Way};
+use appliance_analysis::access::{ChangeScope, ChangedRow, Connection, LostClient, Ports, Way};
 use appliance_analysis::traffic::{Direction, Key, Names};
 use appliance_protocol::queries::plan::AccessPlan;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, ICMP, ICMP_V6, UDP, WITH_PORTS};
 
 use super::answers::Answers;
@@ -16,6 +17,8 @@ struct Stopped<'a> {
     host: &'a str,
     direction: Direction,
     key: Key,
+    /// The network of its host, if the host has described it.
+    network: Option<&'a HostNetwork>,
     /// Whether its host has found that it is allowed before the change. After a join, only the rows know that.
     was_allowed: bool,
     /// Whether it may be a stray datagram, such as a broadcast or a scan. Conntrack lists those like connections.
@@ -25,13 +28,22 @@ struct Stopped<'a> {
 }
 
 /// Without `shows_traffic`, the plan tells neither the addresses of the clients nor the ports that only they reveal.
-pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>, shows_traffic: bool) {
+pub(super) fn add(
+    plan: &mut AccessPlan,
+    answers: &Answers,
+    scope: &ChangeScope,
+    names: &Names<'_>,
+    shows_traffic: bool,
+) {
+    let network = |host: &str| scope.inventories.get(host).map(|inventory| &inventory.network);
+
     let mut all = Vec::new();
     for (host, found) in &answers.connections {
         all.extend(found.flows.iter().take(OPEN_FLOWS_MAX).map(|flow| Stopped {
             host,
             direction: flow.direction,
             key: flow.key,
+            network: network(host),
             was_allowed: flow.was_allowed,
             may_be_stray: flow.key.protocol == UDP,
             is_connected: true,
@@ -42,6 +54,7 @@ pub(super) fn add(plan: &mut AccessPlan, answers: &Answers, names: &Names<'_>, s
         host: &flow.host,
         direction: flow.direction,
         key: flow.key,
+        network: network(&flow.host),
         was_allowed: true,
         may_be_stray: flow.key.protocol == UDP && flow.answered == 0,
         is_connected: false,
@@ -139,7 +152,7 @@ impl Stopped<'_> {
         rows.get_mut(index)
     }
 
-    fn connection(&self) -> Connection<'static> {
+    fn connection(&self) -> Connection<'_> {
         let Key { source, destination, protocol, port } = self.key;
         let way = match self.direction {
             Direction::Incoming => Way::Incoming,
@@ -149,7 +162,19 @@ impl Stopped<'_> {
 
         let client = SocketAddr::new(source, if WITH_PORTS.contains(&protocol) { CLIENT_PORT } else { 0 });
         let server = SocketAddr::new(destination, port);
-        Connection { way, protocol, client, server, arriving: None, leaving: None }
+        Connection { way, protocol, client, server, arriving: None, leaving: self.leaving() }
+    }
+
+    /// A forwarded flow has no interfaces, but the rows of a host can differ only in the leaving one.
+    fn leaving(&self) -> Option<&str> {
+        let network = self.network.filter(|_| self.direction == Direction::Forwarded)?;
+        let Key { source, destination, .. } = self.key;
+        let arriving = *network.arriving(source, destination).first()?;
+
+        match network.leaving(Some(arriving), source, destination)[..] {
+            [only] => Some(only),
+            _ => None,
+        }
     }
 
     fn ports(&self) -> Option<Ports> {

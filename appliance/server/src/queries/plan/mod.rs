@@ -46,7 +46,7 @@ pub(super) async fn make(
         let rows = AccessChange::new(&states.before, &states.after, &scope, &may_continue);
         let mut plan = AccessPlan { change: rows, ..AccessPlan::default() };
 
-        losers::add(&mut plan, &answers, &Names::new(&states.before), shows_traffic);
+        losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), shows_traffic);
         add_unknown(&mut plan, &answers, is_join);
         if wants_advice {
             advice::add(&mut plan, &states, scope, is_join, &may_continue);
