@@ -33,12 +33,14 @@ impl Reason {
     }
 
     pub(super) fn of_failsafe(host: &HostExposure, ports: &Ports, text: impl ToString) -> Reason {
-        let failsafes = host.exposure.failsafes.iter();
-        let absent = failsafes.filter(|open| open.is_absent && ports.contains(open.protocol, open.port));
+        let failsafes =
+            host.exposure.failsafes.iter().filter(|open| ports.contains(open.protocol, open.port));
+        let absent = failsafes.clone().filter(|open| open.is_absent);
         let interfaces = BTreeSet::from_iter(absent.filter_map(|open| open.interface.clone()));
 
         Reason {
             problem: absence(&Vec::from_iter(interfaces)),
+            drops: failsafes.flat_map(|open| open.drops.clone()).collect(),
             change: host.failsafe_change.clone(),
             ..Reason::new(text)
         }

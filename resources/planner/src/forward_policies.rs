@@ -50,13 +50,17 @@ pub(crate) fn compare(
     let with_flag = new.with_flag().added_to(&after);
     let remaining = new.drops_in(&with_flag);
 
-    for drop @ (_, by) in new.drops_in(&after) {
-        warning(by, &host.name, !remaining.contains(&drop)).add_to(&mut plan.warnings);
+    let drops = new.drops_in(&after);
+    for (family, by) in drops.policies() {
+        let which = if drops.is_partial(family, by) { "some of these" } else { "these" };
+        let needs_past_docker = !remaining.policies().any(|policy| policy == (family, by));
+
+        warning(by, &host.name, which, needs_past_docker).add_to(&mut plan.warnings);
     }
     Ok(())
 }
 
-fn warning(by: &ForeignDrop, host: &str, needs_past_docker: bool) -> CommandWarning {
+fn warning(by: &ForeignDrop, host: &str, which: &str, needs_past_docker: bool) -> CommandWarning {
     let message = if needs_past_docker {
         format!(
             "Docker on {host} drops the forwarded packets that are not for its containers. To let these connections pass, repeat the \
@@ -64,11 +68,11 @@ fn warning(by: &ForeignDrop, host: &str, needs_past_docker: bool) -> CommandWarn
         )
     } else if is_docker(by) {
         format!(
-            "Docker on {host} drops these connections, because it has not published their port. Publish the port of the container"
+            "Docker on {host} drops {which} connections, because it has not published their port. Publish the port of the container"
         )
     } else {
         format!(
-            "{} on {host} drops these connections with the policy of {} {}. Allow them in that chain too",
+            "{} on {host} drops {which} connections with the policy of {} {}. Allow them in that chain too",
             by.who(),
             by.table,
             by.chain
@@ -139,8 +143,9 @@ impl Forwarded {
     }
 
     fn drops_in<'a>(&self, network: &'a HostNetwork) -> ForeignDrops<'a> {
-        let of_nat = self.nat.iter().flat_map(|nat| network.foreign_drops_of_nat(nat));
-
-        of_nat.chain(self.rules.iter().flat_map(|rule| network.foreign_drops_of_rule(rule))).collect()
+        let mut drops = ForeignDrops::default();
+        self.nat.iter().for_each(|nat| drops.add(network.foreign_drops_of_nat(nat)));
+        self.rules.iter().for_each(|rule| drops.add(network.foreign_drops_of_rule(rule)));
+        drops
     }
 }

@@ -6,9 +6,9 @@
 use std::fmt;
 
 use super::other_firewalls::{DOCKER, ForeignDrop};
-use crate::ProtocolName;
 use crate::message::Message;
 use crate::schema::{object, string_enum};
+use crate::{Kind, ProtocolName};
 
 /// Upper limit for the problems that one host reports.
 pub const DROP_PROBLEMS_MAX: usize = 16;
@@ -23,18 +23,22 @@ object! {
         "by" => by: ForeignDrop,
         /// Whether this follows from the policy of a forward chain, and no client has to have tried.
         "predicted" => is_predicted: bool,
+        /// Whether that policy stops only some of the interfaces or ports that the rule names.
+        "partial" => is_partial: bool,
+        /// The rule in the words for people, such as its command. Only the status of the cluster has it.
+        "title" => title: Option<String>,
     }
 
     /// The connections of one IP version that a rule allows. If the rule names ports, these are the connections to one of them.
     #[derive(Eq, PartialOrd, Ord)]
     pub struct NamedConnections {
-        /// The kind of the policy. NAT has the policy that is derived from it.
+        /// The kind of the policy. NAT has the policy that is derived from it, and the failsafe port of SSH has FelixConfiguration.
         "kind" => kind: String,
         /// The namespace of the policy.
         "namespace" => namespace: Option<String>,
-        /// The name of the policy.
+        /// The name of the policy. SSH has none.
         "name" => name: String,
-        /// The number of the rule in the policy, from 1. NAT has none.
+        /// The number of the rule in the policy, from 1. NAT and SSH have none.
         "rule" => rule: Option<u32>,
         /// Incoming (also to a published or forwarded port), Outgoing or Forwarded.
         "direction" => direction: Direction,
@@ -64,14 +68,15 @@ string_enum! {
 impl DropProblem {
     /// What happens, and what the operator can do.
     pub fn text(&self) -> Message {
-        self.text_for(&self.connections.name)
-    }
-
-    /// The same with other words for our rule, such as its command.
-    pub fn text_for(&self, rule: &str) -> Message {
         let DropProblem { connections, by, .. } = self;
         let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
-        let fact = format!("{}{place} drops the {connections} that {rule} allows. ", by.who());
+        let part = if self.is_partial { "some of " } else { "" };
+        let wish = if connections.is_ssh() {
+            ", which should stay open for SSH".to_owned()
+        } else {
+            format!(" that {} allows", self.title.as_ref().unwrap_or(&connections.name))
+        };
+        let fact = format!("{}{place} drops {part}the {connections}{wish}. ", by.who());
 
         Message::from(fact).then(self.advice()).then(". To see the clients: ").ctl("drops").printable()
     }
@@ -87,6 +92,13 @@ impl DropProblem {
             None => "Allow them in that chain too, or switch the other firewall off",
             Some(_) => "Remove the rule in that chain, or add an exception before it",
         }
+    }
+}
+
+impl NamedConnections {
+    /// Whether they go to the failsafe port of SSH, which is open without a policy.
+    pub fn is_ssh(&self) -> bool {
+        self.kind == Kind::FelixConfiguration.name()
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each pair of interfaces that a rule names is judged on its own. If the rule leaves the interface open, the routes tell the possible
 //! ones, and the rule is stopped only if all of these paths are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
@@ -21,8 +21,16 @@ use crate::{Action, EntityRule, Port, Rule, parse_net};
 /// Upper limit for the paths between two patterns. With more, nothing is known before the first packet.
 const PATHS_MAX: usize = 1_024;
 
-/// The policies that stop a rule, each with its IP version.
-pub type ForeignDrops<'a> = BTreeSet<(Family, &'a ForeignDrop)>;
+/// The policies that some rules meet, each with its IP version and its effect.
+#[derive(Debug, Default)]
+pub struct ForeignDrops<'a>(BTreeMap<(Family, &'a ForeignDrop), Paths>);
+
+/// The numbers of the paths that one policy stops, and that it may let pass.
+#[derive(Debug, Default)]
+struct Paths {
+    stopped: usize,
+    open: usize,
+}
 
 /// The connections of a rule in one IP version.
 pub(super) struct Named<'a> {
@@ -66,7 +74,7 @@ impl HostNetwork {
     pub fn foreign_drops_of_nat(&self, nat: &Nat) -> ForeignDrops<'_> {
         let target = nat.forward().and_then(|forward| forward.address);
         if target.is_some_and(|target| self.is_own(target)) {
-            return ForeignDrops::new();
+            return ForeignDrops::default();
         }
         self.foreign_drops(|family| nat.needs_forwarding(family).then(|| Named::of_nat(nat, family)))
     }
@@ -74,7 +82,7 @@ impl HostNetwork {
     /// The policies that stop an ingress rule. Only an Allow with leaving interfaces is meant for forwarded connections.
     pub fn foreign_drops_of_rule(&self, rule: &Rule) -> ForeignDrops<'_> {
         if rule.action != Action::Allow || rule.destination.interfaces.is_empty() {
-            return ForeignDrops::new();
+            return ForeignDrops::default();
         }
         self.foreign_drops(|family| {
             if !self.forwards(family.unspecified()) || !has_family(rule, family) {
@@ -93,7 +101,7 @@ impl HostNetwork {
     }
 
     fn foreign_drops<'a>(&self, named: impl Fn(Family) -> Option<Named<'a>>) -> ForeignDrops<'_> {
-        let mut found = ForeignDrops::new();
+        let mut found = ForeignDrops::default();
         for policy in &self.forward_policies {
             let family = policy.family();
             let Some(mut named) = named(family) else { continue };
@@ -107,8 +115,15 @@ impl HostNetwork {
             let leads_out = servers.iter().flatten().any(|end| uplinks.contains(&end.interface));
             named.clients.may_be_containers |= leads_out && !named.is_nat;
 
-            if clients.iter().any(|from| servers.iter().any(|to| named.is_stopped(policy, from, to))) {
-                found.insert((family, &policy.by));
+            let paths = found.0.entry((family, &policy.by)).or_default();
+            for from in clients.iter().filter(|ends| !ends.is_empty()) {
+                for to in servers.iter().filter(|ends| !ends.is_empty()) {
+                    if named.is_stopped(policy, from, to) {
+                        paths.stopped += 1;
+                    } else {
+                        paths.open += 1;
+                    }
+                }
             }
         }
         found
@@ -170,6 +185,32 @@ impl HostNetwork {
     }
 }
 
+impl<'a> ForeignDrops<'a> {
+    /// Adds the paths of another rule.
+    pub fn add(&mut self, other: ForeignDrops<'a>) {
+        for (policy, more) in other.0 {
+            let paths = self.0.entry(policy).or_default();
+            paths.stopped += more.stopped;
+            paths.open += more.open;
+        }
+    }
+
+    /// The policies that stop at least one path.
+    pub fn policies(&self) -> impl Iterator<Item = (Family, &'a ForeignDrop)> {
+        self.0.iter().filter(|(_, paths)| paths.stopped > 0).map(|(policy, _)| *policy)
+    }
+
+    /// Whether no policy stops a path.
+    pub fn is_empty(&self) -> bool {
+        self.policies().next().is_none()
+    }
+
+    /// Whether this policy may let some of the paths pass.
+    pub fn is_partial(&self, family: Family, by: &ForeignDrop) -> bool {
+        self.0.get(&(family, by)).is_some_and(|paths| paths.open > 0)
+    }
+}
+
 impl<'a> Named<'a> {
     pub(super) fn of_nat(nat: &'a Nat, family: Family) -> Named<'a> {
         let peers = |on, addresses| Peers { on, addresses, may_be_containers: false };
@@ -222,7 +263,7 @@ impl<'a> Named<'a> {
 
     /// Whether the policy closes all paths between these ends that the rule is meant for.
     fn is_stopped(&self, policy: &ForwardPolicy, clients: &[End<'_>], servers: &[End<'_>]) -> bool {
-        if !(1..=PATHS_MAX).contains(&(clients.len() * servers.len())) {
+        if clients.len() * servers.len() > PATHS_MAX {
             return false;
         }
         let drops_all = |from: &[&End<'_>], to: &[&End<'_>]| {

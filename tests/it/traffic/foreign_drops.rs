@@ -62,7 +62,7 @@ fn later_table_is_a_problem_until_it_is_gone() {
     let mut older = open(&bed.x.namespace, bed.h1.ipv4.into(), 443).expect("a connection");
 
     guard(&bed.h1, "input", r#"meta nfproto ipv4 ct state new tcp dport 443 drop comment "no web""#);
-    has_problems(&bed.node, &["incoming IPv4 connections to 443/tcp"], || {
+    has_problems(&bed.node, &["incoming IPv4 connections to 443/tcp that `allow 443/tcp"], || {
         knock(&bed.x, bed.h1.ipv4, 443);
         knock(&bed.x, bed.h1.ipv6, 443);
     });
@@ -80,6 +80,21 @@ fn later_table_is_a_problem_until_it_is_gone() {
     nft(&bed.h1, "delete table inet guard");
     has_problems(&bed.node, &[], || {});
     assert_eq!(bed.node.api().metric(METRIC).expect("metrics"), Some(0.0));
+}
+
+#[test]
+fn lost_ssh_is_a_problem() {
+    let bed = protected();
+    guard(&bed.h1, "input", "tcp dport 22 drop");
+
+    let expected =
+        ["IPv4", "IPv6"].map(|version| format!("{version} connections to 22/tcp, which should stay open"));
+    has_problems(&bed.node, &[&expected[0], &expected[1]], || {
+        knock(&bed.x, bed.h1.ipv4, 22);
+        knock(&bed.x, bed.h1.ipv6, 22);
+    });
+    assert_has(&bed.node.view("status -o wide").out, &["drops 22/tcp over IPv4"]);
+    shows(&bed.node, "trace --from 172.17.0.9 --to 172.17.0.2:22", &["inet guard input"]);
 }
 
 #[test]
@@ -147,7 +162,7 @@ fn problem_of_a_client_from_the_internet_ends_when_it_gets_through() {
     let attempt = || [443, 8055].into_iter().for_each(|port| knock(&bed.x, bed.h1.ipv4, port));
     has_problems(
         &bed.node,
-        &["input, policy) drops the incoming IPv4 connections to 443/tcp that web"],
+        &["input, policy) drops the incoming IPv4 connections to 443/tcp that policy web"],
         attempt,
     );
     assert_eq!(flows(&bed.node, 443)[0]["isScan"], false);
@@ -194,7 +209,7 @@ fn bans_scans_isolation_and_partial_drops_are_listed_but_no_problem() {
 }
 
 #[test]
-fn restricted_host_reports_its_problem() {
+fn restricted_host_reports_its_problem_while_it_is_connected() {
     let mut cluster = Cluster::form_with(1, Options { seed: seed(), enforce: true, ..Options::default() });
     let outsider = cluster.network.host(9);
     change(&cluster.nodes[0], "protect --yes --ssh-port 22");
@@ -211,6 +226,9 @@ fn restricted_host_reports_its_problem() {
     assert_eq!(flows(leader, 9_000)[0]["table"], "inet guard");
     let metric = leader.api().metric(r#"appliance_member_foreign_drop_problems{host="h2"}"#);
     assert_eq!(metric.expect("metrics"), Some(1.0));
+
+    cluster.nodes[number].stop();
+    has_problems(&cluster.nodes[0], &[], || {});
 }
 
 #[test]
@@ -228,6 +246,21 @@ fn forward_policy_is_one_problem_before_and_after_the_first_packet() {
     let problems = eventually("an observed problem", reported, |problems| problems[0]["predicted"].is_null());
     assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
     assert_eq!(ctl(node, "status").out.matches(" drops the ").count(), 1);
+}
+
+#[test]
+fn forward_policy_that_stops_one_of_two_ports_says_so() {
+    let routed = Routed::new();
+    let Routed { node, r1, .. } = &routed;
+    change(node, "protect --yes --ssh-port 22");
+    let chain = "type filter hook forward priority 0; policy drop; ct state established accept; tcp dport 8057 accept";
+    nft(r1, &format!("table ip guard {{ chain forward {{ {chain}; }}; }}"));
+
+    // Without a protocol, the port is for TCP and UDP.
+    change(node, "allow 8057 --forward --on eth0 --out-on eth1");
+    let check = || ctl(node, "cluster check").out;
+    eventually("the problem", check, |text| text.contains("drops some of the forwarded IPv4 connections"));
+    assert_has(&node.view("status -o wide").out, &["drops a part of it over IPv4"]);
 }
 
 #[test]

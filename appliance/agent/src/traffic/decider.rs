@@ -131,7 +131,7 @@ impl Decider {
             // A trial and the end of an observation give an endpoint other labels.
             self.own_policies = (self.in_force.trial.is_none() && !names.has_preview())
                 .then(|| OwnPolicies::of(&report, names));
-            self.can_deny = names.has_endpoints() || names.has_nat();
+            self.can_deny = names.has_rules();
             self.has_preview = names.has_preview();
             self.known.clear();
             self.predicted = None;
@@ -344,6 +344,12 @@ impl Decider {
 
     pub(super) fn named_connections(&mut self, first: &Packet) -> Option<NamedConnections> {
         self.enforced()?.named_connections(first)
+    }
+
+    /// The same for a packet that another program has dropped. `None` also if the user has not asked for its client.
+    pub(super) fn wanted_connections(&mut self, first: &Packet) -> Option<NamedConnections> {
+        let evaluator = self.enforced()?;
+        evaluator.named_connections(first).filter(|named| !evaluator.is_uninvited(first, named))
     }
 
     /// The rules that the forward chain of another table stops. `None` if the policy cannot be read.

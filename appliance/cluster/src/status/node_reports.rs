@@ -145,6 +145,15 @@ struct LatestReport {
 }
 
 impl LatestReport {
+    /// A node without a connection cannot report that the drops of another program have ended, so they no longer count.
+    fn current_host_state(&self) -> Option<HostState> {
+        let mut state = self.host_state.clone()?;
+        if self.disconnected_since().is_some() {
+            state.drop_problems.clear();
+        }
+        Some(state)
+    }
+
     fn disconnected_since(&self) -> Option<Instant> {
         self.disconnected.or(self.lost)
     }
@@ -255,7 +264,7 @@ impl NodeReports {
             revision: report.revision,
             alarms: report.alarms.clone(),
             alarm_parts: report.alarm_parts.clone(),
-            host_state: report.host_state.clone(),
+            host_state: report.current_host_state(),
             lost_changes: report.lost_changes.clone(),
             contested_members: report.contested_members.clone(),
             refused: report.refused.clone(),

@@ -38,6 +38,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
         }
         _ => {
             add_own_state(api, &mut status);
+            add_titles_of_rules(api, &mut status).await;
             add_expired_protections(api, &mut status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
@@ -60,6 +61,20 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
         // A removed node may have lost its record.
         own.name.clone_from(&api.cluster().node_name);
         own.host_state = Some(host.state(api.registry.raft(), &api.options.traffic.drop_problems));
+    }
+}
+
+/// A host reports the stored name of a rule that another program overrules, but the user knows the command.
+async fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
+    let states = status.members.iter_mut().filter_map(|member| member.host_state.as_mut());
+    let problems = Vec::from_iter(states.flat_map(|state| &mut state.drop_problems));
+    if problems.is_empty() {
+        return;
+    }
+
+    let policy = api.registry.policy().await.ok();
+    for problem in problems {
+        problem.title = policy.as_ref().map(|policy| policy.tracer.title_of(&problem.connections));
     }
 }
 

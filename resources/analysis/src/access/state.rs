@@ -7,8 +7,8 @@ use appliance_resources::host::nat::{NatCondition, NatRule};
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::network::{HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path, TCP, UNPOLICED};
-use appliance_resources::protection::{COMMENT, SSH_PORT};
+use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
+use appliance_resources::protection::COMMENT;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey, nat};
 
@@ -229,18 +229,13 @@ impl<'a> State<'a> {
     }
 
     fn cause_without_rule(&self, explanation: &Explanation<'_>, packet: &Packet) -> Cause {
-        // `protect` keeps no other incoming TCP port open than those of SSH.
-        let is_ssh = packet.protocol == TCP
-            && !packet.path.begins_here()
-            && (self.evaluator.scope().is_some() || packet.destination.port() == SSH_PORT);
-
         match explanation.reason {
             _ if !self.is_enforced && explanation.verdict == Verdict::Allow => Cause::NotEnforced,
             Reason::Undecided if matches!(packet.path, Path::Through { .. }) => Cause::OpenForwarding,
             Reason::NoEndpoint | Reason::Undecided => Cause::Unprotected,
             Reason::Observed => Cause::Observed,
             Reason::Failsafe if explanation.is_dhcp => Cause::Network,
-            Reason::Failsafe if is_ssh => Cause::Ssh,
+            Reason::Failsafe if self.evaluator.is_ssh(packet) => Cause::Ssh,
             Reason::Failsafe => Cause::Failsafe,
             Reason::NeighbourDiscovery | Reason::MulticastMembership => Cause::Network,
             Reason::ClusterConnection => Cause::Cluster,

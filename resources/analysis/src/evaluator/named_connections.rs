@@ -1,11 +1,14 @@
-//! Finds the rule with which a user has asked for a connection. Defaults, such as open outgoing traffic, ask for none.
+//! Finds the rule with which a user has asked for a connection. Defaults, such as open outgoing traffic, ask for none. Only
+//! SSH counts without a rule, because its loss locks the user out.
 
 use appliance_resources::address::Family;
 use appliance_resources::host::drop_problem::{Direction, NamedConnections};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::nat::{Nat, admission};
+use appliance_resources::network::is_public;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Packet, Path};
+use appliance_resources::packet::{Packet, Path, TCP};
+use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey};
 
@@ -14,7 +17,7 @@ use super::forwarding::OwnTranslation;
 use super::trace::Reason;
 use crate::words::Author;
 
-/// A policy, and the index of a rule in it. NAT has no index.
+/// A policy, and the index of a rule in it. NAT has no index, and SSH has a key without a name.
 type NamingRule = (ResourceKey, Option<usize>);
 
 impl Evaluator {
@@ -44,6 +47,21 @@ impl Evaluator {
         })
     }
 
+    /// Whether this is the attempt of a stranger at an SSH port that is open to anyone by default. Bots try those all day, and the user
+    /// may have narrowed SSH in the other firewall on purpose.
+    pub fn is_uninvited(&self, first: &Packet, named: &NamedConnections) -> bool {
+        let for_anyone = (first.protocol, first.destination.port(), None, None);
+
+        named.is_ssh() && is_public(first.source.ip()) && self.failsafe_ports().any(|open| open == for_anyone)
+    }
+
+    /// Whether a packet that passes at a failsafe port is one of SSH. `protect` keeps no other incoming TCP port open.
+    pub(crate) fn is_ssh(&self, packet: &Packet) -> bool {
+        packet.protocol == TCP
+            && !packet.path.begins_here()
+            && (self.scope().is_some() || packet.destination.port() == SSH_PORT)
+    }
+
     fn naming_rule(&self, first: &Packet) -> Option<NamingRule> {
         let evaluation = self.evaluate_connection(first).request;
         if evaluation.verdict == Verdict::Deny {
@@ -53,6 +71,10 @@ impl Evaluator {
         // NAT also applies on a host without an endpoint, where no stage has a rule for it.
         if let Some(nat) = self.translating_nat(first) {
             return Some((admission::key(&ResourceKey::global(Kind::NatPolicy, &nat.name))?, None));
+        }
+
+        if self.is_ssh(first) && evaluation.stages.iter().any(|stage| stage.reason == Reason::Failsafe) {
+            return Some((ResourceKey::global(Kind::FelixConfiguration, ""), None));
         }
 
         evaluation.stages.iter().filter(|stage| stage.reason == Reason::Rule).find_map(|stage| {

@@ -5,12 +5,11 @@
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, Direction, DropProblem, NamedConnections};
 use appliance_resources::nat::admission::nat_name;
 use appliance_resources::text::printable;
-use appliance_resources::{Kind, ResourceKey};
 
 use super::host::HostExposure;
 use super::rules::{RuleDrop, RuleExposure};
 use crate::tracer::Tracer;
-use crate::{traffic, words};
+use crate::traffic;
 
 impl HostExposure {
     /// Adds an alarm for each problem, and a remark to its rule.
@@ -18,7 +17,7 @@ impl HostExposure {
         // A restricted host can send any number.
         for problem in problems.iter().take(DROP_PROBLEMS_MAX) {
             let connections = &problem.connections;
-            let alarm = problem.text_for(&rule_words(tracer, connections));
+            let alarm = DropProblem { title: Some(tracer.title_of(connections)), ..problem.clone() }.text();
             if !self.alarms.contains(&alarm) {
                 self.alarms.push(alarm);
             }
@@ -30,21 +29,17 @@ impl HostExposure {
             for listed in rules.filter(|listed| allows(listed, connections)) {
                 listed.drops.push(remark(problem));
             }
+            for open in self.exposure.failsafes.iter_mut().filter(|_| connections.is_ssh()) {
+                if connections.protocol.zip(connections.port) == Some((open.protocol, open.port)) {
+                    open.drops.push(remark(problem));
+                }
+            }
             for nat in &mut self.exposure.nat {
                 if nat_name(&connections.name) == Some(&nat.name) {
                     nat.drops.push(remark(problem));
                 }
             }
         }
-    }
-}
-
-fn rule_words(tracer: &Tracer, connections: &NamedConnections) -> String {
-    let key = Kind::from_name(&connections.kind).map(|kind| ResourceKey::global(kind, &connections.name));
-
-    match key.and_then(|key| words::title(tracer.object(&key)?)) {
-        Some(title) => format!("`{title}`"),
-        None => words::rule(&connections.policy(), None),
     }
 }
 
@@ -55,9 +50,13 @@ fn allows(listed: &RuleExposure, connections: &NamedConnections) -> bool {
     listed.policy == connections.policy() && (has_number || listed.command.is_some())
 }
 
-fn remark(DropProblem { connections, by, .. }: &DropProblem) -> RuleDrop {
+fn remark(DropProblem { connections, by, is_partial, .. }: &DropProblem) -> RuleDrop {
     let service = connections.protocol.zip(connections.port);
-    let what = service.map_or("it".to_owned(), |(protocol, port)| traffic::service(protocol, port));
+    let what = match service {
+        Some((protocol, port)) => traffic::service(protocol, port),
+        None if *is_partial => "a part of it".to_owned(),
+        None => "it".to_owned(),
+    };
 
     RuleDrop {
         service,

@@ -137,6 +137,9 @@ pub struct FailsafePort {
     /// The command that has written this policy, without its comment.
     #[serde(rename = "openedByTitle", skip_serializing_if = "Option::is_none")]
     pub opened_by_title: Option<String>,
+    /// Those of its connections that another program drops.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drops: Vec<RuleDrop>,
 }
 
 /// Describes the endpoints and the failsafe ports of one host.
@@ -197,6 +200,7 @@ impl<'a> Listing<'a> {
             is_absent,
             opened_by: opening.map(|policy| policy.name.clone()),
             opened_by_title: opening.and_then(|policy| words::title(self.tracer.objects().get(policy)?)),
+            drops: Vec::new(),
         }
     }
 

@@ -4,16 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::host::drop_problem::DropProblem;
+use appliance_resources::host::drop_problem::{DropProblem, NamedConnections};
 use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::host::state::HostState;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::text::printable;
+use appliance_resources::{Kind, ResourceKey};
 
 use super::Tracer;
 use super::answer::{Answer, NoteKind};
 use super::question::Question;
 use super::ways::PacketAt;
+use crate::words;
 
 /// The place at which one way of a connection ends.
 struct Stop<'a> {
@@ -59,6 +61,16 @@ impl Tracer {
         }
     }
 
+    /// The rule that allows these connections, as a part of a sentence.
+    pub fn title_of(&self, connections: &NamedConnections) -> String {
+        let key = Kind::from_name(&connections.kind).map(|kind| ResourceKey::global(kind, &connections.name));
+
+        match key.and_then(|key| words::title(self.object(&key)?)) {
+            Some(title) => format!("`{title}`"),
+            None => words::rule(&connections.policy(), None),
+        }
+    }
+
     fn stop<'a>(&self, at: &'a PacketAt, states: &BTreeMap<String, HostState>) -> Option<Stop<'a>> {
         if let Some(by) = self.foreign_drop(&at.host, &at.packet) {
             return Some(Stop { at, by, is_observed: false });
@@ -89,7 +101,7 @@ impl Tracer {
             notes.push((NoteKind::Other, note));
         }
         if let Some(connections) = self.evaluator(host).named_connections(packet) {
-            let problem = DropProblem { connections, by: by.clone(), is_predicted: !is_observed };
+            let problem = DropProblem { connections, by: by.clone(), ..DropProblem::default() };
             notes.push((NoteKind::Other, problem.advice().to_string()));
         }
         notes

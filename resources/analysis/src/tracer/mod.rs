@@ -51,7 +51,6 @@ pub use self::{
     delivery::Delivery,
     places::Places,
     question::{Assumptions, NamesAt, Peer, Question, QuestionError},
-    stopped_rules::StoppedRule,
     topology::Member,
     ways::PacketAt,
 };

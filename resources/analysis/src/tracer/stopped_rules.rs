@@ -1,6 +1,6 @@
 //! The rules of a host whose forwarded connections run into the policy of another table. This is known before the first packet.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use appliance_resources::address::Family;
 use appliance_resources::host::drop_problem::{Direction, DropProblem, NamedConnections};
@@ -9,40 +9,12 @@ use appliance_resources::nat::admission::Keys;
 use appliance_resources::nat::{Nat, NatAction};
 use appliance_resources::network::{ForeignDrops, HostNetwork};
 use appliance_resources::packet::Packet;
-use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, PolicyType, ResourceKey, Rule};
 
 use super::Tracer;
 use crate::evaluator::{Changes, Evaluator};
 
-/// A rule of ours whose connections another table drops.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StoppedRule {
-    /// Its policy. For NAT, this is the derived policy.
-    pub policy: Reference,
-    /// The IP version of the connections.
-    pub family: Family,
-    /// The chain that drops them.
-    pub by: ForeignDrop,
-}
-
 impl Tracer {
-    /// The [stopped rules](Tracer::stopped_rules) as problems of the host.
-    pub fn predicted_problems(&self, node: &str, network: &HostNetwork) -> Vec<DropProblem> {
-        let problem = |StoppedRule { policy, family, by }| {
-            let connections = NamedConnections {
-                kind: policy.kind,
-                namespace: policy.namespace,
-                name: policy.name,
-                direction: Direction::Forwarded,
-                ip_version: family.version(),
-                ..NamedConnections::default()
-            };
-            DropProblem { connections, by, is_predicted: true }
-        };
-        self.stopped_rules(node, network).into_iter().map(problem).collect()
-    }
-
     /// The policy of another table on a host that is certain to stop the connection with this first packet.
     pub fn foreign_drop(&self, node: &str, packet: &Packet) -> Option<ForeignDrop> {
         let network = self.network(node)?;
@@ -54,7 +26,7 @@ impl Tracer {
     }
 
     /// The NAT and the rules for forwarded connections that cannot work on a host with this network.
-    pub fn stopped_rules(&self, node: &str, network: &HostNetwork) -> Vec<StoppedRule> {
+    pub fn predicted_problems(&self, node: &str, network: &HostNetwork) -> Vec<DropProblem> {
         if network.forward_policies.is_empty() {
             return Vec::new();
         }
@@ -67,20 +39,16 @@ impl Tracer {
             network.forward_policies.retain(|policy| policy.family() == Family::V4);
         }
 
-        let mut stopped = BTreeSet::new();
-        let mut add = |key: &ResourceKey, drops: ForeignDrops<'_>| {
-            for (family, by) in drops {
-                stopped.insert(StoppedRule { policy: key.into(), family, by: by.clone() });
-            }
-        };
+        let mut by_policy: BTreeMap<ResourceKey, ForeignDrops<'_>> = BTreeMap::new();
         for nat in all_nat {
             let Some(keys) = Keys::of(&ResourceKey::global(Kind::NatPolicy, &nat.name)) else { continue };
-            add(&self.objects().admission_key(&Changes::new(), &keys), drops_of_nat(nat, &network));
+            let key = self.objects().admission_key(&Changes::new(), &keys);
+            by_policy.entry(key).or_default().add(drops_of_nat(nat, &network));
         }
         for (key, rule) in rules {
-            add(&key, drops_of_rule(rule.clone(), &network));
+            by_policy.entry(key).or_default().add(drops_of_rule(rule.clone(), &network));
         }
-        Vec::from_iter(stopped)
+        by_policy.iter().flat_map(|(policy, drops)| problems(policy, drops)).collect()
     }
 
     /// The stored rules in force that are meant for forwarded connections, each with its policy.
@@ -101,6 +69,23 @@ impl Tracer {
     }
 }
 
+fn problems(policy: &ResourceKey, drops: &ForeignDrops<'_>) -> impl Iterator<Item = DropProblem> {
+    drops.policies().map(|(family, by)| DropProblem {
+        connections: NamedConnections {
+            kind: policy.kind.name().to_owned(),
+            namespace: policy.namespace.clone(),
+            name: policy.name.clone(),
+            direction: Direction::Forwarded,
+            ip_version: family.version(),
+            ..NamedConnections::default()
+        },
+        by: by.clone(),
+        is_predicted: true,
+        is_partial: drops.is_partial(family, by),
+        title: None,
+    })
+}
+
 fn with_consents(network: &HostNetwork, nat: &[Nat], rules: &[(ResourceKey, &Rule)]) -> HostNetwork {
     network.with_consents(nat, &Vec::from_iter(rules.iter().map(|(_, rule)| *rule)))
 }
@@ -112,14 +97,14 @@ fn drops_of_nat(mut nat: Nat, network: &HostNetwork) -> ForeignDrops<'_> {
         NatAction::Forward(_) => true,
     };
 
-    if can_arrive && can_leave { network.foreign_drops_of_nat(&nat) } else { ForeignDrops::new() }
+    if can_arrive && can_leave { network.foreign_drops_of_nat(&nat) } else { ForeignDrops::default() }
 }
 
 fn drops_of_rule(mut rule: Rule, network: &HostNetwork) -> ForeignDrops<'_> {
     let can_arrive = keep_present(&mut rule.source.interfaces, network);
     let can_leave = keep_present(&mut rule.destination.interfaces, network);
 
-    if can_arrive && can_leave { network.foreign_drops_of_rule(&rule) } else { ForeignDrops::new() }
+    if can_arrive && can_leave { network.foreign_drops_of_rule(&rule) } else { ForeignDrops::default() }
 }
 
 /// Removes the patterns that no packet has, and returns whether any packet can match. A missing interface is no problem, because

@@ -97,7 +97,7 @@ impl ForeignDrops {
         {
             let attempt = Attempt { flow, packet, by, is_ban };
             let is_against_rule =
-                self.problems.dropped(now, attempt, |packet| decider.named_connections(packet));
+                self.problems.dropped(now, attempt, |packet| decider.wanted_connections(packet));
             // A client that our rule invites must not be hidden among the scans from the internet.
             row.is_stranger &= !is_against_rule;
         }

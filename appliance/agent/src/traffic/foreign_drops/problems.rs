@@ -10,6 +10,7 @@ use appliance_analysis::traffic::{Direction, Key};
 use appliance_resources::address::Family;
 use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem, NamedConnections};
 use appliance_resources::host::other_firewalls::{DOCKER, ForeignDrop};
+use appliance_resources::nat::admission::nat_name;
 use appliance_resources::packet::Packet;
 
 use super::scanners::Scanners;
@@ -109,7 +110,7 @@ impl Problems {
             .map(|(named, suspect)| DropProblem {
                 connections: named.clone(),
                 by: suspect.cause.by.clone(),
-                is_predicted: false,
+                ..DropProblem::default()
             })
             .take(DROP_PROBLEMS_MAX)
             .collect()
@@ -205,7 +206,7 @@ impl Problems {
 /// of a port forward has asked for exactly this target.
 fn is_isolation(by: &ForeignDrop, named: &NamedConnections) -> bool {
     let is_of_containers = by.program.as_deref().is_some_and(|program| CONTAINER_PROGRAMS.contains(&program));
-    let is_port_forward = named.rule.is_none() && named.direction == Direction::Incoming;
+    let is_port_forward = nat_name(&named.name).is_some() && named.direction == Direction::Incoming;
 
     is_of_containers && by.handle.is_some() && !is_port_forward
 }

@@ -86,7 +86,7 @@ fn bans_isolation_and_connections_without_a_rule_are_no_problem() {
     assert!(!is_problem(&rule(4), false, None));
     assert!(!is_problem(&isolation, false, Some(web(80))));
 
-    let port_forward = NamedConnections { rule: None, ..web(80) };
+    let port_forward = NamedConnections { name: "appliance-nat-shop".into(), rule: None, ..web(80) };
     assert!(is_problem(&isolation, false, Some(port_forward)));
     assert!(is_problem(&ForeignDrop { handle: None, ..isolation }, false, Some(web(80))));
 }
@@ -109,7 +109,7 @@ fn only_a_new_connection_of_the_same_port_and_ip_version_ends_the_problem() {
     problems.passed(9, &web(80), flow(2, 80));
     problems.passed(13, &web(443), flow(2, 443));
     problems.passed(13, &NamedConnections { ip_version: 6, ..web(80) }, flow(2, 80));
-    assert_eq!(problems.list(), [DropProblem { connections: web(80), by: rule(4), is_predicted: false }]);
+    assert_eq!(problems.list(), [DropProblem { connections: web(80), by: rule(4), ..Default::default() }]);
 
     problems.passed(13, &web(80), flow(2, 80));
     assert!(problems.list().is_empty());
@@ -177,7 +177,8 @@ fn problem_follows_our_rule() {
 
 #[test]
 fn predicted_problem_must_last_and_is_not_listed_twice() {
-    let predicted = [DropProblem { connections: web(80), by: rule(4), is_predicted: true }];
+    let predicted =
+        [DropProblem { connections: web(80), by: rule(4), is_predicted: true, ..Default::default() }];
     let mut predictions = Predictions::default();
     for (now, problems) in [(0, &predicted[..]), (1, &[]), (2, &predicted), (4, &predicted)] {
         predictions.set(now, problems);

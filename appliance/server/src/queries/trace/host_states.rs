@@ -20,14 +20,9 @@ pub(super) async fn of(api: &Api, hosts: &BTreeSet<String>) -> Result<HostStates
         for member in
             cluster.records.members_local()?.into_iter().filter(|member| hosts.contains(&member.name))
         {
-            let Some(report) = reports.remove(&member.id) else { continue };
-            let Some(mut state) = report.host_state else { continue };
-
-            // A node without a connection cannot report that a problem has ended.
-            if !report.connected {
-                state.drop_problems.clear();
+            if let Some(state) = reports.remove(&member.id).and_then(|report| report.host_state) {
+                states.insert(member.name, state);
             }
-            states.insert(member.name, state);
         }
     }
 

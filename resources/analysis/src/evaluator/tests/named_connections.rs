@@ -41,3 +41,21 @@ fn nat_names_its_connections_without_an_endpoint() {
     arriving.translated_to = "10.0.1.9:80".parse().ok();
     assert_eq!(named(&evaluator, &arriving), "appliance-nat-shop: incoming IPv4 connections to 8080/tcp");
 }
+
+#[test]
+fn ssh_is_named_without_a_rule_but_strangers_only_if_the_user_has_listed_them() {
+    let is_wanted = |failsafe: &str, client: &str| {
+        let evaluator = evaluator(&format!(
+            "{ENDPOINTS}
+            FelixConfiguration | name: default | failsafeInboundHostPorts: [{{protocol: tcp, port: 22, {failsafe}}}]"
+        ));
+        let first = packet(&format!("eth0 > host: 6 {client}:1000 > 10.0.0.1:22"));
+
+        let named = evaluator.named_connections(&first).expect("named connections");
+        assert!(named.is_ssh() && named.port == Some(22));
+        !evaluator.is_uninvited(&first, &named)
+    };
+
+    assert!(is_wanted("", "10.0.0.9") && !is_wanted("", "8.8.8.8"));
+    assert!(is_wanted("net: 8.8.8.0/24", "8.8.8.8"));
+}
