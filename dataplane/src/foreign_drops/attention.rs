@@ -31,6 +31,8 @@ pub(super) struct News {
     pub(super) has_rules: bool,
     /// Whether a user has asked for the dropped connections.
     pub(super) was_queried: bool,
+    /// Whether a program such as Suricata, or our learner for DNS names, has opened a packet queue.
+    pub(super) has_queue: bool,
 }
 
 impl Attention {
@@ -42,9 +44,12 @@ impl Attention {
         // A drop can be a problem only if it is no ban, and if a rule of ours allows the connection.
         let may_be_problem = news.has_rules && news.drops.contains(&Purpose::Other);
 
+        // A look ends with the removal of base chains, for which the kernel drops all packets that wait in a queue.
+        let wants_look = !news.drops.is_empty() && !news.has_queue;
+
         if may_be_problem || news.was_queried {
             self.until = now + FULL_TIME;
-        } else if !news.drops.is_empty() && now >= self.next_look {
+        } else if wants_look && now >= self.next_look {
             self.until = self.until.max(now + LOOK_TIME);
             self.next_look = now + LOOK_INTERVAL;
         }
@@ -73,7 +78,7 @@ mod tests {
     }
 
     fn dropping(purpose: Purpose) -> News {
-        News { drops: [purpose].into(), has_rules: true, was_queried: false }
+        News { drops: [purpose].into(), has_rules: true, was_queried: false, has_queue: false }
     }
 
     #[test]
@@ -82,6 +87,13 @@ mod tests {
 
         assert_eq!(observed(|_| dropping(Purpose::Ban)), looks);
         assert_eq!(observed(|_| News { has_rules: false, ..dropping(Purpose::Other) }), looks);
+    }
+
+    #[test]
+    fn host_with_a_queue_takes_no_look_of_its_own_accord() {
+        let news = |second| News { has_queue: true, was_queried: second == 20, ..dropping(Purpose::Ban) };
+
+        assert_eq!(observed(news), Vec::from_iter(20..50));
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl IpStatistics {
 }
 
 /// A file about the network namespace of the calling thread. It is empty if the kernel lacks the module.
-fn network_file(name: &str) -> String {
+pub(super) fn network_file(name: &str) -> String {
     fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
 }
 

@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 use crate::foreign_drops::attention::{Attention, News};
 use crate::foreign_drops::first_packet::{Fate, FirstPacket};
 use crate::foreign_drops::gauge::Gauge;
-use crate::foreign_drops::ip_statistics::IpStatistics;
+use crate::foreign_drops::ip_statistics::{IpStatistics, network_file};
 use crate::foreign_drops::rules::{ENTERED, LEFT};
 use crate::foreign_drops::schedule::{Schedule, Watch};
 use crate::foreign_drops::span::Span;
@@ -127,7 +127,8 @@ impl Observer {
 
         let has_rules = self.context.rule_names.borrow().has_rules();
         let was_queried = self.context.queries.borrow_and_update().has_changed();
-        self.attention.on_step(now, &News { drops, has_rules, was_queried });
+        let has_queue = !drops.is_empty() && !network_file("netfilter/nfnetlink_queue").is_empty();
+        self.attention.on_step(now, &News { drops, has_rules, was_queried, has_queue });
 
         let packets = match &mut self.tracer {
             Some(tracer) => tracer.read(&self.own, &self.others, &self.survey),

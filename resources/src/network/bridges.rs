@@ -29,7 +29,10 @@ impl HostNetwork {
             let has_subnet = bridge.addresses.iter().any(|net| networks.subnets.contains(&net.network()));
             let has_address = bridge.addresses.iter().any(|net| is_visible_to_others(&net.addr()));
 
-            if has_subnet || networks.bridges.contains(name) {
+            // This also finds a network whose rules are in iptables-legacy, or that has none.
+            let has_container = self.ports_of(name).any(|(port, _)| is_port_of_docker(port));
+
+            if has_subnet || has_container || networks.bridges.contains(name) {
                 found.insert(name.clone(), FoundBridge::Containers);
             } else if !has_address && let Some(main) = self.only_linked_bridge(name, peers) {
                 found.insert(name.clone(), FoundBridge::Extends(main.clone()));
@@ -72,6 +75,12 @@ impl HostNetwork {
     }
 }
 
+/// Docker names the host's end of a veth pair with seven hexadecimal digits. LXC has six characters, and LXD and CNI have eight.
+fn is_port_of_docker(name: &str) -> bool {
+    name.strip_prefix("veth")
+        .is_some_and(|id| id.len() == 7 && id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -101,6 +110,19 @@ mod tests {
 
         network.find_bridges(&named, &BTreeMap::new());
         assert_eq!(Vec::from_iter(network.found_bridges().into_keys()), ["br-mail", "empty", "pods"]);
+    }
+
+    #[test]
+    fn port_of_a_container_marks_a_bridge_that_no_rule_names() {
+        let mut network = network(&json!({
+            "mail": {"kind": "bridge"}, "veth1a2b3c4": {"kind": "veth", "portOf": "mail"},
+            "lxd": {"kind": "bridge"}, "veth1a2b3c4d": {"kind": "veth", "portOf": "lxd"},
+            "vmbr1": {"kind": "bridge"}, "veth10000i0": {"kind": "veth", "portOf": "vmbr1"},
+            "br-lan": {"kind": "bridge"}, "veth5a6b7c8": {"kind": "veth", "portOf": "br-lan"}, "eth1": {"portOf": "br-lan"},
+        }));
+
+        network.find_bridges(&ContainerNetworks::default(), &BTreeMap::new());
+        assert_eq!(Vec::from_iter(network.found_bridges().into_keys()), ["mail"]);
     }
 
     #[test]

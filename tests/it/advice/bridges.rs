@@ -38,6 +38,17 @@ fn later_network_with_its_own_name_is_closed_and_gains_nothing() {
 }
 
 #[test]
+fn network_whose_rules_cannot_be_read_is_closed_with_its_first_container() {
+    let site = Site::new("nft");
+    site.shell(&format!("{FORWARD}; {PROTECT}"));
+    assert!(site.passing().contains("outside > mail:80 tcp4"));
+
+    site.shell("ip link add veth1a2b3c4 up master br-mail type veth peer name container");
+    wait_until_closed(&site, "mail");
+    assert!(site.passing().contains("outside > secret:80 tcp4"));
+}
+
+#[test]
 fn older_protection_shows_its_open_containers_until_the_next_protect() {
     let site = Site::new("nft");
     Docker::V26.start(&site);
