@@ -31,7 +31,7 @@ pub(super) struct News {
     pub(super) has_rules: bool,
     /// Whether a user has asked for the dropped connections.
     pub(super) was_queried: bool,
-    /// Whether a program such as Suricata, or our learner for DNS names, has opened a packet queue.
+    /// Whether packets wait in a queue for a program at times.
     pub(super) has_queue: bool,
 }
 

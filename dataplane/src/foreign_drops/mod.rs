@@ -22,6 +22,7 @@ mod follower;
 mod gauge;
 mod ip_statistics;
 pub(crate) mod observer;
+mod queues;
 pub(crate) mod rules;
 pub(crate) mod schedule;
 mod span;

@@ -12,7 +12,8 @@ use tracing::{debug, warn};
 use crate::foreign_drops::attention::{Attention, News};
 use crate::foreign_drops::first_packet::{Fate, FirstPacket};
 use crate::foreign_drops::gauge::Gauge;
-use crate::foreign_drops::ip_statistics::{IpStatistics, network_file};
+use crate::foreign_drops::ip_statistics::IpStatistics;
+use crate::foreign_drops::queues::has_used_queue;
 use crate::foreign_drops::rules::{ENTERED, LEFT};
 use crate::foreign_drops::schedule::{Schedule, Watch};
 use crate::foreign_drops::span::Span;
@@ -127,7 +128,7 @@ impl Observer {
 
         let has_rules = self.context.rule_names.borrow().has_rules();
         let was_queried = self.context.queries.borrow_and_update().has_changed();
-        let has_queue = !drops.is_empty() && !network_file("netfilter/nfnetlink_queue").is_empty();
+        let has_queue = !drops.is_empty() && has_used_queue();
         self.attention.on_step(now, &News { drops, has_rules, was_queried, has_queue });
 
         let packets = match &mut self.tracer {
