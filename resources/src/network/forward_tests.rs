@@ -65,6 +65,14 @@ fn containers_count_only_where_the_rule_can_be_meant_for_them() {
 }
 
 #[test]
+fn missing_interface_is_stopped_unless_docker_will_create_it() {
+    let network = host([]);
+
+    assert!(is_stopped(&network, &["tun0", "docker0"], "*"));
+    assert!(!is_stopped(&network, &["br-*", "docker0", "docker_gwbridge"], "*"));
+}
+
+#[test]
 fn forward_is_judged_by_its_target_and_its_original_port() {
     let network = host([json!([{"states": ["translated"]}, {"originalPorts": [8080, 8080]}])]);
     let is_stopped = |port, to| !network.foreign_drops_of_nat(&forward(port, to)).is_empty();

@@ -11,10 +11,12 @@ use ipnet::IpNet;
 use super::forward_policy::{End, ForwardPolicy, Service, address_ranges, port_ranges};
 use super::host::{HostNetwork, is_on_every_link};
 use super::routing::{MAIN_TABLE, RouteKind};
+use super::stable_names::DOCKER_BRIDGES;
 use crate::address::{Family, Ranges, number};
 use crate::host::other_firewalls::ForeignDrop;
 use crate::nat::{Nat, NatAction};
 use crate::packet::{LOOPBACK, Packet, Path, TCP, UDP};
+use crate::protection::Bridge;
 use crate::rule::interface::{ANY, matches};
 use crate::{Action, EntityRule, Port, Rule, parse_net};
 
@@ -170,8 +172,10 @@ impl HostNetwork {
                 ends.push(End { interface, addresses: addresses.and(&peers.addresses) });
             }
 
-            // Any peer can be behind a VPN that is down. The node switches only the forwarding of IPv4 on.
-            if ends.is_empty() && (family == Family::V4 || self.forwards_ipv6) {
+            // Any peer can be behind a VPN that is down. But Docker adds the rules for a later bridge together with that bridge. The
+            // node switches only the forwarding of IPv4 on.
+            let is_for_docker = pattern == DOCKER_BRIDGES || Bridge::of(pattern) == Some(Bridge::Containers);
+            if ends.is_empty() && !is_for_docker && (family == Family::V4 || self.forwards_ipv6) {
                 ends.push(End { interface: pattern, addresses: peers.addresses.clone() });
             }
             ends.retain(|end| !end.addresses.is_empty());

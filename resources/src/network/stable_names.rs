@@ -12,7 +12,8 @@ use crate::is_visible_to_others;
 use crate::protection::is_generated_name;
 use crate::rule::interface::matches;
 
-const PATTERN: &str = "br-*";
+/// Matches the bridges of all networks that Docker Compose creates.
+pub(super) const DOCKER_BRIDGES: &str = "br-*";
 
 /// The interfaces of some hosts that `br-*` matches.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,7 +39,8 @@ impl StableNames {
     pub fn of<'a>(hosts: impl IntoIterator<Item = &'a HostNetwork>) -> StableNames {
         let mut names = StableNames::default();
         for host in hosts {
-            for (name, interface) in host.interfaces.iter().filter(|(name, _)| matches(PATTERN, name)) {
+            for (name, interface) in host.interfaces.iter().filter(|(name, _)| matches(DOCKER_BRIDGES, name))
+            {
                 if is_generated_name(name) {
                     let own = interface.addresses.iter().filter(|net| is_visible_to_others(&net.addr()));
                     names.generated.entry(name.clone()).or_default().extend(own.map(IpNet::trunc));
@@ -66,7 +68,7 @@ impl StableNames {
             return vec![plain(kept)];
         }
         if self.others.iter().all(|other| kept.contains(other)) {
-            kept.insert(0, PATTERN.to_owned());
+            kept.insert(0, DOCKER_BRIDGES.to_owned());
             return vec![plain(kept)];
         }
 
@@ -76,7 +78,10 @@ impl StableNames {
         }
         let networks = BTreeSet::from_iter(generated.iter().flat_map(|name| &self.generated[name]).copied());
         if !networks.is_empty() {
-            ends.push(StableEnd { interfaces: vec![PATTERN.to_owned()], networks: Vec::from_iter(networks) });
+            ends.push(StableEnd {
+                interfaces: vec![DOCKER_BRIDGES.to_owned()],
+                networks: Vec::from_iter(networks),
+            });
         }
         ends
     }
