@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_analysis::remedy::RemedyKind;
 use appliance_analysis::traffic::{Direction, Flow};
 use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
@@ -17,10 +18,14 @@ pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
     let packets = many(flow.count, "packet", "packets");
     let mut lines = vec![format!("Stopped working: {ends} ({} dropped {packets}{way})", flow.host).into()];
 
-    let commands = flow.description.advice.iter().flat_map(|advice| advice.commands());
-    for (index, remedy) in commands.enumerate() {
+    let mut commands = flow.description.advice.iter().flat_map(|advice| advice.commands());
+    for (index, remedy) in commands.clone().enumerate() {
         let start = if index == 0 { "  To allow it: " } else { "  and: " };
         lines.push(Message::from(start).ctl(&remedy.command));
+    }
+    if commands.any(|remedy| remedy.kind != RemedyKind::Allow) {
+        // The other remedies take back a part of the trial, which the node refuses while the trial is open.
+        lines.push(Message::from("  While the trial is open, run this instead: ").ctl("trial abort"));
     }
     if let (None, Some(why)) = (&flow.description.advice, &flow.description.why) {
         lines.push(format!("  Why: {why}").into());

@@ -191,6 +191,26 @@ fn address_that_is_missing_in_a_list_is_not_named_by_an_unchanged_deny() {
 }
 
 #[test]
+fn client_that_a_deny_on_trial_stops_gets_a_command_that_works_during_the_trial() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, "allow 8055/tcp");
+    assert!(testbed.reaches(8055));
+    change(node, "deny 8055/tcp --confirm 1h --detach");
+
+    let status = || {
+        _ = testbed.reaches(8055);
+        ctl(node, "trial status").err
+    };
+    let text = eventually("the client", status, |text| text.contains("Stopped working"));
+    let advice =
+        text.lines().find_map(|line| line.split_once("run this instead: appliance ")).expect(&text).1;
+
+    change(node, advice);
+    eventually_true("the earlier rules", || testbed.reaches(8055));
+}
+
+#[test]
 fn result_is_unknown_after_a_restart_during_the_trial() {
     let mut testbed = protected();
     change(&testbed.node, "deny 8055/tcp --confirm 1h --detach");

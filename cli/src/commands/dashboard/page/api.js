@@ -15,7 +15,7 @@
 /** @typedef {Record<string, string[] | string | boolean>} Spec The fields of a rule, also those that the page does not know. */
 /** @typedef {Record<string, Spec>} RuleCommand Its only key is the verb. */
 /** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string, why?: string, table?: string}} Decision Only another program has a `table`. */
-/** @typedef {{command: string, rule?: Spec, further?: {command: string}[]}} Advice The connection needs the `further` commands too. */
+/** @typedef {{kind: string, command: string, rule?: Spec, further?: {kind: string, command: string}[]}} Advice The connection needs the `further` commands too. */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
  *   count: number, answered: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,

@@ -64,6 +64,7 @@ function connection(flow) {
     code(`${flow.sourceName ?? flow.source} → ${flow.destinationName ?? flow.destination} ${portText(flow)}`),
     ` (${flow.host} dropped ${many(flow.count, 'packet')}).`,
     commands.map(({ command }, index) => [index === 0 ? ' To allow it: ' : ' and ', code(`appliance ${command}`)]),
+    commands.some(({ kind }) => kind !== 'Allow') && ' While the trial is open, revert it instead.',
     !flow.advice && flow.why && ` Why: ${flow.why}.`,
   );
 }
