@@ -104,9 +104,19 @@ impl Records {
         let answered = |row: &Row| match row.decision.verdict {
             Outcome::Allow => None,
             Outcome::WouldDeny => self.archive.answered(now, row),
+            Outcome::Deny if self.goes_around_published_port(row) => None,
             Outcome::Deny => self.last_worked(now, row),
         };
         self.recent.select(now, filter, &answered)
+    }
+
+    /// Whether the client has tried the address of a container, and has had answers only through a port of this host. After DNAT, both
+    /// flows have the same key.
+    fn goes_around_published_port(&self, row: &Row) -> bool {
+        let dialled = self.worked.get(&row.key).map(|success| success.before_nat);
+
+        row.decision.is(Check::ProtectedHost)
+            && dialled.is_some_and(|dialled| dialled != row.key && self.network.is_own(dialled.destination))
     }
 
     pub(super) fn row(&self, key: Key, direction: Direction, decision: Arc<Decision>) -> Row {
