@@ -39,7 +39,7 @@ const TYPES = [
  * @type {[type: string, file: string, struct: string, fields: string][]}
  */
 const RARE = [
-  ['Advice', 'resources/analysis/src/remedy.rs', 'Remedy', 'command further'],
+  ['Advice', 'resources/analysis/src/remedy.rs', 'Remedy', 'kind command further'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Answer', 'choices remarks'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Choice', 'from to via interface verdict'],
   ['Answer', 'resources/analysis/src/tracer/answer.rs', 'Remark', 'kind text'],
@@ -49,7 +49,7 @@ const RARE = [
   ['Decision', 'resources/analysis/src/traffic/flow.rs', 'Description', 'command'],
   ['EndpointReport', 'resources/src/kinds/node_report.rs', 'EndpointReport', 'reason unlistedPolicies profiles'],
   ['Exposures', 'resources/protocol/src/queries/exposure.rs', 'ExposureStatus', 'neverBlocked'],
-  ['Failsafe', 'resources/analysis/src/exposure/rules.rs', 'FailsafePort', 'net interface isAbsent openedBy'],
+  ['Failsafe', 'resources/analysis/src/exposure/rules.rs', 'FailsafePort', 'net interface isAbsent openedBy drops'],
   ['Flow', 'resources/analysis/src/traffic/flow.rs', 'Flow', 'allowedNow'],
   ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'ForwardedPath', 'from to isOpen partly'],
   ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'Forwarding', 'paths'],

@@ -3,6 +3,7 @@
 //! A rule is called by the command that has written it. Calico's terms appear only for objects that somebody has written in YAML.
 
 use appliance_planner::as_command;
+use appliance_resources::host::drop_problem::NamedConnections;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::{COMMENT, LOCAL_TIER};
@@ -102,6 +103,14 @@ pub fn rule(policy: &Reference, title: Option<&str>) -> String {
             let kind = if policy.kind.ends_with("NetworkPolicy") { "policy" } else { &policy.kind };
             format!("{kind} {namespace}{}", policy.name)
         }
+    }
+}
+
+/// The rule that allows these connections, as a part of a sentence. `stored` is the object with their `stored_key`.
+pub fn rule_in_sentence(connections: &NamedConnections, stored: Option<&AnyResource>) -> String {
+    match stored.and_then(title) {
+        Some(title) => format!("`{title}`"),
+        None => rule(&connections.policy(), None),
     }
 }
 

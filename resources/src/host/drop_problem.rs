@@ -7,8 +7,9 @@ use std::fmt;
 
 use super::other_firewalls::{DOCKER, ForeignDrop};
 use crate::message::Message;
+use crate::nat::admission::nat_name;
 use crate::schema::{object, string_enum};
-use crate::{Kind, ProtocolName};
+use crate::{Kind, ProtocolName, ResourceKey};
 
 /// Upper limit for the problems that one host reports.
 pub const DROP_PROBLEMS_MAX: usize = 16;
@@ -23,7 +24,7 @@ object! {
         "by" => by: ForeignDrop,
         /// Whether this follows from the policy of a forward chain, and no client has to have tried.
         "predicted" => is_predicted: bool,
-        /// Whether that policy stops only some of the interfaces or ports that the rule names.
+        /// Whether that policy stops only some of the interfaces or protocols that the rule names.
         "partial" => is_partial: bool,
         /// The rule in the words for people, such as its command. Only the status of the cluster has it.
         "title" => title: Option<String>,
@@ -32,13 +33,13 @@ object! {
     /// The connections of one IP version that a rule allows. If the rule names ports, these are the connections to one of them.
     #[derive(Eq, PartialOrd, Ord)]
     pub struct NamedConnections {
-        /// The kind of the policy. NAT has the policy that is derived from it, and the failsafe port of SSH has FelixConfiguration.
+        /// The kind of the policy. NAT has the policy that is derived from it, and a failsafe port has FelixConfiguration.
         "kind" => kind: String,
         /// The namespace of the policy.
         "namespace" => namespace: Option<String>,
-        /// The name of the policy. SSH has none.
+        /// The name of the policy. A failsafe port has none.
         "name" => name: String,
-        /// The number of the rule in the policy, from 1. NAT and SSH have none.
+        /// The number of the rule in the policy, from 1. NAT and failsafe ports have none.
         "rule" => rule: Option<u32>,
         /// Incoming (also to a published or forwarded port), Outgoing or Forwarded.
         "direction" => direction: Direction,
@@ -71,8 +72,8 @@ impl DropProblem {
         let DropProblem { connections, by, .. } = self;
         let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
         let part = if self.is_partial { "some of " } else { "" };
-        let wish = if connections.is_ssh() {
-            ", which should stay open for SSH".to_owned()
+        let wish = if connections.is_failsafe() {
+            ", which should always stay open".to_owned()
         } else {
             format!(" that {} allows", self.title.as_ref().unwrap_or(&connections.name))
         };
@@ -87,7 +88,7 @@ impl DropProblem {
         match self.by.handle {
             _ if self.by.table.is_empty() => "Look for rules of iptables-legacy, and for BPF programs",
             None if is_of_docker => {
-                "The rule needs --past-docker, or a published port if it leads to a container"
+                "If they go to a container, publish its port. Otherwise the rule needs --past-docker"
             }
             None => "Allow them in that chain too, or switch the other firewall off",
             Some(_) => "Remove the rule in that chain, or add an exception before it",
@@ -96,9 +97,17 @@ impl DropProblem {
 }
 
 impl NamedConnections {
-    /// Whether they go to the failsafe port of SSH, which is open without a policy.
-    pub fn is_ssh(&self) -> bool {
+    /// Whether they go to a failsafe port such as that of SSH, which is open without a policy.
+    pub fn is_failsafe(&self) -> bool {
         self.kind == Kind::FelixConfiguration.name()
+    }
+
+    /// The object that the command for their rule has stored.
+    pub fn stored_key(&self) -> Option<ResourceKey> {
+        match nat_name(&self.name) {
+            Some(name) => Some(ResourceKey::global(Kind::NatPolicy, name)),
+            None => Some(ResourceKey::global(Kind::from_name(&self.kind)?, &self.name)),
+        }
     }
 }
 

@@ -87,8 +87,8 @@ fn lost_ssh_is_a_problem() {
     let bed = protected();
     guard(&bed.h1, "input", "tcp dport 22 drop");
 
-    let expected =
-        ["IPv4", "IPv6"].map(|version| format!("{version} connections to 22/tcp, which should stay open"));
+    let expected = ["IPv4", "IPv6"]
+        .map(|version| format!("{version} connections to 22/tcp, which should always stay open"));
     has_problems(&bed.node, &[&expected[0], &expected[1]], || {
         knock(&bed.x, bed.h1.ipv4, 22);
         knock(&bed.x, bed.h1.ipv6, 22);
@@ -249,7 +249,7 @@ fn forward_policy_is_one_problem_before_and_after_the_first_packet() {
 }
 
 #[test]
-fn forward_policy_that_stops_one_of_two_ports_says_so() {
+fn forward_policy_that_stops_one_of_two_protocols_says_so() {
     let routed = Routed::new();
     let Routed { node, r1, .. } = &routed;
     change(node, "protect --yes --ssh-port 22");

@@ -1,7 +1,10 @@
 //! `GET /cluster/status`: the state of the cluster as this member knows it, also without a quorum. A client with the
 //! role of a node only gets the id of the cluster and whether it has a quorum.
 
+use std::collections::BTreeMap;
+
 use appliance_agent::host_state::LocalHost;
+use appliance_analysis::words;
 use appliance_cluster::access::role::Role;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
@@ -12,8 +15,9 @@ use appliance_cluster::status::node_reports::HostStatus;
 use appliance_consensus::transport::OutboundState;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
-use appliance_registry::expired_protection;
 use appliance_registry::history::Usage;
+use appliance_registry::{expired_protection, stored};
+use appliance_resources::host::drop_problem::{DROP_PROBLEMS_MAX, DropProblem};
 use appliance_resources::host::state::expired_trial_message;
 use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::Key;
@@ -38,7 +42,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
         }
         _ => {
             add_own_state(api, &mut status);
-            add_titles_of_rules(api, &mut status).await;
+            add_titles_of_rules(api, &mut status);
             add_expired_protections(api, &mut status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
@@ -65,16 +69,24 @@ fn add_own_state(api: &Api, status: &mut ClusterStatus) {
 }
 
 /// A host reports the stored name of a rule that another program overrules, but the user knows the command.
-async fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
-    let states = status.members.iter_mut().filter_map(|member| member.host_state.as_mut());
-    let problems = Vec::from_iter(states.flat_map(|state| &mut state.drop_problems));
-    if problems.is_empty() {
-        return;
-    }
+fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
+    let read = |key: &ResourceKey| {
+        let record = api.registry.reader().get(&Key::from(key.path())).ok()??;
+        stored::decode(key, &record.value).ok()
+    };
 
-    let policy = api.registry.policy().await.ok();
-    for problem in problems {
-        problem.title = policy.as_ref().map(|policy| policy.tracer.title_of(&problem.connections));
+    // All hosts with Docker can have the same problem, and a rule can be large.
+    let mut titles = BTreeMap::new();
+    for state in status.members.iter_mut().filter_map(|member| member.host_state.as_mut()) {
+        for DropProblem { connections, title, .. } in state.drop_problems.iter_mut().take(DROP_PROBLEMS_MAX) {
+            let known = titles.entry(connections.policy()).or_insert_with(|| {
+                words::rule_in_sentence(
+                    connections,
+                    connections.stored_key().as_ref().and_then(read).as_ref(),
+                )
+            });
+            *title = Some(known.clone());
+        }
     }
 }
 

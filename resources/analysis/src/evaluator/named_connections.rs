@@ -6,7 +6,7 @@ use appliance_resources::host::drop_problem::{Direction, NamedConnections};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::nat::{Nat, admission};
 use appliance_resources::network::is_public;
-use appliance_resources::packet::stage::InterfaceSide;
+use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{Packet, Path, TCP};
 use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::verdict::Verdict;
@@ -47,15 +47,18 @@ impl Evaluator {
         })
     }
 
-    /// Whether this is the attempt of a stranger at an SSH port that is open to anyone by default. Bots try those all day, and the user
-    /// may have narrowed SSH in the other firewall on purpose.
+    /// Whether this is the attempt of a stranger at a failsafe port that admits all addresses. Bots try SSH all day, and the user may
+    /// have narrowed it in the other firewall on purpose.
     pub fn is_uninvited(&self, first: &Packet, named: &NamedConnections) -> bool {
-        let for_anyone = (first.protocol, first.destination.port(), None, None);
+        let admits_all = self.failsafe_ports().any(|(protocol, port, net, _)| {
+            let is_this_port = (protocol, port) == (first.protocol, first.destination.port());
+            is_this_port && net.is_none_or(|net| net.prefix_len() == 0 && net.contains(&first.source.ip()))
+        });
 
-        named.is_ssh() && is_public(first.source.ip()) && self.failsafe_ports().any(|open| open == for_anyone)
+        named.is_failsafe() && is_public(first.source.ip()) && admits_all
     }
 
-    /// Whether a packet that passes at a failsafe port is one of SSH. `protect` keeps no other incoming TCP port open.
+    /// Whether a packet that passes at a failsafe port counts as SSH. `protect` adds no other incoming TCP port to these.
     pub(crate) fn is_ssh(&self, packet: &Packet) -> bool {
         packet.protocol == TCP
             && !packet.path.begins_here()
@@ -73,7 +76,10 @@ impl Evaluator {
             return Some((admission::key(&ResourceKey::global(Kind::NatPolicy, &nat.name))?, None));
         }
 
-        if self.is_ssh(first) && evaluation.stages.iter().any(|stage| stage.reason == Reason::Failsafe) {
+        // The earlier stages also apply the failsafe ports to the machines behind this host.
+        let mut for_host =
+            evaluation.stages.iter().filter(|stage| matches!(stage.stage, Stage::Published | Stage::Input));
+        if self.is_ssh(first) && for_host.any(|stage| stage.reason == Reason::Failsafe) {
             return Some((ResourceKey::global(Kind::FelixConfiguration, ""), None));
         }
 

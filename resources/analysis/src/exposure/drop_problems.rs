@@ -9,7 +9,7 @@ use appliance_resources::text::printable;
 use super::host::HostExposure;
 use super::rules::{RuleDrop, RuleExposure};
 use crate::tracer::Tracer;
-use crate::traffic;
+use crate::{traffic, words};
 
 impl HostExposure {
     /// Adds an alarm for each problem, and a remark to its rule.
@@ -17,7 +17,10 @@ impl HostExposure {
         // A restricted host can send any number.
         for problem in problems.iter().take(DROP_PROBLEMS_MAX) {
             let connections = &problem.connections;
-            let alarm = DropProblem { title: Some(tracer.title_of(connections)), ..problem.clone() }.text();
+            let stored = connections.stored_key().and_then(|key| tracer.object(&key));
+            let title = Some(words::rule_in_sentence(connections, stored));
+
+            let alarm = DropProblem { title, ..problem.clone() }.text();
             if !self.alarms.contains(&alarm) {
                 self.alarms.push(alarm);
             }
@@ -29,7 +32,7 @@ impl HostExposure {
             for listed in rules.filter(|listed| allows(listed, connections)) {
                 listed.drops.push(remark(problem));
             }
-            for open in self.exposure.failsafes.iter_mut().filter(|_| connections.is_ssh()) {
+            for open in self.exposure.failsafes.iter_mut().filter(|_| connections.is_failsafe()) {
                 if connections.protocol.zip(connections.port) == Some((open.protocol, open.port)) {
                     open.drops.push(remark(problem));
                 }

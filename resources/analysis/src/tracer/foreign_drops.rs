@@ -4,18 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::host::drop_problem::{DropProblem, NamedConnections};
+use appliance_resources::host::drop_problem::DropProblem;
 use appliance_resources::host::other_firewalls::ForeignDrop;
 use appliance_resources::host::state::HostState;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::text::printable;
-use appliance_resources::{Kind, ResourceKey};
 
 use super::Tracer;
 use super::answer::{Answer, NoteKind};
 use super::question::Question;
 use super::ways::PacketAt;
-use crate::words;
 
 /// The place at which one way of a connection ends.
 struct Stop<'a> {
@@ -23,6 +21,8 @@ struct Stop<'a> {
     by: ForeignDrop,
     /// Whether the host has only seen that other connections of the same rule are dropped.
     is_observed: bool,
+    /// Whether those can have had other ports, because the rule names none.
+    may_be_other_port: bool,
 }
 
 impl Tracer {
@@ -61,19 +61,9 @@ impl Tracer {
         }
     }
 
-    /// The rule that allows these connections, as a part of a sentence.
-    pub fn title_of(&self, connections: &NamedConnections) -> String {
-        let key = Kind::from_name(&connections.kind).map(|kind| ResourceKey::global(kind, &connections.name));
-
-        match key.and_then(|key| words::title(self.object(&key)?)) {
-            Some(title) => format!("`{title}`"),
-            None => words::rule(&connections.policy(), None),
-        }
-    }
-
     fn stop<'a>(&self, at: &'a PacketAt, states: &BTreeMap<String, HostState>) -> Option<Stop<'a>> {
         if let Some(by) = self.foreign_drop(&at.host, &at.packet) {
-            return Some(Stop { at, by, is_observed: false });
+            return Some(Stop { at, by, is_observed: false, may_be_other_port: false });
         }
 
         // A predicted problem can concern a part of a rule, so only the check above says which packets it stops.
@@ -81,18 +71,25 @@ impl Tracer {
         let named = self.evaluator(&at.host).named_connections(&at.packet)?;
         let problem = observed.find(|problem| problem.connections == named)?;
 
-        Some(Stop { at, by: problem.by.clone(), is_observed: true })
+        Some(Stop { at, by: problem.by.clone(), is_observed: true, may_be_other_port: named.port.is_none() })
     }
 
     fn notes_of(&self, stop: &Stop<'_>, ends_all_ways: bool) -> Vec<(NoteKind, String)> {
-        let Stop { at: PacketAt { host, packet }, by, is_observed } = stop;
+        let Stop { at: PacketAt { host, packet }, by, is_observed, may_be_other_port } = stop;
 
         let way = if ends_all_ways {
             String::new()
         } else {
             format!(" from {} to {}", packet.source.ip(), packet.destination.ip())
         };
-        let mut notes = vec![(NoteKind::ForeignDrop, format!("{host} allows the connection{way}, but {by}"))];
+        let fate = if *may_be_other_port {
+            let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
+            format!("{} drops other connections of the same rule{place}", by.who())
+        } else {
+            by.to_string()
+        };
+        let mut notes =
+            vec![(NoteKind::ForeignDrop, format!("{host} allows the connection{way}, but {fate}"))];
 
         if *is_observed {
             let note = format!(
@@ -118,9 +115,10 @@ mod tests {
 
     const POLICY: &str = "
         HostEndpoint | name: all | node: a, interfaceName: '*'
-        GlobalNetworkPolicy | name: web | selector: all(), ingress: [{action: Allow, protocol: TCP, destination: {ports: [80, 443]}}]";
+        GlobalNetworkPolicy | name: web | selector: all(), ingress: [{action: Allow, protocol: TCP, destination: {ports: [80, 443]}}]
+        GlobalNetworkPolicy | name: office | selector: all(), ingress: [{action: Allow, source: {nets: [10.0.0.7/32]}}]";
 
-    /// The note of a router with Docker's policy, which has also seen that port 80 is dropped.
+    /// The note of a router with Docker's policy, which has also seen that port 80 and the office are dropped.
     fn note(from: &str, to: &str) -> Option<String> {
         let docker = json!({"table": "ip filter", "chain": "FORWARD", "program": "Docker"});
         let policy = json!({"by": docker, "ipVersion": 4, "bridges": [], "exceptions": []});
@@ -129,8 +127,10 @@ mod tests {
         let tracer = Tracer::new(objects(POLICY), &Default::default(), vec![router]);
 
         let web = json!({"kind": "GlobalNetworkPolicy", "name": "web", "rule": 1, "ipVersion": 4, "protocol": 6, "port": 80});
-        let problem = json!({"connections": web, "by": {"table": "inet old", "chain": "in", "handle": 4}});
-        let states = from_value(json!({"a": {"dropProblems": [problem]}})).unwrap();
+        let office = json!({"kind": "GlobalNetworkPolicy", "name": "office", "rule": 1, "ipVersion": 4});
+        let by = json!({"table": "inet old", "chain": "in", "handle": 4});
+        let problems = [web, office].map(|named| json!({"connections": named, "by": by}));
+        let states = from_value(json!({"a": {"dropProblems": problems}})).unwrap();
 
         let question = Question::new(from, to).unwrap();
         let mut answer = tracer.answer(&question).unwrap();
@@ -155,5 +155,11 @@ mod tests {
         let expected = "a allows the connection, but another program drops it (inet old in, handle 4)";
         assert_eq!(note("10.0.0.9", "10.0.0.1:80").unwrap(), expected);
         assert_eq!(note("10.0.0.9", "10.0.0.1:443"), None);
+    }
+
+    #[test]
+    fn problem_of_a_rule_without_ports_says_nothing_certain_about_one_port() {
+        let note = note("10.0.0.7", "10.0.0.1:5432").unwrap();
+        assert!(note.ends_with("drops other connections of the same rule (inet old in, handle 4)"), "{note}");
     }
 }

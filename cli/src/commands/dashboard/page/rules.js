@@ -11,7 +11,7 @@ import { portText } from './protocols.js';
 
 /** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, isBypassed?: boolean, absentInterfaces?: string[], drops?: RuleDrop[]}} ListedRule */
 /** @typedef {{name: string, interface: string, labels: Record<string, string>, rules: ListedRule[], outgoing: ListedRule[]}} ListedEndpoint */
-/** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string}} Failsafe */
+/** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string, drops?: RuleDrop[]}} Failsafe */
 /** @typedef {{text: string}} Exemption */
 /**
  * @typedef {Ports & {name: string, hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
@@ -99,7 +99,13 @@ function blocks({ hosts, blocks: ofCluster, moreBlocks, neverBlocked }) {
 /** @param {Failsafe} open */
 function failsafe(open) {
   const clients = `from ${open.net ?? 'anywhere'}${open.interface ? ` on ${open.interface}` : ''}, always open`;
-  return item(portText(open), clients, open.isAbsent && `(interface ${open.interface} is absent)`, open.openedBy && '(a rule below opens it for all clients)');
+  return item(
+    portText(open),
+    clients,
+    open.isAbsent && `(interface ${open.interface} is absent)`,
+    open.openedBy && '(a rule below opens it for all clients)',
+    open.drops && droppedText(open.drops),
+  );
 }
 
 /** @param {ListedRule[]} listed */

@@ -52,10 +52,22 @@ fn ssh_is_named_without_a_rule_but_strangers_only_if_the_user_has_listed_them() 
         let first = packet(&format!("eth0 > host: 6 {client}:1000 > 10.0.0.1:22"));
 
         let named = evaluator.named_connections(&first).expect("named connections");
-        assert!(named.is_ssh() && named.port == Some(22));
+        assert!(named.is_failsafe() && named.port == Some(22));
         !evaluator.is_uninvited(&first, &named)
     };
 
     assert!(is_wanted("", "10.0.0.9") && !is_wanted("", "8.8.8.8"));
-    assert!(is_wanted("net: 8.8.8.0/24", "8.8.8.8"));
+    assert!(is_wanted("net: 8.8.8.0/24", "8.8.8.8") && !is_wanted("net: 0.0.0.0/0", "8.8.8.8"));
+}
+
+#[test]
+fn forwarded_ssh_is_named_by_its_rule() {
+    let evaluator = evaluator(&format!(
+        "{ENDPOINTS}
+        GlobalNetworkPolicy | name: early | preDNAT: true, applyOnForward: true, ingress: [{{action: Deny, protocol: UDP}}]
+        GlobalNetworkPolicy | name: routed | applyOnForward: true, ingress: [{{action: Allow}}], egress: [{{action: Allow}}]"
+    ));
+
+    let first = packet("eth0 > eth1: 6 10.0.0.9:1000 > 10.0.1.9:22");
+    assert_eq!(named(&evaluator, &first), "routed: forwarded IPv4 connections");
 }
