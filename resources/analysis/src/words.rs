@@ -4,11 +4,12 @@
 
 use appliance_planner::as_command;
 use appliance_resources::host::drop_problem::NamedConnections;
+use appliance_resources::nat::admission::nat_name;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::protection::{COMMENT, LOCAL_TIER};
 pub use appliance_resources::rule_text::command_in_name;
-use appliance_resources::{AnyResource, Kind};
+use appliance_resources::{AnyResource, Kind, ResourceKey};
 
 /// The cause of most denials.
 pub const NO_RULE: &str = "no rule allows it";
@@ -106,7 +107,15 @@ pub fn rule(policy: &Reference, title: Option<&str>) -> String {
     }
 }
 
-/// The rule that allows these connections, as a part of a sentence. `stored` is the object with their `stored_key`.
+/// The object that the command for the rule of these connections has stored.
+pub fn stored_key(connections: &NamedConnections) -> Option<ResourceKey> {
+    match nat_name(&connections.name) {
+        Some(name) => Some(ResourceKey::global(Kind::NatPolicy, name)),
+        None => Some(ResourceKey::global(Kind::from_name(&connections.kind)?, &connections.name)),
+    }
+}
+
+/// The rule that allows these connections, as a part of a sentence. `stored` is the object with their [`stored_key`].
 pub fn rule_in_sentence(connections: &NamedConnections, stored: Option<&AnyResource>) -> String {
     match stored.and_then(title) {
         Some(title) => format!("`{title}`"),

@@ -6,13 +6,15 @@
 use std::fmt;
 
 use super::other_firewalls::{DOCKER, ForeignDrop};
+use crate::ProtocolName;
 use crate::message::Message;
-use crate::nat::admission::nat_name;
 use crate::schema::{object, string_enum};
-use crate::{Kind, ProtocolName, ResourceKey};
 
 /// Upper limit for the problems that one host reports.
 pub const DROP_PROBLEMS_MAX: usize = 16;
+
+/// The kind of the object that has the failsafe ports.
+const FAILSAFE_KIND: &str = "FelixConfiguration";
 
 object! {
     /// A rule allows these connections, but another program drops them.
@@ -99,15 +101,7 @@ impl DropProblem {
 impl NamedConnections {
     /// Whether they go to a failsafe port such as that of SSH, which is open without a policy.
     pub fn is_failsafe(&self) -> bool {
-        self.kind == Kind::FelixConfiguration.name()
-    }
-
-    /// The object that the command for their rule has stored.
-    pub fn stored_key(&self) -> Option<ResourceKey> {
-        match nat_name(&self.name) {
-            Some(name) => Some(ResourceKey::global(Kind::NatPolicy, name)),
-            None => Some(ResourceKey::global(Kind::from_name(&self.kind)?, &self.name)),
-        }
+        self.kind == FAILSAFE_KIND
     }
 }
 

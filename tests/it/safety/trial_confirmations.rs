@@ -50,7 +50,8 @@ fn replica_confirms_although_the_api_of_two_members_is_silent() {
 
 /// The trials of these tests deny flows, and the warnings about those come first.
 fn without_flows(errors: &str) -> String {
-    let parts = ["denied now", ", last seen ", "Stopped working", "To allow it", "dropped connections"];
+    let parts =
+        ["denied now", ", last seen ", "Stopped working", "To allow it", "  Why: ", "dropped connections"];
     let is_about_flows = |line: &&str| parts.iter().any(|part| line.contains(part));
     errors.lines().skip_while(is_about_flows).collect()
 }

@@ -82,7 +82,7 @@ fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
             let known = titles.entry(connections.policy()).or_insert_with(|| {
                 words::rule_in_sentence(
                     connections,
-                    connections.stored_key().as_ref().and_then(read).as_ref(),
+                    words::stored_key(connections).as_ref().and_then(read).as_ref(),
                 )
             });
             *title = Some(known.clone());

@@ -17,7 +17,7 @@ impl HostExposure {
         // A restricted host can send any number.
         for problem in problems.iter().take(DROP_PROBLEMS_MAX) {
             let connections = &problem.connections;
-            let stored = connections.stored_key().and_then(|key| tracer.object(&key));
+            let stored = words::stored_key(connections).and_then(|key| tracer.object(&key));
             let title = Some(words::rule_in_sentence(connections, stored));
 
             let alarm = DropProblem { title, ..problem.clone() }.text();
