@@ -18,12 +18,12 @@ pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
     let packets = many(flow.count, "packet", "packets");
     let mut lines = vec![format!("Stopped working: {ends} ({} dropped {packets}{way})", flow.host).into()];
 
-    let mut commands = flow.description.advice.iter().flat_map(|advice| advice.commands());
-    for (index, remedy) in commands.clone().enumerate() {
+    let commands = Vec::from_iter(flow.description.advice.iter().flat_map(|advice| advice.commands()));
+    for (index, remedy) in commands.iter().enumerate() {
         let start = if index == 0 { "  To allow it: " } else { "  and: " };
         lines.push(Message::from(start).ctl(&remedy.command));
     }
-    if commands.any(|remedy| remedy.kind != RemedyKind::Allow) {
+    if commands.iter().any(|remedy| remedy.kind != RemedyKind::Allow) {
         // The other remedies take back a part of the trial, which the node refuses while the trial is open.
         lines.push(Message::from("  While the trial is open, run this instead: ").ctl("trial abort"));
     }

@@ -48,7 +48,7 @@ impl Remedy {
     }
 
     /// This command, and then the further ones.
-    pub fn commands(&self) -> impl Iterator<Item = &Remedy> + Clone {
+    pub fn commands(&self) -> impl Iterator<Item = &Remedy> {
         std::iter::once(self).chain(&self.further)
     }
 

@@ -64,6 +64,14 @@ impl ForeignDrop {
         }
     }
 
+    /// Says who drops `what`, and where the rule is.
+    pub fn drops(&self, what: &str) -> String {
+        match self.place() {
+            Some(place) => format!("{} drops {what} ({place})", self.who()),
+            None => format!("{} drops {what}", self.who()),
+        }
+    }
+
     /// Where the rule is, for example `ip filter FORWARD, policy` or `inet guard input, handle 4 "no web"`.
     pub fn place(&self) -> Option<String> {
         let ForeignDrop { table, chain, comment, .. } = self;
@@ -79,8 +87,7 @@ impl ForeignDrop {
 /// For example `Docker drops it (ip filter FORWARD, policy)`.
 impl fmt::Display for ForeignDrop {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} drops it", self.who())?;
-        self.place().map_or(Ok(()), |place| write!(formatter, " ({place})"))
+        formatter.write_str(&self.drops("it"))
     }
 }
 

@@ -80,10 +80,8 @@ fn add_titles_of_rules(api: &Api, status: &mut ClusterStatus) {
     for state in status.members.iter_mut().filter_map(|member| member.host_state.as_mut()) {
         for DropProblem { connections, title, .. } in state.drop_problems.iter_mut().take(DROP_PROBLEMS_MAX) {
             let known = titles.entry(connections.policy()).or_insert_with(|| {
-                words::rule_in_sentence(
-                    connections,
-                    words::stored_key(connections).as_ref().and_then(read).as_ref(),
-                )
+                let stored = words::stored_key(connections).and_then(|key| read(&key));
+                words::rule_in_sentence(connections, stored.as_ref())
             });
             *title = Some(known.clone());
         }

@@ -32,8 +32,9 @@ impl HostExposure {
             for listed in rules.filter(|listed| allows(listed, connections)) {
                 listed.drops.push(remark(problem));
             }
-            for open in self.exposure.failsafes.iter_mut().filter(|_| connections.is_failsafe()) {
-                if connections.protocol.zip(connections.port) == Some((open.protocol, open.port)) {
+            let service = connections.protocol.zip(connections.port);
+            for open in &mut self.exposure.failsafes {
+                if connections.is_failsafe() && service == Some((open.protocol, open.port)) {
                     open.drops.push(remark(problem));
                 }
             }

@@ -21,8 +21,6 @@ struct Stop<'a> {
     by: ForeignDrop,
     /// Whether the host has only seen that other connections of the same rule are dropped.
     is_observed: bool,
-    /// Whether those can have had other ports, because the rule names none.
-    may_be_other_port: bool,
 }
 
 impl Tracer {
@@ -63,7 +61,7 @@ impl Tracer {
 
     fn stop<'a>(&self, at: &'a PacketAt, states: &BTreeMap<String, HostState>) -> Option<Stop<'a>> {
         if let Some(by) = self.foreign_drop(&at.host, &at.packet) {
-            return Some(Stop { at, by, is_observed: false, may_be_other_port: false });
+            return Some(Stop { at, by, is_observed: false });
         }
 
         // A predicted problem can concern a part of a rule, so only the check above says which packets it stops.
@@ -71,23 +69,22 @@ impl Tracer {
         let named = self.evaluator(&at.host).named_connections(&at.packet)?;
         let problem = observed.find(|problem| problem.connections == named)?;
 
-        Some(Stop { at, by: problem.by.clone(), is_observed: true, may_be_other_port: named.port.is_none() })
+        Some(Stop { at, by: problem.by.clone(), is_observed: true })
     }
 
     fn notes_of(&self, stop: &Stop<'_>, ends_all_ways: bool) -> Vec<(NoteKind, String)> {
-        let Stop { at: PacketAt { host, packet }, by, is_observed, may_be_other_port } = stop;
+        let Stop { at: PacketAt { host, packet }, by, is_observed } = stop;
+        let named = self.evaluator(host).named_connections(packet);
 
         let way = if ends_all_ways {
             String::new()
         } else {
             format!(" from {} to {}", packet.source.ip(), packet.destination.ip())
         };
-        let fate = if *may_be_other_port {
-            let place = by.place().map(|place| format!(" ({place})")).unwrap_or_default();
-            format!("{} drops other connections of the same rule{place}", by.who())
-        } else {
-            by.to_string()
-        };
+
+        // If the rule names no port, the host can have seen drops at other ports only.
+        let is_uncertain = *is_observed && named.as_ref().is_some_and(|named| named.port.is_none());
+        let fate = by.drops(if is_uncertain { "other connections of the same rule" } else { "it" });
         let mut notes =
             vec![(NoteKind::ForeignDrop, format!("{host} allows the connection{way}, but {fate}"))];
 
@@ -97,7 +94,7 @@ impl Tracer {
             );
             notes.push((NoteKind::Other, note));
         }
-        if let Some(connections) = self.evaluator(host).named_connections(packet) {
+        if let Some(connections) = named {
             let problem = DropProblem { connections, by: by.clone(), ..DropProblem::default() };
             notes.push((NoteKind::Other, problem.advice().to_string()));
         }

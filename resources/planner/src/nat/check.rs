@@ -272,7 +272,9 @@ impl Check<'_> {
             } else if let Some(upper) =
                 matching.map(|(_, found)| found.port_of.as_ref()).collect::<Option<Vec<_>>>()
             {
-                let (host, upper) = (self.host, upper[0]);
+                let host = self.host;
+                let upper = upper[0];
+
                 let message = match network.advice_for_port_of(upper) {
                     Some(advice) => {
                         format!(

@@ -165,9 +165,13 @@ impl Stopped<'_> {
         Connection { way, protocol, client, server, arriving: None, leaving: self.leaving() }
     }
 
-    /// A forwarded flow has no interfaces, but the rows of a host can differ only in the leaving one.
+    /// The interface at which the routes send a forwarded flow out. A flow does not record it, but each such interface can have its own row.
     fn leaving(&self) -> Option<&str> {
-        let network = self.network.filter(|_| self.direction == Direction::Forwarded)?;
+        if self.direction != Direction::Forwarded {
+            return None;
+        }
+
+        let network = self.network?;
         let Key { source, destination, .. } = self.key;
         let arriving = *network.arriving(source, destination).first()?;
 
