@@ -48,6 +48,7 @@ const DEVICE_NAME: u16 = 2;
 const DEVICE_PORT: u16 = 6;
 const DEVICE_PEERS: u16 = 8;
 /// In each of these peers.
+const PEER_KEY: u16 = 1;
 const PEER_ENDPOINT: u16 = 4;
 const PEER_NETWORKS: u16 = 9;
 /// In each of these networks.
@@ -196,35 +197,54 @@ fn wireguard_device(interface: &str, client: Option<IpAddr>) -> Option<(u16, Opt
     socket.ask(CONTROLLER, 0, request, |answer| family = number(answer, FAMILY_ID)).ok()?;
 
     let mut port = None;
-    let mut route: Option<(u8, Option<SocketAddr>)> = None;
+    let mut search = client.map(PeerSearch::new);
     let request = |request: &mut Writer| {
         request.raw(&GET_DEVICE);
         request.text(DEVICE_NAME, interface);
     };
     let read = |answer: Message<'_>| {
         port = port.or(number(answer, DEVICE_PORT));
-        if let (Some(client), Some(peers)) = (client, answer.attribute(DEVICE_PEERS)) {
-            route = route.max(wireguard_route(peers, client));
+        if let (Some(search), Some(peers)) = (&mut search, answer.attribute(DEVICE_PEERS)) {
+            search.add(peers);
         }
     };
     socket.ask(family?, NLM_F_DUMP, request, read).ok()?;
 
-    Some((port?, route.and_then(|(_, endpoint)| endpoint)))
+    Some((port?, search.and_then(|search| search.longest?.1)))
 }
 
-/// The longest prefix of these peers that contains the client, and the endpoint of its peer.
-fn wireguard_route(peers: &[u8], client: IpAddr) -> Option<(u8, Option<SocketAddr>)> {
-    let mut longest: Option<(u8, Option<SocketAddr>)> = None;
-    for (_, peer) in attributes(peers) {
-        let endpoint = attribute(peer, PEER_ENDPOINT).and_then(socket_address);
-        let networks = attributes(attribute(peer, PEER_NETWORKS).unwrap_or_default());
-        for network in networks.filter_map(|(_, network)| wireguard_network(network)) {
-            if network.contains(&client) {
-                longest = longest.max(Some((network.prefix_len(), endpoint)));
+/// Finds the WireGuard peer that has the address of a client.
+///
+/// If the networks of a peer do not fit into one reply, the next reply continues them, and repeats only the public key of the peer.
+struct PeerSearch {
+    client: IpAddr,
+    /// The public key and the endpoint of the last peer.
+    last: (Vec<u8>, Option<SocketAddr>),
+    /// The longest prefix that contains the client, and the endpoint of its peer.
+    longest: Option<(u8, Option<SocketAddr>)>,
+}
+
+impl PeerSearch {
+    fn new(client: IpAddr) -> PeerSearch {
+        PeerSearch { client, last: (Vec::new(), None), longest: None }
+    }
+
+    /// Reads the peers of one reply.
+    fn add(&mut self, peers: &[u8]) {
+        for (_, peer) in attributes(peers) {
+            let key = attribute(peer, PEER_KEY).unwrap_or_default();
+            let earlier = self.last.1.filter(|_| self.last.0 == key);
+            let endpoint = attribute(peer, PEER_ENDPOINT).and_then(socket_address).or(earlier);
+            self.last = (key.to_vec(), endpoint);
+
+            let networks = attributes(attribute(peer, PEER_NETWORKS).unwrap_or_default());
+            for network in networks.filter_map(|(_, network)| wireguard_network(network)) {
+                if network.contains(&self.client) {
+                    self.longest = self.longest.max(Some((network.prefix_len(), endpoint)));
+                }
             }
         }
     }
-    longest
 }
 
 fn wireguard_network(network: &[u8]) -> Option<IpNet> {
@@ -344,9 +364,44 @@ mod tests {
             }
         }
 
-        let route = |client: [u8; 4]| format!("{:?}", wireguard_route(writer.bytes(), client.into()));
+        let route = |client: [u8; 4]| {
+            let mut search = PeerSearch::new(client.into());
+            search.add(writer.bytes());
+            format!("{:?}", search.longest)
+        };
         assert_eq!(route([10, 6, 0, 3]), "Some((32, Some([fd00::]:2000)))");
         assert_eq!(route([10, 6, 0, 4]), "Some((8, Some(192.0.2.1:1000)))");
         assert_eq!(route([11, 0, 0, 1]), "None");
+    }
+
+    #[test]
+    fn wireguard_peer_keeps_its_endpoint_in_the_next_reply() {
+        let reply = |key: u8, endpoint: Option<&[u8]>, address: [u8; 4]| {
+            let mut writer = Writer::default();
+            let peer = writer.nest(0);
+            writer.attribute(PEER_KEY, &[key; 32]);
+            endpoint.into_iter().for_each(|endpoint| writer.attribute(PEER_ENDPOINT, endpoint));
+            let networks = writer.nest(PEER_NETWORKS);
+            let network = writer.nest(0);
+            writer.attribute(NETWORK_ADDRESS, &address);
+            writer.attribute(NETWORK_PREFIX, &[32]);
+            [network, networks, peer].into_iter().for_each(|open| writer.end(open));
+            writer.bytes().to_vec()
+        };
+        let endpoint = [2, 0, 0x03, 0xe8, 192, 0, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+        let replies = [
+            reply(1, Some(&endpoint), [10, 6, 0, 1]),
+            reply(1, None, [10, 6, 0, 2]),
+            reply(1, None, [10, 6, 0, 3]),
+            reply(2, None, [10, 6, 0, 4]),
+        ];
+
+        let route = |client: [u8; 4]| {
+            let mut search = PeerSearch::new(client.into());
+            replies.iter().for_each(|peers| search.add(peers));
+            format!("{:?}", search.longest)
+        };
+        assert_eq!(route([10, 6, 0, 3]), "Some((32, Some(192.0.2.1:1000)))");
+        assert_eq!(route([10, 6, 0, 4]), "Some((32, None))");
     }
 }
