@@ -62,6 +62,8 @@ pub struct Reply {
     pub inventory: Option<Inventory>,
     /// The objects that only this host enforces.
     pub local_rules: Vec<serde_json::Value>,
+    /// Beside the SSH ports: the protocols and ports on which the host listens only at loopback addresses.
+    pub loopback_ports: BTreeSet<(u8, u16)>,
 }
 
 impl Reply {
@@ -95,6 +97,11 @@ impl Reply {
             problems,
             open_interfaces: report.uncovered.iter().map(|interface| interface.name.clone()).collect(),
             ssh_ports: if request.ssh { host::ssh_ports().into_iter().collect() } else { Vec::new() },
+            loopback_ports: if request.ssh {
+                listeners::loopback_ports().unwrap_or_default()
+            } else {
+                BTreeSet::new()
+            },
             inventory: if request.inventory { inventory } else { None },
             state: Some(state),
             local_rules: local.registry.local_rules().encode(),
