@@ -11,6 +11,30 @@ const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http
     prometheus=9090/tcp; node-exporter prometheus-node-exporter=9100/tcp; elasticsearch=9200/tcp; memcached=11211/tcp; \
     mongodb=27017/tcp; wireguard=51820/udp; mosh=60000-61000/udp";
 
+/// The names of cluster software and of tunnels, with the ports that their peers use among each other. The figures are from the
+/// documentation of each program. `/etc/services` and the application profiles come before these names.
+pub const CLUSTER_SOFTWARE: [(&str, &str); 12] = [
+    ("bfd", "3784-3785/udp,4784/udp"),
+    ("ceph", "3300/tcp,6789/tcp,6800-7568/tcp"),
+    ("corosync", "5404-5412/udp"),
+    ("docker-swarm", "2377/tcp,7946/tcp,7946/udp,4789/udp,esp"),
+    ("etcd", "2379-2380/tcp"),
+    ("galera", "4444/tcp,4567/tcp,4567/udp,4568/tcp"),
+    ("geneve", "6081/udp"),
+    ("glusterfs", "24007-24008/tcp,49152-60999/tcp"),
+    ("ipsec", "500/udp,4500/udp,esp,ah"),
+    ("k3s", "2379-2380/tcp,5001/tcp,6443/tcp,10250/tcp,8472/udp,51820-51821/udp"),
+    ("pacemaker", "2224/tcp,3121/tcp,21064/tcp,5404-5412/udp"),
+    ("vxlan", "4789/udp"),
+];
+
+/// The UDP ports whose packets get no reply, or one from another port: SNMP traps, syslog, NetFlow, BFD, IPFIX, VXLAN, Geneve,
+/// sFlow, StatsD, and the VXLAN port of Linux.
+const ONE_WAY_PORTS: [u16; 12] = [162, 514, 2055, 3784, 3785, 4739, 4784, 4789, 6081, 6343, 8125, 8472];
+
+/// The port of TFTP, whose server answers each request from a new port.
+pub const TFTP_PORT: u16 = 69;
+
 /// Protocols that have no ports, with their numbers.
 const PROTOCOLS: [(&str, u8); 7] =
     [("igmp", 2), ("ipip", 4), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112)];
@@ -28,6 +52,11 @@ pub fn service_at(port: &str) -> Option<&'static str> {
 pub fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
     let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
     entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
+}
+
+/// Whether a flow to this port works although connection tracking never sees a reply.
+pub fn is_one_way(protocol: u8, port: u16) -> bool {
+    protocol == ProtocolName::Udp.number() && (ONE_WAY_PORTS.contains(&port) || port == TFTP_PORT)
 }
 
 /// A port as commands take it: `22/tcp`.

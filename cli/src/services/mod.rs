@@ -1,6 +1,7 @@
 //! The names of services on this machine: the built-in ones, those of `/etc/services`, and the application [`profiles`] of ufw and firewalld.
 //!
-//! The first source that has a name decides, so a package cannot change the ports of a name such as `samba`. A node gets only numbers.
+//! The first source that has a name decides, so a package cannot change the ports of a name such as `samba`. Only the built-in names of
+//! cluster software come last, because scripts may rely on a profile with such a name. A node gets only numbers.
 //! [`nfs`] explains the services whose ports no name can know.
 
 mod firewalld;
@@ -12,16 +13,16 @@ mod ufw;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use appliance_planner::ports::Ports;
 pub(crate) use appliance_planner::rule::profiles::key;
 use appliance_planner::suggestion::closest;
 use appliance_planner::text::quoted;
-use appliance_resources::Message;
 use appliance_resources::command::ApplicationProfile;
 use appliance_resources::protection::comment_text;
-use appliance_resources::services::{protocol_number, services};
+use appliance_resources::services::{CLUSTER_SOFTWARE, protocol_number, services};
+use appliance_resources::{Message, ProtocolName};
 
 use self::profiles::{Profile, Profiles};
 
@@ -31,6 +32,9 @@ const USUAL_PROFILES: [(&str, &[&str]); 3] = [
     ("443/tcp", &["nginx-https", "apache-secure", "www-secure"]),
     ("80,443/tcp", &["nginx-full", "apache-full", "www-full"]),
 ];
+
+/// The source of a name that no file defines.
+const BUILT_IN: &str = "built in";
 
 /// The names that a command can use.
 pub(crate) struct Services {
@@ -61,7 +65,11 @@ impl Services {
     }
 
     fn below(root: PathBuf) -> Services {
-        let system = std::fs::read_to_string(root.join("etc/services")).unwrap_or_default();
+        // A comment can be in any encoding.
+        let bytes = std::fs::read(root.join("etc/services")).unwrap_or_default();
+        let system = appliance_resources::text::decode(&bytes)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+
         Services { root, system, profiles: OnceCell::new(), is_for_rules_file: false }
     }
 
@@ -112,6 +120,9 @@ impl Services {
             named.push((name, ports));
         }
 
+        for (name, _) in Ports::parse_items(arguments, &self.system) {
+            resolved.notes.extend(self.note_on_software(name, &resolved.ports));
+        }
         for (name, ports) in fixed_names {
             let notes = self.notes_on_fixed_name(name, ports, &resolved.ports);
             resolved.notes.extend(notes);
@@ -173,7 +184,7 @@ impl Services {
     /// What defines a name: `built in`, or a file.
     pub(crate) fn source(&self, name: &str) -> Option<String> {
         if is_built_in(name) {
-            Some("built in".to_owned())
+            Some(BUILT_IN.to_owned())
         } else if self.other_names(&[name.to_owned()]).is_empty() {
             Some("/etc/services".to_owned())
         } else {
@@ -191,6 +202,21 @@ impl Services {
             let mut profiles = Profiles::default();
             ufw::read(&self.root, &mut profiles);
             firewalld::read(&self.root, &mut profiles);
+
+            for (name, _) in CLUSTER_SOFTWARE {
+                if self.is_for_rules_file {
+                    profiles.all.retain(|profile| key(&profile.name) != name);
+                }
+                if profiles.named(name).is_empty() {
+                    let ports = Ok(Ports::of_software(name).unwrap_or_default());
+                    profiles.all.push(Profile {
+                        name: name.to_owned(),
+                        file: BUILT_IN.into(),
+                        ports,
+                        left_out: Vec::new(),
+                    });
+                }
+            }
             profiles
         })
     }
@@ -224,7 +250,7 @@ impl Services {
             }
         }
 
-        if self.is_for_rules_file {
+        if self.is_for_rules_file && Ports::of_software(name).is_none() {
             return Err(format!(
                 "{name:?} is a profile of this machine, but a file must mean the same on every host; write its ports: {}",
                 list(ports)
@@ -254,6 +280,7 @@ impl Services {
             format!("{name:?} is no known service. {}", nfs::FIXED_PORTS).into()
         } else if let Some(similar) = closest(name, self.names())
             && !is_built_in(similar)
+            && Ports::of_software(similar).is_none()
             && !self.is_for_rules_file
         {
             format!("{name:?} is no port and no known service; did you mean {}?", quoted(similar)).into()
@@ -264,15 +291,36 @@ impl Services {
         self.unread().iter().fold(advice, |text, unread| text.then("\nNote: ").then(unread))
     }
 
-    /// Says what the profiles with a built-in name, or with one of `/etc/services`, have besides all ports of the `command`.
+    /// Says so if a profile or `/etc/services` gives the name of some cluster software fewer ports than it has on other machines.
+    fn note_on_software(&self, name: &str, command: &[Ports]) -> Option<String> {
+        let more = missing(command, &Ports::of_software(name)?);
+        let source = self.source(name).filter(|_| !more.is_empty())?;
+
+        Some(format!(
+            "{name} has its ports from {source}, but the built-in name also has {}; add these ports if you need them",
+            list(&more)
+        ))
+    }
+
+    /// Says how the profiles with a built-in name, or with one of `/etc/services`, differ from the ports of the `command`.
     fn notes_on_fixed_name(&self, name: &str, ports: Ports, command: &[Ports]) -> Vec<String> {
         if self.is_for_rules_file || !name.starts_with(char::is_alphabetic) || name.contains('/') {
             return Vec::new();
         }
 
         let mut notes = Vec::new();
-        for profile in self.profiles().named(name) {
-            let more = missing(command, profile.usable_ports().unwrap_or_default());
+        for profile in
+            self.profiles().named(name).into_iter().filter(|profile| profile.file != Path::new(BUILT_IN))
+        {
+            let of_profile = profile.usable_ports().unwrap_or_default();
+            if let Some(narrower) = with_one_protocol(ports, of_profile) {
+                notes.push(format!(
+                    "{name} stands for {ports} with TCP and UDP, but its profile in {} has only {narrower}; write that if you need no more",
+                    profile.file.display()
+                ));
+            }
+
+            let more = missing(command, of_profile);
             if !more.is_empty() {
                 notes.push(format!(
                     "{name} stands only for {ports}, but its profile in {} also has {}; add these ports if you need them",
@@ -320,6 +368,16 @@ impl Resolved {
 
 fn is_built_in(name: &str) -> bool {
     protocol_number(name).is_some() || services().any(|(known, _)| known.eq_ignore_ascii_case(name))
+}
+
+/// If a name stands for both TCP and UDP: the same ports with the only protocol that its profile has for them.
+fn with_one_protocol(of_name: Ports, of_profile: &[Ports]) -> Option<Ports> {
+    let Ports::Range { first, last, protocol: None } = of_name else { return None };
+    let mut halves = [ProtocolName::Tcp, ProtocolName::Udp]
+        .map(|name| Ports::Range { first, last, protocol: Some(name) })
+        .into_iter();
+
+    halves.find(|half| half.is_within(of_profile) && !of_name.is_within(of_profile))
 }
 
 /// Those of the `wanted` ports that `present` lacks.

@@ -3,7 +3,9 @@
 use std::fmt;
 
 use appliance_resources::message::Flag;
-use appliance_resources::services::{PROTOCOL_PREFIX, protocol_number, protocol_text, services};
+use appliance_resources::services::{
+    CLUSTER_SOFTWARE, PROTOCOL_PREFIX, protocol_number, protocol_text, services,
+};
 use appliance_resources::{Action, Message, Port, Protocol, ProtocolName, Rule, parse_net};
 
 use crate::suggestion::closest;
@@ -33,13 +35,21 @@ impl Ports {
     /// `system` is the content of `/etc/services`, for the names that are not built in.
     pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, Message> {
         let mut all = Vec::new();
-        for (_, ports) in Ports::parse_items(arguments, system) {
-            let ports = ports?;
-            if !all.contains(&ports) {
-                all.push(ports);
+        for (item, parsed) in Ports::parse_items(arguments, system) {
+            for ports in parsed.map(|ports| vec![ports]).or_else(|why| Ports::of_software(item).ok_or(why))? {
+                if !all.contains(&ports) {
+                    all.push(ports);
+                }
             }
         }
         Ok(all)
+    }
+
+    /// The ports for a built-in name of cluster software, such as `galera`.
+    pub fn of_software(name: &str) -> Option<Vec<Ports>> {
+        let (_, ports) = CLUSTER_SOFTWARE.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?;
+
+        ports.split(',').map(|item| one(item, "").ok()).collect()
     }
 
     /// Each item of the arguments with its own result, for a caller that knows further names.
@@ -58,7 +68,7 @@ impl Ports {
                     (Some(_), Some(protocol)) => format!("{item}/{}", protocol.as_str()),
                     _ => item.to_owned(),
                 };
-                all.push((item, one(&text.to_lowercase(), system)));
+                all.push((item, one(&text, system)));
             }
         }
         all
@@ -148,7 +158,8 @@ impl fmt::Display for Ports {
     }
 }
 
-fn one(text: &str, system: &str) -> Result<Ports, Message> {
+fn one(typed: &str, system: &str) -> Result<Ports, Message> {
+    let text = &*typed.to_lowercase();
     if let Some(number) = protocol_number(text) {
         return Ok(Ports::Protocol(number));
     }
@@ -180,7 +191,10 @@ fn one(text: &str, system: &str) -> Result<Ports, Message> {
                 "write a port such as 5432/tcp",
             ));
         }
-        (None, _) => service(name, system)?,
+        (None, _) => {
+            let spelling = typed.split('/').find(|part| part.to_lowercase() == name).unwrap_or(name);
+            service(spelling, protocol, system)?
+        }
     };
     match (u16::try_from(first), u16::try_from(last)) {
         (Ok(first @ 1..), Ok(last)) if first <= last => {
@@ -190,14 +204,22 @@ fn one(text: &str, system: &str) -> Result<Ports, Message> {
     }
 }
 
-/// The first and the last port of a service, and its protocol if it has only one.
-fn service(name: &str, system: &str) -> Result<(u64, u64, Option<ProtocolName>), String> {
+/// The first and the last port of a service, and its protocol if it has only one. An entry with the `wanted` protocol is preferred.
+fn service(
+    typed: &str,
+    wanted: Option<ProtocolName>,
+    system: &str,
+) -> Result<(u64, u64, Option<ProtocolName>), String> {
+    let name = &*typed.to_lowercase();
     let mut entries: Vec<&str> =
         services().filter(|(known, _)| *known == name).map(|(_, ports)| ports).collect();
     if entries.is_empty() {
-        entries = in_system(system, name);
+        entries = in_system(system, typed);
     }
-    let found = entries.first().and_then(|first| {
+
+    let has_protocol =
+        |entry: &&&str| entry.split_once('/').and_then(|(_, protocol)| transport(protocol)) == wanted;
+    let found = entries.iter().find(has_protocol).or(entries.first()).and_then(|first| {
         let (ports, protocol) = first.split_once('/').unwrap_or((first, ""));
         let (first, last) = range(ports)?;
         let has_both =
@@ -205,20 +227,39 @@ fn service(name: &str, system: &str) -> Result<(u64, u64, Option<ProtocolName>),
         Some((first, last, transport(protocol).filter(|_| !has_both)))
     });
     found.ok_or_else(|| {
-        let hint = closest(name, services().map(|(name, _)| name))
+        if let Some((_, ports)) = CLUSTER_SOFTWARE.iter().find(|(known, _)| *known == name) {
+            return format!("{name} stands for {ports}; write one of these ports");
+        }
+
+        let hint = closest(name, services().chain(CLUSTER_SOFTWARE).map(|(name, _)| name))
             .map(|name| format!("did you mean {name}? Otherwise "))
             .unwrap_or_default();
         format!("{name:?} is no port and no known service; {hint}write the number, for example 8080/tcp")
     })
 }
 
-/// The ports of a service in the text of `/etc/services`, such as `22/tcp`.
+/// The ports of a service in the text of `/etc/services`, such as `22/tcp`. As in the C library, a line that is not valid is skipped, and
+/// the case of a name matters. Another case counts only if no line has that of the name.
 fn in_system<'a>(services: &'a str, name: &str) -> Vec<&'a str> {
-    let entry = |line: &'a str| {
-        let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
-        words.contains(&name).then(|| words.get(1).copied())?
+    let entries = |is_name: &dyn Fn(&str) -> bool| {
+        let entry = |line: &'a str| {
+            let mut words = line.trim_start_matches('\u{feff}').split('#').next()?.split_whitespace();
+            let official = words.next()?;
+            let ports = words.next().filter(|ports| is_system_port(ports))?;
+            (is_name(official) || words.any(is_name)).then_some(ports)
+        };
+        Vec::from_iter(services.lines().filter_map(entry))
     };
-    services.lines().filter_map(entry).collect()
+
+    let exact = entries(&|word| word == name);
+    if exact.is_empty() { entries(&|word| word.eq_ignore_ascii_case(name)) } else { exact }
+}
+
+/// The file also has the ports of other protocols, such as AppleTalk's.
+fn is_system_port(text: &str) -> bool {
+    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+
+    transport(protocol).is_some() && range(ports).is_some_and(|(_, last)| last <= u16::MAX.into())
 }
 
 fn range(text: &str) -> Option<(u64, u64)> {
@@ -277,5 +318,35 @@ mod tests {
     fn other_services_are_those_of_the_system() {
         let services = "# kerberos 1/tcp\nkerberos\t88/tcp\t\tkrb5 # v5\nkerberos 88/udp krb5\n\nkrb5\n";
         assert_eq!(in_system(services, "krb5"), ["88/tcp", "88/udp"]);
+    }
+
+    #[test]
+    fn system_services_are_read_as_the_c_library_reads_them() {
+        let services = "\u{feff}shopDB 7001/tcp\r\nshopdb 7002/tcp\nrtmp 1/ddp\nrtmp 1935/tcp\nbroken x/tcp\nbroken 70000/tcp\n\
+                        broken 7003/tcp#comment\nsplit 7004/tcp\n  split\x0b7005/udp\nzip 6/ddp\nOnly 7006/udp";
+        let read = |name: &str| {
+            Ports::parse(&[name.to_owned()], services).map(|all| all[0].to_string()).unwrap_or_default()
+        };
+
+        for (name, expected) in [
+            ("shopDB", "7001/tcp"),
+            ("shopdb", "7002/tcp"),
+            ("only", "7006/udp"),
+            ("rtmp", "1935/tcp"),
+            ("broken", "7003/tcp"),
+            ("split", "7004/tcp"),
+            ("split/udp", "7005/udp"),
+            ("zip", ""),
+        ] {
+            assert_eq!(read(name), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn each_name_of_cluster_software_has_its_ports() {
+        for (name, ports) in CLUSTER_SOFTWARE {
+            assert_eq!(read(name), ports.replace(',', " "));
+        }
+        assert_eq!(read("Corosync,pacemaker"), "5404-5412/udp 2224/tcp 3121/tcp 21064/tcp");
     }
 }
