@@ -8,6 +8,7 @@ use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6};
 
 use super::page::{INDENT, Page, Span};
+use super::port_runs::{self, Run};
 use super::remedy;
 use super::screen::{Mark, Screen, Tone};
 use super::table::{Cell, cell, plain};
@@ -35,8 +36,9 @@ impl Wanted {
 
 pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> Page {
     let mut page = Page::new(screen);
-    let (mut listed, hidden): (Vec<&Flow>, Vec<&Flow>) =
+    let (listed, hidden): (Vec<&Flow>, Vec<&Flow>) =
         traffic.flows.iter().partition(|flow| wanted.lists(flow));
+    let mut listed = port_runs::join(&listed);
     let beyond_limit = listed.drain(wanted.rows_max.min(listed.len())..).count();
     let noise = noise(traffic, &hidden, wanted);
 
@@ -46,7 +48,7 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> P
         let time = duration(traffic.seconds.max(1).into());
         page.message(0, format!("No {other} {what} in the last {time}."), Tone::Plain);
     } else {
-        let rows: Vec<_> = listed.iter().map(|flow| row(&page, flow, wanted)).collect();
+        let rows: Vec<_> = listed.iter().map(|run| row(&page, run, wanted)).collect();
         page.table(&["FROM", "TO", "PORT", "COUNT", "LAST", "WHY"], &rows);
         page.separate();
     }
@@ -94,7 +96,8 @@ pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: Wanted) -> Page {
     page
 }
 
-fn row(page: &Page, flow: &Flow, wanted: Wanted) -> Vec<Cell> {
+fn row(page: &Page, run: &Run, wanted: Wanted) -> Vec<Cell> {
+    let flow = &run.flow;
     let description = &flow.description;
 
     // An end that is more than its name has its address already.
@@ -103,7 +106,7 @@ fn row(page: &Page, flow: &Flow, wanted: Wanted) -> Vec<Cell> {
         plain(if needs_address { format!("{text} ({address})") } else { text })
     };
 
-    let mut service = plain(port(flow));
+    let mut service = plain(ports(run));
     // The name is that of the port. Whether this service listens there is not known.
     if wanted.is_wide
         && let Some(name) = &description.service
@@ -128,6 +131,10 @@ pub(super) fn client(flow: &Flow) -> String {
 
 pub(super) fn server(flow: &Flow) -> String {
     flow.description.server.clone().unwrap_or_else(|| flow.key.destination.to_string())
+}
+
+fn ports(run: &Run) -> String {
+    run.ports().unwrap_or_else(|| port(&run.flow))
 }
 
 pub(super) fn port(flow: &Flow) -> String {
@@ -190,13 +197,13 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: Wanted) -> Vec<String>
     parts
 }
 
-fn remedies(page: &mut Page, listed: &[&Flow], limit: usize) {
+fn remedies(page: &mut Page, listed: &[Run], limit: usize) {
     let mut known = BTreeSet::new();
-    for flow in listed {
+    for run @ Run { flow, .. } in listed {
         let Some(text) = &flow.description.remedy else { continue };
         let advice = flow.description.advice.as_ref();
         if known.len() < limit && known.insert(flow.description.remedies()) {
-            let connection = format!("{} from {}", port(flow), client(flow));
+            let connection = format!("{} from {}", ports(run), client(flow));
             remedy::show(page, &connection, text, advice);
         }
     }

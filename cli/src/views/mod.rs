@@ -16,6 +16,7 @@ pub(crate) mod import;
 pub(crate) mod page;
 pub(crate) mod plan;
 mod port_cells;
+mod port_runs;
 mod remedy;
 pub(crate) mod report;
 pub(crate) mod screen;

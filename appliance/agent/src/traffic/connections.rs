@@ -9,6 +9,7 @@ use std::sync::Arc;
 use appliance_analysis::traffic::{Decision, Key, Outcome};
 use appliance_dataplane::connections::{Connection, Progress};
 use appliance_resources::packet::check::Check;
+use appliance_resources::services::is_one_way;
 
 use super::decisions::Decided;
 use super::recent::Counts;
@@ -165,7 +166,7 @@ impl ConnectionTracker {
             records.recent.add(now, &row, seen.counts);
         } else if seen.counts.connections + seen.counts.answered > 0 {
             records.add(now, &row, seen.counts);
-        } else if is_archived {
+        } else if is_archived || is_one_way(key.protocol, key.port) {
             records.archive.add(now, &row, Counts::default());
         }
         if seen.open > 0 {

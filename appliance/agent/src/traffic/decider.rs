@@ -1,8 +1,10 @@
 //! Finds the rule that has allowed a connection, with the policy that the kernel had then.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -397,10 +399,16 @@ impl Decider {
         Ok(work(tracer, host, &staged))
     }
 
+    /// The addresses of all members, also those at their other networks.
+    pub(super) fn member_addresses(&self) -> BTreeSet<IpAddr> {
+        self.prepared.tracer.member_addresses().flat_map(|(_, addresses)| addresses).collect()
+    }
+
     fn host(&self, changes: &Changes) -> Host {
         let mut host = Host {
             name: self.local.node_name.clone(),
             interfaces: self.paths.network.addresses(),
+            links: self.paths.network.to_links(),
             found_bridges: self.paths.network.found_bridges(),
             protected: protected_interfaces(&self.local.report.borrow(), changes),
             always_open: self.local.always_open.borrow().clone(),

@@ -25,7 +25,9 @@ mod paths;
 mod recent;
 mod recorder;
 mod records;
+mod row;
 mod sampler;
+mod scans;
 mod schedule;
 mod stopped_working;
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! The flows of the last hour, by minute. Each minute has its own limit, so a flood cannot remove the earlier ones.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use appliance_analysis::traffic::{
-    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, SCAN_PORTS, Total,
-};
-use appliance_resources::packet::check::Check;
+use appliance_analysis::traffic::{Decision, Filter, Flow, HostTraffic, Outcome, Total};
+
+use super::row::Row;
+use super::scans::{Known, Scans};
 
 /// For how long the flows are kept.
 pub const SECONDS_KEPT: u32 = 3_600;
@@ -17,19 +16,6 @@ const MINUTES_SHOWN: u32 = 15;
 
 /// So few flows of scans need no summary.
 const SCANS_LISTED_MAX: usize = 3;
-
-/// What the connections of one row have in common.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Row {
-    pub(super) key: Key,
-    pub(super) direction: Direction,
-    /// Whether the other end is in the internet, and no member.
-    pub(super) is_stranger: bool,
-    pub(super) is_broadcast: bool,
-    pub(super) decision: Arc<Decision>,
-    /// The DNS name that has led the host to the server of an outgoing flow.
-    pub(super) domain: Option<Arc<str>>,
-}
 
 /// What was seen of a row.
 #[derive(Clone, Copy, Debug, Default)]
@@ -173,6 +159,7 @@ impl Recent {
         &self,
         now: u32,
         filter: &Filter,
+        known: &Known,
         answered: &dyn Fn(&Row) -> Option<u32>,
     ) -> HostTraffic {
         let first = now.saturating_sub(filter.seconds) / 60;
@@ -195,12 +182,8 @@ impl Recent {
         entries.extend(self.open.keys().map(|row| (row, u32::MAX, None)));
         entries.sort_unstable_by(|one, other| (one.0, one.1).cmp(&(other.0, other.1)));
         let rows = || entries.chunk_by(|one, next| one.0 == next.0);
-        let scanners = scanners(rows().map(|entries| entries[0].0));
-        let is_scan = |row: &Row| {
-            is_denied_client(row)
-                && (row.is_stranger || scanners.contains(&row.key.source))
-                && answered(row).is_none()
-        };
+        let scans = Scans::find(rows().map(|entries| entries[0].0), known);
+        let is_scan = |row: &Row| scans.has(row) && answered(row).is_none();
         let wanted = || rows().filter(|entries| filter.matches(&entries[0].0.key, &entries[0].0.decision));
         let lists_scans = filter.lists_scans()
             || wanted().filter(|entries| is_scan(entries[0].0)).count() <= SCANS_LISTED_MAX;
@@ -268,30 +251,13 @@ impl Recent {
     }
 }
 
-fn is_denied_client(row: &Row) -> bool {
-    row.direction != Direction::Outgoing && row.decision.verdict != Outcome::Allow && !row.is_broadcast
-}
-
-/// The clients that have tried many closed ports. The rows are sorted.
-fn scanners<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<IpAddr> {
-    let (mut scanners, mut run) = (BTreeSet::new(), (None, 0));
-    // Late packets of old connections have many ports too.
-    for row in rows.filter(|row| {
-        // So has an ordinary client whose way through this host another program closes.
-        let is_cut_off = row.decision.foreign.is_some() && row.direction == Direction::Forwarded;
-        is_denied_client(row)
-            && !row.is_stranger
-            && !is_cut_off
-            && !row.decision.is(Check::ConnectionTracking)
-    }) {
-        run = (Some(row.key.source), if run.0 == Some(row.key.source) { run.1 + 1 } else { 1 });
-        scanners.extend(run.0.filter(|_| run.1 == 2 * SCAN_PORTS));
-    }
-    scanners
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
+    use appliance_analysis::traffic::{Direction, Key};
+    use appliance_resources::packet::check::Check;
+
     use super::*;
 
     fn denied(source: IpAddr, port: u16) -> Row {
@@ -308,7 +274,7 @@ mod tests {
     }
 
     fn select(recent: &Recent, now: u32, seconds: u32) -> HostTraffic {
-        recent.select(now, &Filter { seconds, limit: 10, ..Filter::default() }, &|_| None)
+        recent.select(now, &Filter { seconds, limit: 10, ..Filter::default() }, &Known::default(), &|_| None)
     }
 
     const ONE: Counts = Counts { samples: 1, late: 0, connections: 0, answered: 0 };

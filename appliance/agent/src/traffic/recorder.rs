@@ -27,12 +27,14 @@ use super::decider::Decider;
 use super::foreign_drops::{ForeignDrops, REVIEW_INTERVAL};
 use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
+use super::scans::Known;
 use super::schedule::{Reading, Schedule};
 use super::stopped_working::{Finding, TrialJudge};
 use super::trial_drops::TrialDrops;
 use super::worked::Worked;
 use super::{DropProblems, PendingChange, PolicyPackets, Reply, Settings, Subject, sampler};
 use crate::connections::local::LocalConnections;
+use crate::listeners;
 use crate::trials::in_force::why_not_tried;
 
 const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
@@ -224,7 +226,7 @@ impl Recorder {
         let now = self.clock.now();
         match subject {
             Subject::Flows(filter) => {
-                let mut traffic = self.records.select(now, filter);
+                let mut traffic = self.records.select(now, filter, &self.known());
                 self.mark_allowed(now, &mut traffic.flows);
                 Reply::Flows(traffic)
             }
@@ -272,7 +274,8 @@ impl Recorder {
     fn stopped(&mut self, now: u32, change: &PendingChange, limit: usize) -> Result<HostTraffic, String> {
         let verdicts = vec![Outcome::Allow, Outcome::WouldDeny];
         let filter = Filter { seconds: SECONDS_KEPT, verdicts, limit: COMPARED_MAX, ..Filter::default() };
-        let HostTraffic { mut flows, more_flows, seconds, omitted, .. } = self.records.select(now, &filter);
+        let HostTraffic { mut flows, more_flows, seconds, omitted, .. } =
+            self.records.select(now, &filter, &self.known());
         // A flow has one row for each rule that has allowed it.
         flows.sort_unstable_by_key(|flow| (flow.key, flow.last_seconds_ago));
         flows.retain(|flow| flow.answered + flow.open > 0);
@@ -284,6 +287,14 @@ impl Recorder {
         Ok(traffic)
     }
 
+    fn known(&self) -> Known {
+        let mut listening = listeners::ports().unwrap_or_default();
+        listening
+            .extend(self.records.network.published().map(|published| (published.protocol, published.port)));
+
+        Known { members: self.decider.member_addresses(), listening }
+    }
+
     fn observation(&mut self, now: u32, seconds: u32) -> Observation {
         let filter = Filter {
             seconds: seconds.min(SECONDS_KEPT),
@@ -291,7 +302,7 @@ impl Recorder {
             limit: SEARCHED_MAX,
             ..Filter::default()
         };
-        let mut uncovered = self.records.select(now, &filter).flows;
+        let mut uncovered = self.records.select(now, &filter, &Known::default()).flows;
         uncovered.retain(Flow::needs_own_rule);
         self.mark_allowed(now, &mut uncovered);
         uncovered.retain(|flow| !flow.allowed_now);

@@ -12,7 +12,9 @@ use appliance_resources::packet::check::Check;
 use tokio::sync::watch;
 
 use super::archive::Archive;
-use super::recent::{Counts, Recent, Row};
+use super::recent::{Counts, Recent};
+use super::row::Row;
+use super::scans::Known;
 use super::trial_drops::TrialDrops;
 use super::worked::Worked;
 
@@ -100,14 +102,14 @@ impl Records {
     }
 
     /// The recent flows. A denied one also says when it has last worked.
-    pub(super) fn select(&self, now: u32, filter: &Filter) -> HostTraffic {
+    pub(super) fn select(&self, now: u32, filter: &Filter, known: &Known) -> HostTraffic {
         let answered = |row: &Row| match row.decision.verdict {
             Outcome::Allow => None,
             Outcome::WouldDeny => self.archive.answered(now, row),
             Outcome::Deny if self.goes_around_published_port(row) => None,
             Outcome::Deny => self.last_worked(now, row),
         };
-        self.recent.select(now, filter, &answered)
+        self.recent.select(now, filter, known, &answered)
     }
 
     /// Whether the client has tried the address of a container, and has had answers only through a port of this host. After DNAT, both

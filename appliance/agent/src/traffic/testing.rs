@@ -29,7 +29,11 @@ pub(super) fn empty_records() -> Records {
 }
 
 pub(super) fn traffic(records: &Records) -> HostTraffic {
-    records.select(NOW, &Filter { seconds: NOW, limit: 100, scans: true, ..Filter::default() })
+    records.select(
+        NOW,
+        &Filter { seconds: NOW, limit: 100, scans: true, ..Filter::default() },
+        &super::scans::Known::default(),
+    )
 }
 
 /// One line for each flow, sorted by port.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::traffic::Key;
 
-use super::recent::Row;
+use super::row::Row;
 
 /// Upper limit for the dropped flows, and for their sources.
 pub(super) const FLOWS_MAX: usize = 5_000;

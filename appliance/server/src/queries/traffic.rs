@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use appliance_agent::services;
 use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
 use appliance_analysis::tracer::Tracer;
-use appliance_analysis::traffic::{Adviser, Filter, Names, Observation};
+use appliance_analysis::traffic::{Adviser, Filter, Listening, Names, Observation, PeerGroups};
 use appliance_protocol::queries::traffic::{Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
@@ -20,6 +21,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::host_services;
 use crate::queries::{self, EmptySpec};
 use crate::request::options::{takes_advice, takes_names};
 
@@ -32,6 +34,9 @@ const STOPPED_MAX: usize = 200;
 /// With many hosts, each sends its share of this number, or at least [`FLOWS_OF_HOST_MIN`].
 const FLOWS_OF_ALL_MAX: usize = 5_000;
 const FLOWS_OF_HOST_MIN: usize = 20;
+
+/// Upper limit for the further hosts that a suggestion asks for their listeners.
+const PEERS_MAX: usize = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -196,21 +201,30 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         return Err(Status::bad_request(message).into());
     }
 
+    let listening = listening(api, PeerGroups::new(&stored.tracer).with_peers(&hosts, PEERS_MAX));
+    let (listening, replies) = tokio::join!(listening, ask(api, hosts, Subject::Observation(spec.seconds)));
+
     let mut observations = BTreeMap::new();
     let mut unknown = BTreeMap::new();
-    for (host, reply) in ask(api, hosts, Subject::Observation(spec.seconds)).await {
-        let Reply::Observation(mut observation) = reply else {
+    for (host, reply) in replies {
+        let Reply::Observation(observation) = reply else {
             unknown.insert(host, problem(reply));
             continue;
         };
-        if !with_incoming.contains(&host) {
-            observation.flows.retain(|flow| flow.is_outgoing);
-        }
         observations.insert(host, observation);
     }
 
     let reader = api.registry.reader().clone();
     let suggestion = queries::calculate(move |_| {
+        let groups = PeerGroups::new(&stored.tracer);
+        for (host, observation) in &mut observations {
+            groups.complete(host, observation, &listening);
+            if !with_incoming.contains(host) {
+                observation.flows.retain(|flow| flow.is_outgoing);
+                observation.expected.retain(|flow| flow.is_outgoing);
+            }
+        }
+
         let stored = stored.with_bans(&reader, observations.values().flat_map(Observation::clients))?;
         let suggestion = Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing);
         Ok::<_, ApiError>(Suggestion { unknown, ..suggestion })
@@ -220,6 +234,16 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         suggestion.omit_names();
     }
     queries::created("Suggestion", &EmptySpec {}, &suggestion)
+}
+
+/// A host that does not answer is left out.
+async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
+    let replies = host_services::ask(api, services::Request { nodes, ..Default::default() }).await;
+    let ports = |reply: services::Reply| {
+        reply.services.iter().map(|service| (service.protocol, service.port)).collect()
+    };
+
+    replies.into_iter().map(|(host, reply)| (host, ports(reply))).collect()
 }
 
 pub(super) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {

@@ -30,8 +30,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The rows that a watch compares.
 const WATCHED_MAX: usize = 2_000;
 
-/// A view asks for so many more flows than it shows, because it leaves out those of blocked addresses.
-const UNLISTED_MAX: usize = 200;
+/// A view asks for so many more flows than it shows, because it leaves out those of blocked addresses, and joins neighbouring ports.
+const UNLISTED_MAX: usize = 500;
 
 /// The commands, totals and ports of scans in the output, unless it is wide.
 const LISTED_MAX: usize = 3;

@@ -14,6 +14,7 @@ use appliance_resources::packet::check::Check;
 use appliance_resources::packet::live_trace;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::packet::{ICMP, ICMP_V6};
+use appliance_resources::services::is_one_way;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +107,7 @@ pub struct Flow {
     /// For a denied flow: whether a later policy allows it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allowed_now: bool,
-    /// Whether it comes from the internet, or from a client that tries many ports.
+    /// Whether its client tries ports without a listener: any from the internet, or else many. A member never counts.
     pub is_scan: bool,
     /// Whether it goes to a broadcast or multicast address; see [`Key::is_broadcast`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -240,9 +241,9 @@ impl Key {
         service(self.protocol, self.port)
     }
 
-    /// Whether the flow works without any answer, as those of VRRP and OSPF do.
+    /// Whether the flow works without any answer, as those of VRRP, OSPF and VXLAN do.
     pub fn needs_no_answer(&self) -> bool {
-        has_no_ports(self.protocol)
+        has_no_ports(self.protocol) || is_one_way(self.protocol, self.port)
     }
 
     /// Whether the packets go to all hosts of a link or of a multicast group, as those of NetBIOS, mDNS and SSDP do. A protocol without

@@ -4,6 +4,7 @@ mod advice;
 mod flow;
 mod foreign_fields;
 mod names;
+mod peers;
 mod stopped;
 mod suggest;
 #[cfg(test)]
@@ -17,6 +18,7 @@ pub use self::flow::{
     Broadcasts, Decision, Description, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total,
 };
 pub use self::names::Names;
+pub use self::peers::{Listening, PeerGroups};
 pub use self::stopped::{PolicyState, StopCause, StoppedFlow, StoppedWorking};
 pub use self::suggest::{
     NamedFlow, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion,

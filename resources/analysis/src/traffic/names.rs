@@ -15,6 +15,7 @@ use appliance_resources::rule::domain;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::services::{protocol_name, service_at};
 use appliance_resources::{AnyResource, Kind, PolicyType, ResourceKey};
+use ipnet::IpNet;
 
 use super::flow::{Description, Direction, Flow};
 use crate::evaluator::AddressSet;
@@ -160,10 +161,25 @@ impl<'a> Names<'a> {
         let address = flow.key.destination;
         match &flow.domain {
             _ if flow.is_broadcast => address.to_string(),
+            _ if flow.direction == Direction::Incoming && self.is_one_of_several(&flow.host, address) => {
+                format!("{} ({address})", flow.host)
+            }
             _ if flow.direction == Direction::Incoming => flow.host.clone(),
             Some(domain) if self.host(address).is_none() => domain.clone(),
             _ => self.peer(address, false),
         }
+    }
+
+    /// Whether a host has this address, and another one of the same IP version. The bridges of its containers do not count.
+    fn is_one_of_several(&self, host: &str, address: IpAddr) -> bool {
+        let Some(network) = self.tracer.network(host) else { return false };
+        let is_other = |(name, net): (&str, IpNet)| {
+            net.addr() != address
+                && net.addr().is_ipv4() == address.is_ipv4()
+                && !network.has_containers(name)
+        };
+
+        network.is_own(address) && network.links().any(is_other)
     }
 
     fn deciding_policy(&self, flow: &Flow) -> Option<&'a AnyResource> {

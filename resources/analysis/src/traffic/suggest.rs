@@ -51,6 +51,9 @@ pub struct Observation {
     /// The flows of the last hour that would be denied, and that [need their own rule](Flow::needs_own_rule).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub uncovered: Vec<Flow>,
+    /// The flows that the peers of the host will need. The node that asks adds them ([`super::PeerGroups`]).
+    #[serde(skip)]
+    pub expected: Vec<Observed>,
 }
 
 /// One flow over days.
@@ -164,7 +167,8 @@ impl Suggestion {
     /// The rules for the flows of these hosts.
     pub fn new(names: &Names<'_>, hosts: &BTreeMap<String, Observation>, with_outgoing: bool) -> Suggestion {
         let mut suggestion = Suggestion::default();
-        let scanners = scanners(hosts);
+        let mut scanners = scanners(hosts);
+        scanners.retain(|address, _| names.host(*address).is_none());
         let mut blocked: BTreeSet<IpAddr> = hosts.values().flat_map(Observation::clients).collect();
         blocked.retain(|client| names.is_blocked(*client));
 
@@ -185,6 +189,7 @@ impl Suggestion {
                     unanswered.insert(format!("{} to {name}", service(flow.protocol, flow.port)));
                 }
             }
+            needed.extend(observation.expected.iter().filter(|flow| with_outgoing || !flow.is_outgoing));
             for flow in observation.flows.iter().filter(|flow| with_outgoing || !flow.is_outgoing) {
                 let client = if flow.is_outgoing { None } else { flow.peer };
                 if client.is_some_and(|client| blocked.contains(&client)) {

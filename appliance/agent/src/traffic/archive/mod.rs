@@ -15,7 +15,8 @@ use appliance_resources::packet::check::Check;
 use serde::{Deserialize, Serialize};
 
 use self::named::NamedFlows;
-use super::recent::{Counts, Row};
+use super::recent::Counts;
+use super::row::Row;
 
 /// For how long a flow is kept after its last connection.
 const SECONDS_KEPT: u32 = 35 * 24 * 60 * 60;
@@ -238,6 +239,7 @@ impl Archive {
             flows,
             named,
             uncovered: Vec::new(),
+            expected: Vec::new(),
             incomplete: self.lost.is_some_and(|lost| now.saturating_sub(lost) <= seconds),
         }
     }
