@@ -10,6 +10,8 @@ systemd_runs() { [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; }
 
 has_table() { nft --terse list table inet appliance >/dev/null 2>&1; }
 
+has_nat() { nft --terse list table inet appliance 2>/dev/null | grep -q 'type nat hook'; }
+
 # The settings of the interfaces whose forwarding the node has switched on for NAT, and marked with its tag. They must be switched off
 # before the table is deleted, because only the table limits that forwarding.
 own_forwarding() {
@@ -69,5 +71,6 @@ report_jails() {
 report_removal() {
 	has_table || return 0
 	echo "appliance: the last policy stays in force UNTIL THE NEXT BOOT; then this host accepts all traffic." >&2
+	! has_nat || echo "appliance: the port forwards and the masquerading of this host end together with that policy." >&2
 	echo "appliance: the data is kept, and a cluster still counts this member. To delete policy and data: $1" >&2
 }

@@ -200,6 +200,10 @@ object! {
         /// The servers, in the same form. If omitted, the host of the socket; with out, everybody.
         #[if_empty(Refuse)]
         "to" => to: Option<Vec<String>>,
+        /// For deny: the clients, or with out the servers, to which the rule does not apply, in the form of from. With forward, they
+        /// are servers if they are all within the networks of to and not within those of from.
+        #[if_empty(Refuse)]
+        "except" => except: Option<Vec<String>>,
         /// The rule is for the outgoing connections of the clients.
         "out" => out: bool,
         /// The rule is for the connections that hosts forward. Then an omitted from or to means everybody.
@@ -254,6 +258,15 @@ object! {
         /// another port of the host. A removal without it is for each target.
         #[if_empty(Refuse)]
         "to" => to: Option<Vec<String>>,
+        /// For portForward: the addresses of the host at which it applies. Each gets a rule of its own. If omitted, all.
+        #[if_empty(Refuse)]
+        "address" => address: Option<Vec<String>>,
+        /// For masquerade: the address that the clients get, at most one for each IP version. If omitted, that of the interface.
+        #[if_empty(Refuse)]
+        "source" => source: Option<Vec<String>>,
+        /// For masquerade: the addresses and networks of the servers whose connections are forwarded without a translation.
+        #[if_empty(Refuse)]
+        "except" => except: Option<Vec<String>>,
         /// For portForward: whether the target sees the address of the host instead of that of the client.
         "masquerade" => masquerade: bool,
         /// Whether the hosts add rules to iptables that let the connections pass the FORWARD policy of Docker. If omitted, it stays

@@ -114,7 +114,8 @@ pub use crate::meta::resource::AnyResource;
 pub use crate::openapi::{definition, field_definition};
 pub use crate::patch::PatchError;
 pub use crate::reported_addresses::{
-    InterfaceAddresses, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_visible_to_others,
+    InterfaceAddresses, Links, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_link_local_v6,
+    is_visible_to_others,
 };
 pub use crate::rule::cidr::{parse_cidr, parse_net};
 pub use crate::rule::port::Port;

@@ -2,20 +2,28 @@
 //!
 //! A selector in a rule stands for the addresses of the endpoints that it matches. If a HostEndpoint has no `expectedIPs`,
 //! these are the addresses that its host reports.
+//!
+//! VRRP, OSPFv3 and BFD send from link-local IPv6 addresses, which are unique only on their link. So the link-local address of a
+//! protected host counts only at the interfaces that share a network with it ([`ReportedAddresses::on_links`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{AnyResource, kinds::host_endpoint::ANY_INTERFACE};
+use crate::{AnyResource, HostEndpoint, kinds::host_endpoint::ANY_INTERFACE};
 
 /// The addresses of one host that count. Without a limit, one wrong host could fill the sets of all others.
 pub const REPORTED_ADDRESSES_MAX: usize = 256;
 
-/// The addresses of one host by interface. Only those that other hosts can see, up to [`REPORTED_ADDRESSES_MAX`].
+/// Upper limit for the link-local addresses of an interface. It has a second one if that is a floating address.
+const LINK_LOCAL_MAX: usize = 4;
+
+/// The addresses of one host by interface: those that other hosts can see, up to [`REPORTED_ADDRESSES_MAX`], and beside them the
+/// link-local IPv6 addresses. Older versions skip the latter when they read the record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, BTreeSet<IpAddr>>")]
 pub struct InterfaceAddresses(BTreeMap<String, BTreeSet<IpAddr>>);
@@ -25,11 +33,13 @@ impl From<BTreeMap<String, BTreeSet<IpAddr>>> for InterfaceAddresses {
         let mut left = REPORTED_ADDRESSES_MAX;
         let mut visible = BTreeMap::new();
         for (interface, addresses) in interfaces {
-            let addresses: BTreeSet<IpAddr> =
-                addresses.into_iter().filter(is_visible_to_others).take(left).collect();
-            left -= addresses.len();
-            if !addresses.is_empty() {
-                visible.insert(interface, addresses);
+            let mut kept =
+                BTreeSet::from_iter(addresses.iter().copied().filter(is_visible_to_others).take(left));
+            left -= kept.len();
+
+            if !kept.is_empty() {
+                kept.extend(addresses.into_iter().filter(is_link_local_v6).take(LINK_LOCAL_MAX));
+                visible.insert(interface, kept);
             }
         }
         InterfaceAddresses(visible)
@@ -48,10 +58,10 @@ impl InterfaceAddresses {
         self.0.into()
     }
 
-    /// The addresses of one interface, or of all for `*`.
+    /// The visible addresses of one interface, or of all for `*`.
     fn of(&self, interface: &str) -> BTreeSet<IpAddr> {
         let all = self.0.iter().filter(|(name, _)| interface == ANY_INTERFACE || *name == interface);
-        all.flat_map(|(_, addresses)| addresses).copied().collect()
+        all.flat_map(|(_, addresses)| addresses).copied().filter(is_visible_to_others).collect()
     }
 }
 
@@ -63,6 +73,14 @@ pub fn is_visible_to_others(address: &IpAddr) -> bool {
     };
     !is_link_local && !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
 }
+
+/// Whether the address is in `fe80::/10`, of which each interface has one.
+pub fn is_link_local_v6(address: &IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// The addresses of a host with their prefix lengths, each with the name of its interface.
+pub type Links = Vec<(String, IpNet)>;
 
 /// What all hosts of a cluster report, by node name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,13 +111,40 @@ impl ReportedAddresses {
         self.0.get(node).map(|interfaces| interfaces.of(interface)).unwrap_or_default()
     }
 
-    /// All addresses with their node and interface.
+    /// All visible addresses with their node and interface.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, IpAddr)> {
         let interfaces =
             self.0.iter().flat_map(|(node, found)| found.0.iter().map(move |found| (node, found)));
         interfaces.flat_map(|(node, (interface, addresses))| {
-            addresses.iter().map(move |address| (node.as_str(), interface.as_str(), *address))
+            let visible = addresses.iter().copied().filter(is_visible_to_others);
+            visible.map(move |address| (node.as_str(), interface.as_str(), address))
         })
+    }
+
+    /// The link-local addresses of a node at all of its interfaces.
+    pub fn link_local(&self, node: &str) -> BTreeSet<IpAddr> {
+        let interfaces = self.0.get(node).into_iter().flat_map(|interfaces| interfaces.0.values());
+
+        interfaces.flatten().copied().filter(is_link_local_v6).collect()
+    }
+
+    /// The link-local addresses of a protected host as another host with these `links` sees them, each with the interface there. Two
+    /// interfaces count as being on one link if the network of one has an address of the other.
+    pub fn on_links<'a>(&self, peer: &HostEndpoint, links: &'a Links) -> BTreeSet<(IpAddr, &'a str)> {
+        let reported = self.0.get(&peer.spec.node).filter(|_| peer.is_protected());
+
+        let mut found = BTreeSet::new();
+        for addresses in reported.iter().flat_map(|interfaces| interfaces.0.values()) {
+            let shares_link = |own: &IpNet| {
+                let is_neighbour = |address: &IpAddr| own.contains(address) && *address != own.addr();
+                is_visible_to_others(&own.addr()) && addresses.iter().any(is_neighbour)
+            };
+            for link_local in addresses.iter().copied().filter(is_link_local_v6) {
+                let shared = links.iter().filter(|(_, own)| shares_link(own));
+                found.extend(shared.map(|(interface, _)| (link_local, interface.as_str())));
+            }
+        }
+        found
     }
 
     /// Sets `expectedIPs` of a HostEndpoint that has none to the addresses that its host reports. Does not change other objects.
@@ -153,6 +198,20 @@ mod tests {
         for (node, interface) in [("n1", "eth9"), ("n9", "eth0"), ("n9", "*")] {
             assert_eq!(completed(node, interface, &[]), [""; 0], "{node} {interface}");
         }
+    }
+
+    #[test]
+    fn link_local_address_counts_only_on_the_link_of_its_interface() {
+        let mut peer = HostEndpoint::default();
+        peer.spec.node = "n1".to_owned();
+        peer.spec.interface_name = ANY_INTERFACE.to_owned();
+        let links =
+            [("lan", "10.0.0.2/24"), ("lan", "fd00::2/64"), ("wan", "10.1.0.2/24"), ("wan", "fe80::2/64")];
+        let links = Vec::from(links.map(|(name, net)| (name.to_owned(), net.parse().expect("a network"))));
+        assert!(reported().on_links(&peer, &links).is_empty(), "the host is not protected");
+
+        peer.metadata.labels.insert(crate::protection::PROTECTED.to_owned(), "true".to_owned());
+        assert_eq!(format!("{:?}", reported().on_links(&peer, &links)), r#"{(fe80::1, "lan")}"#);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Collects the listeners of this host from its sockets, its tunnels and IPsec.
+//! Collects the listeners of this host from its sockets, its tunnels, IPsec and IPVS.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,13 +6,21 @@ use std::io;
 use std::net::Ipv6Addr;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_host::listeners::ipvs::Ipvs;
 use appliance_host::listeners::tunnels::Tunnels;
 use appliance_host::listeners::{ipsec, socket_options};
-pub use appliance_host::sockets::listeners::ports;
+pub use appliance_host::sockets::listeners::loopback_ports;
 use appliance_host::sockets::{listeners, services};
 use appliance_resources::address::Family;
 use appliance_resources::host::listener::Listener;
 use appliance_resources::packet::{TCP, UDP};
+
+/// The protocols and ports at which other machines find a socket or a service of IPVS.
+pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
+    let mut ports = listeners::ports()?;
+    ports.extend(Ipvs::read().listeners().map(|service| (service.protocol, service.port)));
+    Ok(ports)
+}
 
 /// All listeners, sorted by port. Without sock_diag, a socket counts for all interfaces, and one at `::` for IPv4 too.
 pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {
@@ -25,7 +33,9 @@ pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {
     // A kernel without xfrm has no IPsec.
     let mut all = ipsec::list(&own).unwrap_or_default();
     all.extend(tunnels.without_socket);
+    all.extend(Ipvs::read().listeners());
 
+    let nfs_ports = services::nfs_ports();
     let programs = LazyCell::new(services::programs);
     for socket in listeners::list()? {
         let options = options.get(&socket.inode).copied().unwrap_or_default();
@@ -35,6 +45,9 @@ pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {
             name: socket.process,
             ..Listener::new(socket.protocol, socket.local.ip(), socket.local.port())
         };
+        if listener.name.is_empty() && nfs_ports.contains(&(listener.protocol, listener.port)) {
+            "nfsd".clone_into(&mut listener.name);
+        }
         // A socket of the kernel has the inode 0, and no program.
         if listener.name.is_empty()
             && socket.inode != 0

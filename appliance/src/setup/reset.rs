@@ -11,10 +11,15 @@ use appliance_resources::Message;
 
 use super::system;
 use crate::config::sources;
-use crate::terminal::{CommandError, ask, check_root, print};
+use crate::terminal::{CommandError, ask, check_root, print, warn};
 
 /// The folder from which the boot unit loads the ruleset if the data directory has none.
 const BOOT_COPY: &str = "/var/lib/appliance-boot";
+
+/// The warnings for a gateway.
+const NAT_ENDS: &str = "the port forwards and the masquerading of this host end, so the machines behind it lose those connections";
+const NAT_ENDS_AT_BOOT: &str = "the port forwards and the masquerading of this host end at the next boot, unless net.ipv4.ip_forward \
+    is set. Only a node that has these rules switches forwarding on for them";
 
 /// The arguments of `reset`.
 #[derive(Debug, clap::Args)]
@@ -42,6 +47,9 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
         return Err(
             format!("no node has used {}; name its data directory with --data-dir", path.display()).into()
         );
+    }
+    if has_nat(&config.nft) {
+        warn(if args.open { NAT_ENDS } else { NAT_ENDS_AT_BOOT });
     }
     match args.yes {
         true => print(describe(path, args.open)),
@@ -75,6 +83,13 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
     remove_rules_in_iptables();
     print(describe_result(args.open));
     Ok(())
+}
+
+/// Whether our table in the kernel has a chain for NAT.
+fn has_nat(nft: &Path) -> bool {
+    let listing = system::run(nft, &["--terse", "list", "table", "inet", TABLE]);
+
+    listing.is_ok_and(|listing| listing.contains("type nat hook"))
 }
 
 /// The data is deleted already, so a failure is only reported.

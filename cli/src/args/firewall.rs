@@ -244,12 +244,19 @@ impl DockerFlags {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     appliance deny https --from 198.51.100.0/24\n  \
+    appliance deny ping --except 10.0.0.5\n  \
     appliance deny smtp --out --reject --from all\n  \
     appliance deny https --from 198.51.100.0/24 --remove\n\n\
     No rule closes SSH. To keep an address from it, use `block`; to keep all but a few, `protect --ssh-from`.")]
 pub(crate) struct Deny {
     #[command(flatten)]
     pub(crate) rule: RuleFlags,
+    /// Leave these clients out, or with --out these servers
+    ///
+    /// It takes the values of --from. An exception opens nothing by itself, so its connections still need an `allow`. With --forward,
+    /// it names servers if its addresses are within those of --to and not within those of --from
+    #[arg(long, value_name = "WHO")]
+    pub(crate) except: Vec<String>,
     /// Answer with an error, so that clients need not wait
     #[arg(long, help_heading = MORE)]
     pub(crate) reject: bool,

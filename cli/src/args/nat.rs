@@ -12,6 +12,7 @@ use super::headings::MORE;
     appliance port-forward 8080/tcp --to 192.168.122.5:80\n  \
     appliance port-forward 80/tcp --to :8080\n  \
     appliance port-forward 8080/tcp --remove\n\n  \
+    appliance port-forward https --to 10.0.1.7 --address 203.0.113.7\n  \
     appliance port-forward 2456-2457/udp --to 10.0.1.7 --on eth0 --from 203.0.113.0/24\n\n  \
     # For both IP versions\n  appliance port-forward https --to 10.0.1.7,fd00:1::7\n\n\
     The command also allows these connections, and switches on the IPv4 forwarding that they need. `deny` and `block` win over it.\n\
@@ -29,6 +30,11 @@ pub(crate) struct PortForward {
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is a help text")]
     #[arg(long, value_name = "TARGET")]
     pub(crate) to: Vec<String>,
+    /// Only at this address of the host; without it, at all
+    ///
+    /// It can be a floating address. The forward then applies while the host has it
+    #[arg(long, value_name = "PUBLIC")]
+    pub(crate) address: Vec<String>,
     /// Hide the clients behind this host's address
     ///
     /// A target needs this if its route to the clients does not lead through this host
@@ -44,6 +50,7 @@ pub(crate) struct PortForward {
 #[command(after_help = "Examples:\n  \
     appliance masquerade --on wg0 --out-on eth0\n  \
     appliance masquerade --from 10.8.0.0/24 --out-on eth0\n  \
+    appliance masquerade --from 10.0.1.7 --out-on eth0 --source 203.0.113.7\n  \
     appliance masquerade --on wg0 --out-on eth0 --remove\n\n\
     Name the clients with --on, --from or both. The command also allows their connections, and switches on the IPv4 forwarding that\n\
     they need. Of IPv6, it translates only private addresses (fc00::/7). `deny --forward` and `block` win over it.")]
@@ -51,6 +58,14 @@ pub(crate) struct Masquerade {
     /// The interface that leads to the internet, or `any`
     #[arg(long, value_name = "INTERFACE")]
     pub(crate) out_on: Vec<String>,
+    /// The address that the clients get; without it, that of the interface
+    ///
+    /// It takes one address for each IP version. If two rules have a client, the one with the narrower --from or --on applies
+    #[arg(long, value_name = "PUBLIC")]
+    pub(crate) source: Vec<String>,
+    /// Forward the connections to these networks without a translation
+    #[arg(long, value_name = "NETWORK")]
+    pub(crate) except: Vec<String>,
     #[command(flatten)]
     pub(crate) rule: NatFlags,
     #[command(flatten)]

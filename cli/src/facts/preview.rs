@@ -200,6 +200,10 @@ fn advice_for_services(host: &str, services: &ServiceLines<'_>, keep: Keep) -> V
             let command = quoted_words(["allow", &port_text(UDP, port), "--out", "--from", host]);
             advice
                 .push(Message::from(format!("To keep answering the DHCP clients of {name}: ")).ctl(command));
+        } else if service.cannot_send && service.is_tftp_server() {
+            let command = quoted_words(["allow", "any/udp", "--out", "--from", host, "--to", "CLIENTS"]);
+            advice
+                .push(Message::from(format!("To keep answering the TFTP clients of {name}: ")).ctl(command));
         } else if service.cannot_send {
             let condition = if service.port == 0 { "" } else { " to peers with the same port" };
             let command = quoted_words(["allow", &name, "--out", "--from", host]);

@@ -44,9 +44,12 @@ pub fn is_on_for_ipv6() -> bool {
     number("ipv6", "all", "forwarding") != 0
 }
 
-/// Whether the module br_netfilter sends bridged IPv4 packets through the hooks for routed ones.
-pub fn filters_bridges() -> bool {
-    fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables").is_ok_and(|text| text.trim() != "0")
+/// Whether the module br_netfilter sends the IPv4 packets of this bridge through the hooks for routed ones.
+pub fn filters_bridge(bridge: &interfaces::Interface) -> bool {
+    let for_all_bridges = fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables");
+
+    // The setting exists only while the module is loaded.
+    for_all_bridges.is_ok_and(|text| text.trim() != "0" || bridge.calls_iptables)
 }
 
 /// The setting of one interface. Once `ip_forward` is set, each flag belongs to whoever has set it.

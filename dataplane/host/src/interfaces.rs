@@ -40,6 +40,8 @@ pub struct Interface {
     pub on_top_of: Option<String>,
     /// Whether it is the device of a VRF.
     pub is_vrf: bool,
+    /// Whether it is a bridge with the option `nf_call_iptables`.
+    pub calls_iptables: bool,
     /// The number in the kernel. It stays when the name changes, until the next boot.
     pub index: Option<u32>,
     /// The hardware address, if it identifies the interface.
@@ -97,6 +99,10 @@ const LINK_PERMANENT_ADDRESS: u16 = 54;
 const ALTERNATIVE_NAME: u16 = 53;
 /// The kind of the interface, in `LINK_INFO`.
 const INFO_KIND: u16 = 1;
+/// The attributes that depend on the kind, in `LINK_INFO`.
+const INFO_DATA: u16 = 2;
+/// `IFLA_BR_NF_CALL_IPTABLES`, in the `INFO_DATA` of a bridge.
+const BRIDGE_CALLS_IPTABLES: u16 = 36;
 /// The kind of the interface to which a port belongs, in `LINK_INFO`.
 const INFO_PORT_KIND: u16 = 4;
 /// Kinds of interfaces at which the packets of their ports arrive.
@@ -252,7 +258,10 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let hardware = find(LINK_PERMANENT_ADDRESS).or_else(|| find(LINK_ADDRESS));
     let properties = find(LINK_PROPERTIES).into_iter().flat_map(attributes);
     let lower = if find(LINK_LOWER_NAMESPACE).is_none() { find(LINK_LOWER).and_then(number) } else { None };
+    let data = find(LINK_INFO).and_then(|info| attribute(info, INFO_DATA)).unwrap_or_default();
     let interface = Interface {
+        calls_iptables: is_one_of(INFO_KIND, &["bridge"])
+            && attribute(data, BRIDGE_CALLS_IPTABLES) == Some(&[1]),
         peer: if is_one_of(INFO_KIND, &["veth"]) { lower } else { None },
         up: flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP),
         index: Some(index),

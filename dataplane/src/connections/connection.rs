@@ -42,6 +42,8 @@ pub struct Progress {
 pub(super) struct Entry {
     pub(super) tuple: Vec<u8>,
     pub(super) zone: Option<Vec<u8>>,
+    /// Whether it has the label of our NAT.
+    pub(super) is_of_nat: bool,
 }
 
 impl Connection {

@@ -12,7 +12,7 @@ use appliance_resources::packet::IcmpMessage;
 use rustix::net::netlink::NETFILTER;
 
 use super::connection::{Connection, Entry, Progress};
-use crate::nft::ruleset::{SEVERED, SEVERED_MASK};
+use crate::nft::ruleset::{OF_NAT, SEVERED, SEVERED_MASK};
 
 const NEW_ENTRY: u16 = 1 << 8;
 const GET_ENTRY: u16 = 1 << 8 | 1;
@@ -25,6 +25,7 @@ const PROTOCOL_INFO: u16 = 4;
 const TIMEOUT: u16 = 7;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
+const LABELS: u16 = 22;
 
 const TUPLE_ADDRESSES: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
@@ -119,6 +120,8 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
     let byte = |attributes, kind| attribute(attributes, kind)?.first().copied();
     let [r#type, code] =
         [ICMP_TYPE, ICMP_CODE].map(|kinds| kinds.into_iter().find_map(|kind| byte(protocol, kind)));
+    let labels =
+        message.attribute(LABELS).and_then(<[u8]>::first_chunk).copied().map_or(0, u128::from_ne_bytes);
     let connection = Connection {
         client: end(original, SOURCE, SOURCE_PORT)?,
         server: end(original, DESTINATION, DESTINATION_PORT)?,
@@ -127,7 +130,11 @@ fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
         is_client_known: byte(tcp, TCP_ORIGINAL_FLAGS).is_none_or(|flags| flags & TCP_WITHOUT_HANDSHAKE == 0),
         protocol: byte(protocol, PROTOCOL_NUMBER)?,
         icmp: r#type.zip(code).map(|(r#type, code)| IcmpMessage { r#type, code }),
-        entry: Some(Entry { tuple: original.into(), zone: message.attribute(ZONE).map(Vec::from) }),
+        entry: Some(Entry {
+            tuple: original.into(),
+            zone: message.attribute(ZONE).map(Vec::from),
+            is_of_nat: labels >> OF_NAT & 1 == 1,
+        }),
     };
     let is_open = status & RELATED == 0
         && status & SEVERED_MASK != SEVERED

@@ -1,70 +1,149 @@
-//! Deletes the conntrack entries of UDP flows after a change of our NAT, so that their next packets get the new translation.
+//! Finds the conntrack entries whose translation differs from the one that our NAT would give them now.
 //!
-//! TCP connections continue with their old target, as they do after the removal of an `allow`.
+//! An entry keeps its translation, and a flow that never pauses keeps its entry. An open TCP connection continues with its old
+//! translation, as it does after the removal of an `allow`. All other entries are deleted, so that their next packets start anew.
 
 use std::io;
 
-use appliance_resources::nat::{self, Nat};
+use appliance_resources::nat::{self, Nat, NewSource, PortForward};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::UDP;
 
-use super::connection::Connection;
+use super::connection::{Connection, Progress};
 use super::conntrack::Conntrack;
 
 /// Upper limit for the entries of one change. Further flows keep their translation until they pause.
 const DELETED_MAX: usize = super::CONNECTIONS_MAX;
 
-pub(crate) fn delete(earlier: &[Nat], now: &[Nat]) -> io::Result<()> {
-    let network = appliance_host::network::read()?;
-    let mut conntrack = Conntrack::open()?;
-
-    let mut stale = Vec::new();
-    conntrack.list(|connection, _| {
-        if connection.protocol == UDP
-            && stale.len() < DELETED_MAX
-            && is_stale(&connection, &network, earlier, now)
-        {
-            stale.push(connection);
-        }
-    })?;
-
-    stale.iter().try_for_each(|connection| conntrack.delete(connection))
+/// A change of our NAT. After a restart, `earlier` is empty, and only their label tells which entries are ours.
+#[derive(Clone, Copy)]
+pub(crate) struct NatChange<'a> {
+    pub(crate) earlier: &'a [Nat],
+    pub(crate) now: &'a [Nat],
 }
 
-/// An entry does not record its interfaces, so the routes stand in for them.
-fn is_stale(flow: &Connection, network: &HostNetwork, earlier: &[Nat], now: &[Nat]) -> bool {
-    let client = flow.client.ip();
-    let server = flow.server.ip();
-    let arriving =
-        if network.is_own(client) { None } else { network.arriving(client, server).first().copied() };
+impl NatChange<'_> {
+    /// Deletes the stale entries, except those of TCP connections that have completed their handshake.
+    pub(crate) fn delete_stale_flows(self) -> io::Result<()> {
+        let network = appliance_host::network::read()?;
+        let mut conntrack = Conntrack::open()?;
 
-    if network.is_own(server) {
-        let forward_in = |all| nat::forward_for(all, arriving, client, UDP, flow.server.port());
-        let is_translated = flow.final_server != flow.server;
+        let mut stale = Vec::new();
+        conntrack.list(|flow, Progress { is_answered, is_open, is_related, .. }| {
+            let continues = is_related || (flow.is_tcp() && (is_answered || is_open));
+            if !continues && stale.len() < DELETED_MAX && self.is_stale(&flow, &network) {
+                stale.push(flow);
+            }
+        })?;
 
-        return match (forward_in(earlier), forward_in(now)) {
-            _ if server.is_loopback() => false,
-            (None, None) => false,
-            (Some(_), None) => is_translated,
-            (Some(old), Some(new)) => {
-                (old.address, old.port, old.masquerades) != (new.address, new.port, new.masquerades)
-            }
-            // After a restart, the node does not know the earlier NAT, and most entries are right.
-            (None, Some(new)) => {
-                let target = flow.final_server;
-                let has_address =
-                    new.address.map_or(network.is_own(target.ip()), |address| address == target.ip());
-                !has_address || target.port() != new.port.unwrap_or(flow.server.port())
-            }
-        };
+        stale.iter().try_for_each(|flow| conntrack.delete(flow))
     }
 
-    let Some(arriving) = arriving else { return false };
-    let leaving = network.leaving(Some(arriving), client, server);
-    let masquerades = |all: &[Nat]| {
-        leaving.iter().any(|name| all.iter().any(|nat| nat.masquerades(arriving, name, client)))
-    };
+    /// Whether a TCP connection is open that a rule has admitted which no longer applies to it.
+    pub(crate) fn leaves_connections(self) -> io::Result<bool> {
+        let network = appliance_host::network::read()?;
 
-    let is_masqueraded = flow.final_client.ip() != client;
-    if masquerades(now) { !is_masqueraded } else { is_masqueraded && masquerades(earlier) }
+        let mut is_found = false;
+        Conntrack::open()?.list(|flow, Progress { is_open, .. }| {
+            is_found = is_found
+                || (flow.is_tcp()
+                    && is_open
+                    && self.was_ours(&flow, &network)
+                    && self.is_stale(&flow, &network));
+        })?;
+        Ok(is_found)
+    }
+
+    fn is_stale(self, flow: &Connection, network: &HostNetwork) -> bool {
+        if flow.server.ip().is_loopback() {
+            return false;
+        }
+
+        let way = Way::of(flow, network);
+        let forward = way.forward(self.now, flow);
+        if forward.is_some_and(|forward| !has_target(flow, forward, network)) {
+            return true;
+        }
+
+        let new_source = way.new_source(self.now, forward, flow);
+        let source = flow.final_client.ip();
+        let is_masqueraded = source != flow.client.ip();
+
+        // A source that differs can also come from an SNAT rule of the user.
+        let is_wrong = match new_source {
+            Some(NewSource::OfInterface | NewSource::Fixed(_)) if !is_masqueraded => return true,
+            Some(NewSource::OfInterface) => {
+                way.leaving.and_then(|name| network.masquerading_address(name, source)) != Some(source)
+            }
+            Some(NewSource::Fixed(address)) => address != source,
+            None if forward.is_none() => true,
+            Some(NewSource::Unchanged) | None => is_masqueraded,
+        };
+        let has_lost_forward = forward.is_none() && way.is_to_host && flow.final_server != flow.server;
+
+        (is_wrong || has_lost_forward) && self.was_ours(flow, network)
+    }
+
+    /// An entry lacks the label if version 0.5.0 has made it, or if the kernel has no labels.
+    fn was_ours(self, flow: &Connection, network: &HostNetwork) -> bool {
+        if flow.entry.as_ref().is_some_and(|entry| entry.is_of_nat) {
+            return true;
+        }
+        if (flow.final_client, flow.final_server) == (flow.client, flow.server) {
+            return false;
+        }
+
+        let way = Way::of(flow, network);
+        way.forward(self.earlier, flow).is_some() || way.new_source(self.earlier, None, flow).is_some()
+    }
+}
+
+/// The interfaces of a flow. An entry does not record them, so the routes stand in for them.
+struct Way<'a> {
+    /// `None` for a flow of the host itself.
+    arriving: Option<&'a str>,
+    /// `None` for a flow that ends at the host.
+    leaving: Option<&'a str>,
+    /// Whether the client has dialled an address of the host.
+    is_to_host: bool,
+}
+
+impl<'a> Way<'a> {
+    fn of(flow: &Connection, network: &'a HostNetwork) -> Way<'a> {
+        let client = flow.client.ip();
+        let server = flow.final_server.ip();
+
+        let arriving = if network.is_own(client) {
+            None
+        } else {
+            network.arriving(client, flow.server.ip()).first().copied()
+        };
+        let leaving = if network.is_own(server) {
+            None
+        } else {
+            network.leaving(arriving, client, server).first().copied()
+        };
+
+        Way { arriving, leaving, is_to_host: network.is_own(flow.server.ip()) }
+    }
+
+    fn forward<'n>(&self, all: &'n [Nat], flow: &Connection) -> Option<&'n PortForward> {
+        nat::forward_for(all, self.arriving, flow.client.ip(), flow.protocol, flow.server)
+            .filter(|_| self.is_to_host)
+    }
+
+    fn new_source(&self, all: &[Nat], forward: Option<&PortForward>, flow: &Connection) -> Option<NewSource> {
+        let leaving = self.leaving?;
+        if forward.is_some_and(|forward| forward.hides_client(self.arriving, leaving)) {
+            return Some(NewSource::OfInterface);
+        }
+
+        nat::new_source(all, self.arriving?, leaving, flow.client.ip(), flow.final_server.ip())
+    }
+}
+
+fn has_target(flow: &Connection, forward: &PortForward, network: &HostNetwork) -> bool {
+    let target = flow.final_server;
+    let has_address = forward.address.map_or(network.is_own(target.ip()), |address| address == target.ip());
+
+    has_address && target.port() == forward.port.unwrap_or(flow.server.port())
 }

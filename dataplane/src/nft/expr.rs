@@ -72,6 +72,8 @@ pub enum CtState {
     Related,
     /// Part of a connection without a reply so far.
     New,
+    /// Exempt from connection tracking.
+    Untracked,
 }
 
 /// What happens to a packet.
@@ -168,6 +170,13 @@ pub enum Expr {
         /// The name or `prefix*`.
         name: String,
     },
+    /// `iifname != "eth0"`. It also matches a packet without an interface on this side.
+    OtherInterface {
+        /// In or out.
+        side: Side,
+        /// The name.
+        name: String,
+    },
     /// `meta oif != 0`: the packet has an interface on this side. nft refuses the name `*`.
     HasInterface(Side),
     /// `iifname vmap @map`. If the interface is not in the map, the next rule is evaluated.
@@ -262,6 +271,10 @@ pub enum Expr {
     CtState(Vec<CtState>),
     /// `ct status & dnat != 0`: the destination was changed by NAT. `ct status dnat` would compare all bits.
     Dnat,
+    /// `ct status & 0x30 != 0`: the source or the destination was changed by NAT.
+    Translated,
+    /// `rt ipsec exists`: an IPsec policy covers the packet. Only after routing.
+    ToIpsec,
     /// `ip6 hoplimit 255`: no router has forwarded the packet, not even this host.
     NotRouted,
     /// `meta priority 6170:10`: the socket of the packet has this `SO_PRIORITY`.
@@ -278,6 +291,8 @@ pub enum Expr {
     ForeignSource,
     /// `ct original proto-dst 8080`: the destination port before NAT. Needs a match on the protocol before it.
     OriginalPort(PortRange),
+    /// `ct original ip daddr 192.0.2.1`: the destination address before NAT.
+    OriginalAddress(IpAddr),
     /// `fib daddr type local`: the destination address belongs to this host.
     OwnDestination,
     /// `ct direction reply`: the packet goes to the end that has opened the connection.
@@ -366,6 +381,8 @@ pub enum Expr {
     },
     /// `masquerade`. Only in a chain for NAT after routing.
     Masquerade,
+    /// `snat ip to 192.0.2.1`. Only in a chain for NAT after routing.
+    TranslateSource(IpAddr),
     /// `tcp flags & syn != 0 tcp option maxseg size set rt mtu`: lowers the MSS of a TCP handshake to what the routes can carry.
     ClampMss,
     /// `counter`.
@@ -374,6 +391,8 @@ pub enum Expr {
     NoTrack,
     /// `tcp flags & (syn | ack) == syn`: the first packet of a TCP connection.
     TcpSyn,
+    /// `tcp flags & ack != 0`: a TCP packet that cannot open a connection.
+    TcpAck,
     /// `meta nftrace set 1`: the kernel reports each rule that the packet matches.
     Trace,
     /// `reject with icmpx port-unreachable`, for both families.

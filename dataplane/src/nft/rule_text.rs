@@ -12,6 +12,9 @@ use crate::nft::ruleset::{
     SEVERED, SEVERED_MASK, SetUpdate, Side, Verdict,
 };
 
+/// `IPS_SRC_NAT` and `IPS_DST_NAT`, in the status of a connection.
+const TRANSLATED: u32 = 0x30;
+
 /// The expressions of a rule without its comment.
 pub(crate) fn exprs(exprs: &[Expr]) -> String {
     exprs.iter().map(expr).collect::<Vec<_>>().join(" ")
@@ -20,6 +23,7 @@ pub(crate) fn exprs(exprs: &[Expr]) -> String {
 fn expr(expr: &Expr) -> String {
     match expr {
         Expr::Interface { side, name } => format!("{} {}", interface_key(*side), quoted(name)),
+        Expr::OtherInterface { side, name } => format!("{} != {}", interface_key(*side), quoted(name)),
         Expr::HasInterface(Side::Source) => "meta iif != 0".to_owned(),
         Expr::HasInterface(Side::Destination) => "meta oif != 0".to_owned(),
         Expr::Dispatch { side, map } => format!("{} vmap @{map}", interface_key(*side)),
@@ -55,12 +59,17 @@ fn expr(expr: &Expr) -> String {
         Expr::NotRouted => "ip6 hoplimit 255".to_owned(),
         Expr::Priority(priority) => format!("meta priority {}", class_id(*priority)),
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
+        Expr::Translated => format!("ct status & {TRANSLATED:#x} != 0"),
+        Expr::ToIpsec => "rt ipsec exists".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
         Expr::Established => format!("ct status & {:#x} == {SEEN_REPLY:#x}", SEEN_REPLY | SEVERED),
         Expr::HasLabel(bit) => format!("ct label {bit}"),
         Expr::SetLabel(bit) => format!("ct label set {bit}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
         Expr::OriginalPort(ports) => format!("ct original proto-dst {}", port_range(ports)),
+        Expr::OriginalAddress(address) => {
+            format!("ct original {} {address}", address_key(Family::of_address(*address), Side::Destination))
+        }
         Expr::OwnDestination => "fib daddr type local".to_owned(),
         Expr::Reply => "ct direction reply".to_owned(),
         Expr::FirstPacket => "ct status & confirmed == 0".to_owned(),
@@ -112,10 +121,13 @@ fn expr(expr: &Expr) -> String {
             }
         }
         Expr::Masquerade => "masquerade".to_owned(),
+        Expr::TranslateSource(IpAddr::V4(address)) => format!("snat ip to {address}"),
+        Expr::TranslateSource(IpAddr::V6(address)) => format!("snat ip6 to [{address}]"),
         Expr::ClampMss => "tcp flags & syn != 0 tcp option maxseg size set rt mtu".to_owned(),
         Expr::Counter => "counter".to_owned(),
         Expr::NoTrack => "notrack".to_owned(),
         Expr::TcpSyn => "tcp flags & (syn | ack) == syn".to_owned(),
+        Expr::TcpAck => "tcp flags & ack != 0".to_owned(),
         Expr::Trace => "meta nftrace set 1".to_owned(),
         Expr::Reject => "reject with icmpx port-unreachable".to_owned(),
         Expr::TcpReset => "reject with tcp reset".to_owned(),
@@ -219,6 +231,7 @@ pub(crate) fn ct_state(state: CtState) -> &'static str {
         CtState::Established => "established",
         CtState::Related => "related",
         CtState::New => "new",
+        CtState::Untracked => "untracked",
     }
 }
 

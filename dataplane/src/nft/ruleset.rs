@@ -17,6 +17,9 @@ pub(crate) const SEVERED: u32 = 0x400;
 /// when two UDP packets race through NAT.
 pub(crate) const SEVERED_MASK: u32 = SEVERED | 0x1000;
 
+/// The bit in the label of a connection that our NAT has translated or admitted.
+pub(crate) const OF_NAT: u8 = 99;
+
 /// The bit in the status of a connection that has had a packet in each direction: `IPS_SEEN_REPLY`.
 pub(crate) const SEEN_REPLY: u32 = 0x2;
 

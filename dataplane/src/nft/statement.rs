@@ -63,11 +63,16 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         | Expr::UpdateSet { .. }
         | Expr::PacketSet { .. }
         | Expr::OriginalPort(_)
+        | Expr::OriginalAddress(_)
+        | Expr::Translated
+        | Expr::ToIpsec
+        | Expr::TranslateSource(_)
         | Expr::TranslateDestination { .. }
         | Expr::Masquerade
         | Expr::ClampMss
         | Expr::Hold => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
+        Expr::OtherInterface { side, name } => compare(interface_key(*side), Op::NotEq, text(name)),
         Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
         Expr::HasInterface(Side::Destination) => compare(meta(MetaKey::Oif), Op::NotEq, number(0_u32)),
         Expr::Dispatch { side, map } => Statement::VerdictMap(stmt::VerdictMap {
@@ -166,6 +171,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
                 Expression::BinaryOperation(Box::new(BinaryOperation::OR(vec![text("syn"), text("ack")])));
             compare(and(field("tcp", "flags"), flags), Op::Eq, text("syn"))
         }
+        Expr::TcpAck => compare(and(field("tcp", "flags"), text("ack")), Op::NotEq, number(0_u32)),
         Expr::Trace => Statement::Mangle(stmt::Mangle { key: meta(MetaKey::Nftrace), value: number(1_u32) }),
         Expr::Reject => Statement::Reject(Some(stmt::Reject::new(
             Some(stmt::RejectType::ICMPX),

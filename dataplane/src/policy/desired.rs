@@ -4,6 +4,7 @@
 //! `Arc`, and no rule is rendered or compared.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,9 +69,14 @@ pub struct Structure {
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
     /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
     pub shared: BTreeMap<SetId, ByFamily<Vec<SetId>>>,
+    /// For the IP set of a selector: the link-local addresses of its hosts. Empty ones are left out.
+    pub link_local: BTreeMap<SetId, LinkLocal>,
     /// By the hash of a selector: how many different lists have its policies.
     pub(crate) lists_by_selector: BTreeMap<u32, usize>,
 }
+
+/// The link-local addresses of other hosts, each with the interfaces of this host at which it belongs to them.
+pub type LinkLocal = BTreeMap<IpAddr, BTreeSet<String>>;
 
 impl Structure {
     /// All policies and profiles.

@@ -1,9 +1,12 @@
-//! Adds the addresses that hosts report to the HostEndpoints without `expectedIPs`.
+//! Adds the addresses that hosts report to the HostEndpoints without `expectedIPs`, and finds the hosts on the links of this one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use appliance_resources::{AnyResource, InterfaceAddresses, Kind, ReportedAddresses, ResourceKey};
+use appliance_host::interfaces::Interfaces;
+use appliance_resources::{AnyResource, InterfaceAddresses, Kind, Links, ReportedAddresses, ResourceKey};
+
+use crate::policy::desired::LinkLocal;
 
 /// What the hosts report, and the endpoints that depend on it.
 #[derive(Clone, Debug, Default)]
@@ -13,6 +16,10 @@ pub(crate) struct HostAddresses {
     endpoints: BTreeMap<ResourceKey, Arc<AnyResource>>,
     /// The node and the name of each, so that a report costs the same in a cluster of any size.
     by_node: BTreeSet<(String, String)>,
+    /// The networks of this host.
+    links: Links,
+    /// The endpoints that have link-local addresses on these links.
+    neighbours: BTreeMap<Arc<ResourceKey>, LinkLocal>,
 }
 
 impl HostAddresses {
@@ -25,11 +32,14 @@ impl HostAddresses {
         if let Some(node) = self.endpoints.remove(key).as_deref().and_then(reporting_node) {
             self.by_node.remove(&(node.to_owned(), key.name.clone()));
         }
+        self.neighbours.remove(key);
+
         let endpoint = endpoint?;
         let Some(node) = reporting_node(&endpoint) else { return Some(endpoint) };
         self.by_node.insert((node.to_owned(), key.name.clone()));
         let completed = self.complete(&endpoint);
         self.endpoints.insert(key.clone(), endpoint);
+        self.find_on_links(key);
         Some(completed)
     }
 
@@ -46,7 +56,45 @@ impl HostAddresses {
         let changed = names.filter_map(|(_, name)| {
             self.endpoints.get_key_value(&ResourceKey::global(Kind::HostEndpoint, name))
         });
-        changed.map(|(key, endpoint)| (key.clone(), self.complete(endpoint))).collect()
+        let changed = Vec::from_iter(changed.map(|(key, endpoint)| (key.clone(), self.complete(endpoint))));
+
+        changed.iter().for_each(|(key, _)| self.find_on_links(key));
+        changed
+    }
+
+    /// Stores the networks of this host.
+    pub(crate) fn on_interfaces(&mut self, interfaces: &Interfaces) {
+        let mut links = Links::new();
+        for (name, interface) in interfaces {
+            links.extend(interface.networks.iter().map(|net| (name.clone(), *net)));
+        }
+
+        if links != self.links {
+            self.links = links;
+            Vec::from_iter(self.endpoints.keys().cloned()).iter().for_each(|key| self.find_on_links(key));
+        }
+    }
+
+    /// The endpoints that have link-local addresses on the links of this host.
+    pub(crate) fn neighbours(&self) -> &BTreeMap<Arc<ResourceKey>, LinkLocal> {
+        &self.neighbours
+    }
+
+    fn find_on_links(&mut self, key: &ResourceKey) {
+        let Some(AnyResource::HostEndpoint(endpoint)) = self.endpoints.get(key).map(Arc::as_ref) else {
+            return;
+        };
+
+        let mut found = LinkLocal::new();
+        for (address, interface) in self.reported.on_links(endpoint, &self.links) {
+            found.entry(address).or_default().insert(interface.to_owned());
+        }
+
+        if found.is_empty() {
+            self.neighbours.remove(key);
+        } else {
+            self.neighbours.insert(Arc::new(key.clone()), found);
+        }
     }
 
     fn complete(&self, endpoint: &Arc<AnyResource>) -> Arc<AnyResource> {

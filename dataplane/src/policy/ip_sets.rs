@@ -12,6 +12,7 @@ use std::sync::Arc;
 use appliance_resources::{AnyResource, Kind, Labels, Protocol, ResourceKey, parse_net};
 
 use crate::nft::{ByFamily, Element, Elements, Family, Set, SetKind};
+use crate::policy::desired::LinkLocal;
 use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::label_index::{Change, LabelIndex};
@@ -144,6 +145,23 @@ impl IpSets {
         }
         let own = self.sets.iter().map(|(id, set)| (id.clone(), set.kernel_sets()));
         own.chain(self.shared.iter().map(|(id, set)| (id.clone(), address_sets(&set.members)))).collect()
+    }
+
+    /// For the IP set of each selector, the link-local addresses of the `neighbours` that it matches.
+    pub(crate) fn link_local_by_selector(
+        &self,
+        neighbours: &BTreeMap<Arc<ResourceKey>, LinkLocal>,
+    ) -> BTreeMap<SetId, LinkLocal> {
+        let mut by_selector: BTreeMap<SetId, LinkLocal> = BTreeMap::new();
+        for (endpoint, addresses) in neighbours {
+            for selector in self.index.matched_by(endpoint) {
+                let known = by_selector.entry(selector.clone()).or_default();
+                for (address, interfaces) in addresses {
+                    known.entry(*address).or_default().extend(interfaces.iter().cloned());
+                }
+            }
+        }
+        by_selector
     }
 
     /// For the set of each selector: the shared sets with members that belong to it. Call `kernel_sets` first.

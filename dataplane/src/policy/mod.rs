@@ -241,6 +241,7 @@ impl Calculator {
     pub fn on_interfaces(&mut self, interfaces: &Interfaces) {
         if self.interfaces.as_ref() != Some(interfaces) {
             self.interfaces = Some(interfaces.clone());
+            self.host_addresses.on_interfaces(interfaces);
             self.changed = Changed::Structure;
         }
     }
@@ -320,7 +321,7 @@ impl Calculator {
         new.map(|refusal| format!("{} {}: {}", refusal.kind, refusal.name, refusal.reason)).collect()
     }
 
-    /// Adds the kinds of the kernel sets, and the shared sets. Returns the last structure if the new one is equal.
+    /// Adds the kinds of the kernel sets, the shared sets and the link-local addresses. Returns the last structure if the new one is equal.
     fn with_set_kinds(
         &self,
         mut structure: Arc<Structure>,
@@ -333,6 +334,12 @@ impl Calculator {
             let changed = Arc::make_mut(&mut structure);
             (changed.sets, changed.shared, changed.blocks) = (kinds, shared, self.blocks.ends());
         }
+
+        let link_local = self.ip_sets.link_local_by_selector(self.host_addresses.neighbours());
+        if structure.link_local != link_local {
+            Arc::make_mut(&mut structure).link_local = link_local;
+        }
+
         match &self.last {
             Some(last) if last.structure == structure => Arc::clone(&last.structure),
             _ => structure,

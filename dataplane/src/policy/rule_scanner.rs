@@ -110,6 +110,7 @@ fn scan_rule(
     if !supports_ports && (has_port_numbers(source) || has_port_numbers(destination)) {
         return Err(ScanError::PortsWithoutProtocol);
     }
+    let mut scan = |entity| scan_entity(entity, *protocol, namespace, rule.has_exception(), sets);
     Ok(PolicyRule {
         action: *action,
         options: rule.options(),
@@ -118,8 +119,8 @@ fn scan_rule(
         not_protocol: not_protocol.map(|protocol| protocol.number()),
         icmp: parse_icmp(*icmp)?,
         not_icmp: parse_icmp(*not_icmp)?,
-        source: scan_entity(source, *protocol, namespace, sets)?,
-        destination: scan_entity(destination, *protocol, namespace, sets)?,
+        source: scan(source)?,
+        destination: scan(destination)?,
     })
 }
 
@@ -148,6 +149,7 @@ fn scan_entity(
     entity: &EntityRule,
     protocol: Option<Protocol>,
     namespace: Option<&str>,
+    has_exception: bool,
     sets: &mut BTreeMap<SetId, SetSpec>,
 ) -> Result<EntityMatch, ScanError> {
     // `positive_selector` reads the other selectors.
@@ -175,7 +177,7 @@ fn scan_entity(
     let positive = positive_selector(entity, namespace)?;
     let negative = parse_selector(not_selector)?;
     let (set, not_set) = match (positive.clone(), negative) {
-        (Some(positive), Some(negative)) => (Some(positive.and(negative.negated())), None),
+        (Some(positive), Some(negative)) if !has_exception => (Some(positive.and(negative.negated())), None),
         (positive, negative) => (positive, negative),
     };
     let port_owners = positive.unwrap_or_else(Selector::all);
@@ -340,7 +342,7 @@ mod tests {
             ports: vec![Port::Named("http".to_owned()), Port::single(80), Port::Range { min: 70, max: 90 }],
             ..EntityRule::default()
         };
-        let matched = scan_entity(&entity, Some(Protocol::TCP), None, &mut sets).unwrap();
+        let matched = scan_entity(&entity, Some(Protocol::TCP), None, false, &mut sets).unwrap();
         assert_eq!(matched.ports, [PortRange { min: 70, max: 90 }]);
         assert_eq!(matched.named_ports.len(), 1);
         let texts: Vec<String> = sets.values().map(|spec| spec.selector().canonical()).collect();

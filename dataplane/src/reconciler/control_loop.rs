@@ -114,6 +114,8 @@ pub(crate) struct ControlLoop<N> {
     pub(super) dns: Dns,
     /// `None` on a simulated host.
     pub(super) nat_host: Option<NatHost>,
+    /// Whether the services of IPVS and the sockets behind redirects must be read again.
+    pub(super) are_listeners_outdated: bool,
     pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
     /// When the next inputs are read at the earliest.
@@ -161,6 +163,7 @@ impl<N: Nft> ControlLoop<N> {
             live_trace: LiveTrace::default(),
             foreign_drops: ForeignDrops::new(),
             nat_host: None,
+            are_listeners_outdated: true,
             rule_names: options.rule_names,
             state: State::WaitingForSync,
             next_change: Instant::now(),
@@ -191,6 +194,7 @@ impl<N: Nft> ControlLoop<N> {
         self.on_local_rules();
         self.schedule_refresh();
         self.keep_last_ruleset().await;
+        self.look_for_earlier_nat();
         loop {
             if self.writer.as_ref().is_some_and(RulesetWriter::has_failed) {
                 error!("the task that saves the ruleset has ended unexpectedly");
@@ -267,6 +271,7 @@ impl<N: Nft> ControlLoop<N> {
                 let generation = self.enforcer.generation();
                 self.check_disarmed(generation);
                 self.check_limits();
+                self.are_listeners_outdated = true;
                 self.check_dns().await;
                 let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
                 self.on_foreign_change(changed_by).await;
@@ -384,11 +389,11 @@ impl<N: Nft> ControlLoop<N> {
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
         let local_changed = std::mem::take(&mut self.local_rules.is_changed);
-        let guard_changed = self.update_guard().await;
+        let host_changed = self.update_host_options().await;
         let watch_changed = self.foreign_drops.update();
         if is_unsaved
             || watch_changed
-            || guard_changed
+            || host_changed
             || local_changed
             || trial_changed
             || self.live_trace.is_changed()

@@ -1,22 +1,34 @@
 //! What NAT needs outside of the table: the forwarding flags of interfaces, and fresh conntrack entries.
 //!
 //! An interface with the flag forwards everything, so the order matters. The table gets its [`Guard`] before a flag is switched on, and
-//! loses it only after the last flag is off again.
+//! loses it only after the last flag is off again. While TCP connections of an ended rule are open, no flag is switched off.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use appliance_host::forwarding::{self, Forwarding};
 use appliance_host::interfaces::Interfaces;
+use appliance_host::listeners::socket_options;
 use appliance_resources::address::Family;
 use appliance_resources::expiry::Time;
+use appliance_resources::is_visible_to_others;
 use appliance_resources::nat::{Nat, NatAction};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::interface;
-use tracing::{info, warn};
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
 
-use crate::connections;
+use crate::connections::stale_nat::NatChange;
 use crate::reconciler::past_docker::IptablesTask;
-use crate::rule_renderer::nat::Guard;
+use crate::rule_renderer::nat::{Guard, NatOptions};
+
+/// How often the node looks whether the connections of ended rules have closed.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Upper limit for the sockets that get a rule of their own in a redirect.
+const BOUND_SOCKETS_MAX: usize = 256;
 
 /// The host of a node that enforces in a real kernel.
 pub(super) struct NatHost {
@@ -24,21 +36,88 @@ pub(super) struct NatHost {
     interfaces: Interfaces,
     /// Whether no interface has our tag. Then a host without NAT needs no further look at its settings.
     has_no_tag: bool,
-    /// The NAT that the conntrack entries were last compared with.
-    compared: Vec<Nat>,
+    /// The NAT that the conntrack entries were last compared with. `None` if an earlier process may have left entries.
+    compared: Option<Vec<Nat>>,
+    /// The NAT of the last [`NatHost::options`].
+    rendered: Vec<Nat>,
+    draining: Option<Draining>,
+}
+
+/// Rules have ended, and their TCP connections may still be open.
+struct Draining {
+    ended: Vec<Nat>,
+    check_at: Instant,
 }
 
 impl NatHost {
     pub(super) fn new(iptables: IptablesTask) -> NatHost {
-        NatHost { iptables, interfaces: Interfaces::default(), has_no_tag: false, compared: Vec::new() }
+        NatHost {
+            iptables,
+            interfaces: Interfaces::default(),
+            has_no_tag: false,
+            compared: Some(Vec::new()),
+            rendered: Vec::new(),
+            draining: None,
+        }
+    }
+
+    /// Notes that the kernel has NAT rules of an earlier process. Some may have ended while the node was stopped.
+    pub(super) fn on_earlier_rules(&mut self) {
+        self.compared = None;
+        self.draining = Some(Draining { ended: Vec::new(), check_at: Instant::now() });
     }
 
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
         self.interfaces.clone_from(interfaces);
     }
 
-    /// The guard that the table needs for this NAT, which includes that of a trial.
-    pub(super) fn guard(&mut self, all: &[&Nat]) -> Option<Guard> {
+    /// What the table needs for this NAT, which includes that of a trial. `bound` is the last result, unless that is outdated.
+    pub(super) fn options(&mut self, all: &[&Nat], bound: Option<BTreeSet<(u8, SocketAddr)>>) -> NatOptions {
+        let is_changed = !all.iter().copied().eq(&self.rendered);
+        if is_changed {
+            let earlier = std::mem::replace(&mut self.rendered, all.iter().copied().cloned().collect());
+            self.start_draining(earlier);
+        }
+        self.check_draining();
+
+        NatOptions {
+            guard: self.guard(all),
+            is_draining: self.draining.is_some(),
+            bound: bound.filter(|_| !is_changed).unwrap_or_else(|| bound_targets(all)),
+        }
+    }
+
+    fn start_draining(&mut self, mut earlier: Vec<Nat>) {
+        let names = BTreeSet::from_iter(self.rendered.iter().map(|nat| &nat.name));
+        earlier.retain(|nat| !names.contains(&nat.name) || !self.rendered.contains(nat));
+        if earlier.is_empty() {
+            return;
+        }
+
+        // Only an entry without our label needs these rules, so the last ones are enough.
+        self.draining = Some(Draining { ended: earlier, check_at: Instant::now() });
+    }
+
+    fn check_draining(&mut self) {
+        let Some(draining) = self.draining.as_mut().filter(|draining| draining.check_at <= Instant::now())
+        else {
+            return;
+        };
+        draining.check_at = Instant::now() + DRAIN_INTERVAL;
+
+        match (NatChange { earlier: &draining.ended, now: &self.rendered }).leaves_connections() {
+            Ok(true) => {}
+            Ok(false) => self.draining = None,
+            Err(error) => {
+                warn!(
+                    "open TCP connections of ended NAT rules can break, because conntrack cannot be read: {error}"
+                );
+                self.draining = None;
+            }
+        }
+    }
+
+    fn guard(&mut self, all: &[&Nat]) -> Option<Guard> {
         let is_needed = all.iter().any(|nat| nat.needs_forwarding(Family::V4));
         if self.has_no_tag && !is_needed {
             return None;
@@ -52,7 +131,7 @@ impl NatHost {
         for (name, interface) in &self.interfaces {
             if forwarding::of(name) == Forwarding::On {
                 guard.forwarding.insert(name.clone());
-            } else if interface.kind == "bridge" && forwarding::filters_bridges() {
+            } else if interface.kind == "bridge" && forwarding::filters_bridge(interface) {
                 guard.bridges.insert(name.clone());
             }
         }
@@ -69,7 +148,7 @@ impl NatHost {
             let is_needed = guard.is_some() && name != LOOPBACK && all.iter().any(|nat| uses(nat, name));
             let wanted = match forwarding::of(name) {
                 Forwarding::Off if is_needed => Forwarding::ForNat,
-                Forwarding::ForNat if !is_needed => Forwarding::Off,
+                Forwarding::ForNat if !is_needed && self.draining.is_none() => Forwarding::Off,
                 // Somebody has set `ip_forward` since, so the flag is no longer ours.
                 other @ (Forwarding::On | Forwarding::Off) if forwarding::is_tagged(name) => other,
                 _ => continue,
@@ -83,29 +162,50 @@ impl NatHost {
         Ok(())
     }
 
-    /// A conntrack entry keeps its translation, and a UDP client that never pauses keeps its entry. So the entries that the NAT in
-    /// force would translate differently are deleted.
+    /// Deletes the conntrack entries that the NAT in force would translate differently.
     pub(super) fn forget_old_translations(&mut self, all: &[Nat], now: Time) {
         let in_force = || all.iter().filter(|nat| nat.is_in_force(now));
-        if in_force().eq(&self.compared) {
+        if self.compared.as_ref().is_some_and(|compared| in_force().eq(compared)) {
             return;
         }
 
-        let earlier = std::mem::replace(&mut self.compared, in_force().cloned().collect());
-        if let Err(error) = connections::stale_nat::delete(&earlier, &self.compared) {
+        let earlier = self.compared.take().unwrap_or_default();
+        let now = self.compared.insert(in_force().cloned().collect());
+        if let Err(error) = (NatChange { earlier: &earlier, now }).delete_stale_flows() {
             warn!(
-                "UDP clients keep their old translation until they pause, because conntrack cannot be changed: {error}"
+                "running flows keep their old translation until they pause, because conntrack cannot be changed: {error}"
             );
         }
     }
+}
+
+/// The sockets that listen at the target port of a redirect, and only at one address.
+fn bound_targets(all: &[&Nat]) -> BTreeSet<(u8, SocketAddr)> {
+    let mut targets = BTreeSet::new();
+    for redirect in all.iter().filter_map(|nat| nat.forward()).filter(|forward| forward.address.is_none()) {
+        targets.extend(redirect.protocols.iter().filter_map(|protocol| Some((*protocol, redirect.port?))));
+    }
+
+    let mut bound = BTreeSet::new();
+    for protocol in BTreeSet::from_iter(targets.iter().map(|(protocol, _)| *protocol)) {
+        let sockets =
+            socket_options::list(protocol).inspect_err(|error| debug!("cannot list the sockets: {error}"));
+        let sockets = sockets.unwrap_or_default().into_values().filter_map(|options| options.local);
+
+        let is_target = |socket: &SocketAddr| {
+            targets.contains(&(protocol, socket.port())) && is_visible_to_others(&socket.ip())
+        };
+        bound.extend(sockets.filter(is_target).map(|socket| (protocol, socket)));
+    }
+    bound.into_iter().take(BOUND_SOCKETS_MAX).collect()
 }
 
 /// Whether the packets or the replies of a NAT can arrive at an interface. The route to the target of a forward can change at any time.
 fn uses(nat: &Nat, name: &str) -> bool {
     let is_on_path = match &nat.action {
         NatAction::Forward(_) => true,
-        NatAction::Masquerade(out_on) => {
-            [&nat.on, out_on].iter().any(|patterns| interface::admits(patterns, Some(name)))
+        NatAction::Masquerade(masquerading) => {
+            [&nat.on, &masquerading.out_on].iter().any(|patterns| interface::admits(patterns, Some(name)))
         }
     };
 

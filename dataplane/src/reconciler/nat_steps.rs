@@ -1,21 +1,45 @@
-//! The steps of the control loop for NAT: the guard before a change of the table, and the settings of the host after it.
+//! The steps of the control loop for NAT and IPVS: the facts about the host before a change of the table, and its settings after it.
 
+use appliance_host::listeners::ipvs::Ipvs;
 use appliance_resources::nat::Nat;
 
 use crate::nft::{Nft, NftError};
 use crate::reconciler::control_loop::{ControlLoop, Wanted, time_now};
 use crate::reconciler::trials::Trials;
+use crate::rule_renderer::nat::NAT_HOOKS;
 
 impl<N: Nft> ControlLoop<N> {
-    /// Returns whether the table needs another guard for NAT. Settings change without an event, so this runs each second.
-    pub(super) async fn update_guard(&mut self) -> bool {
+    /// Runs at the start. A host that has had no NAT is spared the listing of its conntrack entries.
+    pub(super) fn look_for_earlier_nat(&mut self) {
+        let Some(host) = &mut self.nat_host else { return };
+
+        // The chains of a trial have a prefix.
+        if self.enforcer.digests().keys().any(|chain| NAT_HOOKS.iter().any(|name| chain.ends_with(name))) {
+            host.on_earlier_rules();
+        }
+    }
+
+    /// Returns whether the table needs other rules for NAT or IPVS. Settings, sockets and services change without an event, so this
+    /// runs each second too.
+    pub(super) async fn update_host_options(&mut self) -> bool {
         let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return false };
-        let guard = host.guard(&all_nat(wanted, &self.trials));
-        if guard == self.render.guard {
+        let are_listeners_known = !std::mem::take(&mut self.are_listeners_outdated);
+
+        let bound = are_listeners_known.then(|| self.render.nat.bound.clone());
+        let nat = host.options(&all_nat(wanted, &self.trials), bound);
+        let ipvs = if are_listeners_known {
+            None
+        } else {
+            Some(Ipvs::read()).filter(|ipvs| *ipvs != self.render.ipvs)
+        };
+        if nat == self.render.nat && ipvs.is_none() {
             return false;
         }
 
-        self.render.guard = guard;
+        self.render.nat = nat;
+        if let Some(ipvs) = ipvs {
+            self.render.ipvs = ipvs;
+        }
         self.render_with_new_options().await;
         true
     }
@@ -26,7 +50,7 @@ impl<N: Nft> ControlLoop<N> {
 
         self.reporter.docker_problems(host.iptables.problems());
 
-        let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.guard.as_ref());
+        let switched = host.switch_forwarding(&all_nat(wanted, &self.trials), self.render.nat.guard.as_ref());
         switched.map_err(|error| {
             NftError::Unavailable(format!("cannot switch IPv4 forwarding for NAT: {error}"))
         })?;

@@ -20,7 +20,7 @@ use crate::nft::{
     Chain, CtState, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Side, Verdict, VerdictMap,
 };
 use crate::rule_renderer::{
-    Table, cluster_access, endpoint_chains, endpoint_stages, names, protected_host, purposes,
+    Table, cluster_access, endpoint_chains, endpoint_stages, ipvs, names, protected_host, purposes,
 };
 
 /// The difference between the priorities before and after other firewalls.
@@ -72,7 +72,7 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
 pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
     let info = stage.info();
     let priority = if table.structure.settings.append { info.priority + APPEND } else { info.priority };
-    Hook::filter(info.hook, priority)
+    Hook::filter(info.hook, priority + ipvs::delay(table, info.hook))
 }
 
 /// Whether the stage can decide about a packet.

@@ -74,21 +74,26 @@ impl Cache {
         };
         if (&last.settings, last_options.samples, last_options.parts, &last_options.timers)
             != (&structure.settings, options.samples, options.parts, &options.timers)
+            || last_options.ipvs.services.is_empty() != options.ipvs.services.is_empty()
         {
             self.endpoints.clear();
             return;
         }
         self.earlier = pieces;
-        if (&last.sets, &last.shared) == (&structure.sets, &structure.shared) {
+        if (&last.sets, &last.shared, &last.link_local)
+            == (&structure.sets, &structure.shared, &structure.link_local)
+        {
             return;
         }
         self.set_names.retain(|(id, _), _| structure.sets.contains_key(id));
-        // The name of a kernel set depends on its kind, and a selector also has the names of its shared sets.
+        // The name of a kernel set depends on its kind, and a selector also has the names of its shared sets, and
+        // link-local addresses in its rules.
         let has_other_names = |id: &&SetId| {
             let shared = last.shared.get(*id);
             let mut sets =
                 shared.into_iter().flat_map(|shared| shared.v4.iter().chain(&shared.v6)).chain([*id]);
             shared != structure.shared.get(*id)
+                || last.link_local.get(*id) != structure.link_local.get(*id)
                 || sets.any(|set| last.sets.get(set) != structure.sets.get(set))
         };
         let renamed: BTreeSet<_> =

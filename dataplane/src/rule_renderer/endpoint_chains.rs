@@ -25,7 +25,9 @@ use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
-use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, purposes, samples, staged_chains};
+use crate::rule_renderer::{
+    Table, failsafe_chains, ipvs, names, protected_host, purposes, samples, staged_chains,
+};
 
 /// The label of the rules that accept established connections.
 pub(super) const KNOWN: &str = "known connections";
@@ -81,7 +83,7 @@ impl<'a> EndpointChain<'a, '_> {
     }
 
     fn enforce(&mut self, stage: Stage, key: &ResourceKey, endpoint: &'a Endpoint) -> Interim {
-        self.before_policy(endpoint, decides(stage, endpoint));
+        self.before_policy(stage, endpoint);
         if self.info.failsafes != Failsafes::None {
             let failsafes = failsafe_chains::of_endpoint(self.table, stage, key, endpoint);
             self.push("failsafes", vec![Expr::jump(failsafes)]);
@@ -125,7 +127,8 @@ impl<'a> EndpointChain<'a, '_> {
         }
     }
 
-    fn before_policy(&mut self, endpoint: &Endpoint, decides: bool) {
+    fn before_policy(&mut self, stage: Stage, endpoint: &Endpoint) {
+        let decides = decides(stage, endpoint);
         let is_from_workload = self.info.endpoint == EndpointKind::Workload && !self.info.is_ingress();
         if is_from_workload {
             self.check_source(&endpoint.sources);
@@ -137,11 +140,21 @@ impl<'a> EndpointChain<'a, '_> {
             let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
             self.push(KNOWN, vec![known, Expr::accept()]);
             if decides && !self.accepts_invalid(endpoint) {
-                self.deny_if(purposes::INVALID, vec![Expr::CtState(vec![CtState::Invalid])]);
+                self.deny_invalid(stage);
             }
         }
         if is_from_workload {
             self.deny_tunnels();
+        }
+    }
+
+    fn deny_invalid(&mut self, stage: Stage) {
+        let invalid = Expr::CtState(vec![CtState::Invalid]);
+        let deny = self.table.deny(self.info.deny);
+
+        match ipvs::check_invalid(self.table, stage, deny) {
+            Some(jump) => self.push(protected_host::OTHER_STAGE, vec![invalid, jump]),
+            None => self.deny_if(purposes::INVALID, vec![invalid]),
         }
     }
 

@@ -11,7 +11,7 @@ use crate::nft::ruleset::Union;
 use crate::nft::{Element, Expr, Family, Op, PortRange, Set, SetKind, Side};
 use crate::policy::desired::{PolicyRule, SetId};
 use crate::rule_renderer::rule_matches::selector_sets;
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{Table, link_local, names};
 
 /// The single ports or the networks in one key. More ports are compared as ranges.
 const MEMBERS_MAX: usize = 128;
@@ -180,6 +180,9 @@ impl<'a> Keys<'a> {
                 Family::ALL
                     .map(|family| [ports.clone(), in_union(table, part, side, family, &sets)].concat()),
             );
+            if sets.iter().any(|id| table.structure.link_local.contains_key(*id)) {
+                matches.push([ports, link_local::any_address(side)].concat());
+            }
         }
         matches
     }

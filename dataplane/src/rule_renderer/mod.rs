@@ -15,8 +15,9 @@
 //!
 //! Every stage of `appliance_resources::packet::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule, with `alternatives` for its lists and `shared_lookups` for selectors that match large network sets.
-//! `blocks`, `nat`, `past_docker`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and
+//! conditions of one rule, with `alternatives` for its lists, `shared_lookups` for selectors that match large network sets, and
+//! `link_local` for those that match hosts on a link.
+//! `blocks`, `nat`, `ipvs`, `past_docker`, `severed`, `cluster_access` and `protected_host` add the rules that belong to no policy, and
 //! `samples` those that report to the node.
 //! `policy_lists`, `sections`, `index` and `keys` divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
@@ -39,7 +40,9 @@ mod golden;
 #[cfg(test)]
 pub(crate) mod golden_case;
 pub(crate) mod index;
+mod ipvs;
 mod keys;
+mod link_local;
 pub(crate) mod names;
 pub(crate) mod nat;
 mod past_docker;
@@ -58,6 +61,7 @@ pub(crate) mod trial_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_host::listeners::ipvs::Ipvs;
 use appliance_resources::packet::always_open::AlwaysOpen;
 use appliance_resources::packet::stage::{OnDeny, Stage};
 
@@ -69,7 +73,7 @@ use crate::rule_renderer::policy_chains::RuleChain;
 pub use cache::Cache;
 pub use index::PartSizes;
 pub(crate) use names::staged_label;
-pub use nat::Guard;
+pub use nat::{Guard, NatOptions};
 
 /// The input of `render` besides `Desired`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +90,10 @@ pub struct RenderOptions {
     pub labels: bool,
     /// The numbers of the timers of local rules.
     pub timers: BTreeSet<u16>,
-    /// `Some` if the node switches IPv4 forwarding on, or has done so.
-    pub guard: Option<Guard>,
+    /// What the rules for NAT need to know about the host.
+    pub nat: NatOptions,
+    /// The services that the kernel balances.
+    pub ipvs: Ipvs,
     /// How long lists are divided.
     pub parts: PartSizes,
 }
@@ -102,7 +108,8 @@ impl Default for RenderOptions {
             samples: false,
             labels: true,
             timers: BTreeSet::new(),
-            guard: None,
+            nat: NatOptions::default(),
+            ipvs: Ipvs::default(),
             parts: PartSizes::USUAL,
         }
     }
@@ -134,6 +141,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     timers::render(&mut table);
     blocks::render(&mut table);
     severed::render(&mut table);
+    ipvs::add_sets(&mut table);
     nat::render(&mut table);
     past_docker::render(&mut table);
     base_chains::render(&mut table);

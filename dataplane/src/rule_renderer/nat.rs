@@ -6,20 +6,23 @@
 //!  nat-postrouting            ──► masquerades, also the clients of a forward whose target would reply past this host
 //! ```
 //!
+//! Each connection of a rule gets the label [`OF_NAT`]. So the node recognises it after the rule has ended, also after a restart.
+//!
 //! The networks of the clients are in a set, and many interfaces in a chain (`alternatives`). All NAT with the same list shares them.
 //!
 //! These chains filter nothing that the policy decides, so `disarm` leaves them alone.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use appliance_resources::expiry::EARLIEST;
-use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::nat::{Masquerading, Nat, PortForward};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::interface::ANY;
 use ipnet::IpNet;
 
+use crate::nft::ruleset::OF_NAT;
 use crate::nft::{
     Chain, CtState, Element, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Set, SetKind, Side,
 };
@@ -29,12 +32,20 @@ use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
 use crate::rule_renderer::{Table, purposes, samples};
 
+const PREROUTING: &str = "nat-prerouting";
+const POSTROUTING: &str = "nat-postrouting";
+
+/// A table with NAT has one of these chains.
+pub(crate) const NAT_HOOKS: [&str; 2] = [PREROUTING, POSTROUTING];
+
 const PORTS: &str = "nat/ports";
 const TO_TARGET: &str = "nat/to_target";
 
 /// Just before the NAT of iptables, Docker and firewalld, so that our translation applies if both have one.
 const DESTINATION_PRIORITY: i32 = -101;
-const SOURCE_PRIORITY: i32 = 99;
+
+/// After the NAT of iptables and firewalld, so that an SNAT rule of the user applies if both have one.
+const SOURCE_PRIORITY: i32 = 120;
 
 /// After the stages of the policy, with any `chainInsertMode`, so that the policy records the packets that it denies.
 const FORWARD_PRIORITY: i32 = 10;
@@ -49,6 +60,17 @@ const LOOPBACK_NETS: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::LOCALHOST), 128),
 ];
 
+/// What the rules for NAT need to know about the host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NatOptions {
+    /// `Some` if the node switches IPv4 forwarding on, or has done so.
+    pub guard: Option<Guard>,
+    /// Whether TCP connections of ended rules are still open. The kernel stops translating them when the last chain for NAT is gone.
+    pub is_draining: bool,
+    /// The protocols and sockets of the targets of redirects that are bound to a single address.
+    pub bound: BTreeSet<(u8, SocketAddr)>,
+}
+
 /// Limits the IPv4 forwarding that the node has switched on to the connections of NAT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Guard {
@@ -61,20 +83,28 @@ pub struct Guard {
 
 type Forward<'a> = (&'a Nat, &'a PortForward);
 
+/// The forwarded connections of one masquerading in one IP version.
+struct MasqueradedPath<'a> {
+    name: &'a str,
+    masquerading: &'a Masquerading,
+    family: Family,
+    conditions: Conditions,
+}
+
 pub(super) fn render(table: &mut Table<'_>) {
     let all = &table.structure.nat;
     let forwards = Vec::from_iter(all.iter().filter_map(|nat| Some((nat, nat.forward()?))));
     let to_targets = add_targets(table, &forwards);
     let masqueraded = Vec::from_iter(all.iter().flat_map(|nat| masqueraded_paths(table, nat)));
+    let forwards_packets = !to_targets.is_empty() || !masqueraded.is_empty();
 
     if !forwards.is_empty() {
         translate_destinations(table, &forwards);
     }
-    let forwards_packets = !to_targets.is_empty() || !masqueraded.is_empty();
-    if forwards_packets {
+    if forwards_packets || table.options.nat.is_draining {
         translate_sources(table, &forwards, &to_targets, &masqueraded);
     }
-    if forwards_packets || table.options.guard.is_some() {
+    if forwards_packets || table.options.nat.guard.is_some() {
         add_forward_chain(table, &to_targets, &masqueraded);
     }
 }
@@ -86,7 +116,7 @@ fn translate_destinations(table: &mut Table<'_>, forwards: &[Forward<'_>]) {
 
     let to_ports = Rule::new("to an address of this host", vec![Expr::OwnDestination, Expr::goto(PORTS)]);
     let prerouting = Hook::nat(HookPoint::Prerouting, DESTINATION_PRIORITY);
-    add_chain(table, "nat-prerouting", Some(prerouting), vec![to_ports.clone()]);
+    add_chain(table, PREROUTING, Some(prerouting), vec![to_ports.clone()]);
 
     // The kernel does not route a packet from a loopback address to another machine.
     let keep = |net: IpNet| {
@@ -155,9 +185,32 @@ fn by_port(table: &mut Table<'_>, forwards: &[Forward<'_>], ports: RangeInclusiv
 }
 
 fn translations(table: &mut Table<'_>, nat: &Nat, forward: &PortForward) -> Vec<Rule> {
-    let translate = Expr::TranslateDestination { address: forward.address, port: forward.port };
+    let mut rules = Vec::new();
+    let mut translate = |table: &mut Table<'_>, forward: &PortForward| {
+        let mut destination = vec![destination_ports(&forward.ports)];
+        destination.extend(forward.public.map(to_address));
 
-    forward_rules(table, (nat, forward), &[destination_ports(&forward.ports)], &[translate])
+        let action =
+            labelled(table, Expr::TranslateDestination { address: forward.address, port: forward.port });
+        rules.extend(forward_rules(table, (nat, forward), &destination, &action));
+    };
+
+    // `redirect` leads to the first address of the arriving interface. A socket at another address must get the clients of that one.
+    for (protocol, socket) in &table.options.nat.bound {
+        let address = Some(socket.ip());
+        let is_target = forward.address.is_none()
+            && forward.port == Some(socket.port())
+            && forward.protocols.contains(protocol);
+
+        if is_target && (forward.public.is_none() || forward.public == address) {
+            translate(
+                table,
+                &PortForward { public: address, address, protocols: vec![*protocol], ..forward.clone() },
+            );
+        }
+    }
+    translate(table, forward);
+    rules
 }
 
 /// The rules that run `action` for the clients and protocols of a forward, if `destination` matches too.
@@ -168,7 +221,10 @@ fn forward_rules(
     action: &[Expr],
 ) -> Vec<Rule> {
     let mut rules = Vec::new();
-    for clients in clients(table, nat) {
+    for (family, clients) in clients(table, nat) {
+        if forward.public.is_some_and(|only| Family::of_address(only) != family) {
+            continue;
+        }
         for number in &forward.protocols {
             let mut conditions = clients.clone();
             conditions.head.push(protocol(*number));
@@ -184,13 +240,15 @@ fn forward_rules(
 pub(super) fn forwarded_rules(table: &mut Table<'_>, nat: &Nat, action: &[Expr]) -> Vec<Rule> {
     let Some(forward) = nat.forward() else {
         let paths = masqueraded_paths(table, nat);
-        return paths.into_iter().flat_map(|(name, path)| path.rules(table, name, action)).collect();
+        return paths.into_iter().flat_map(|path| path.conditions.rules(table, path.name, action)).collect();
     };
     let Some(target) = forward.address else { return Vec::new() };
 
-    let to_target = Expr::Address { side: Side::Destination, op: Op::Eq, net: target.into() };
     let ports = Expr::OriginalPort(PortRange { min: *forward.ports.start(), max: *forward.ports.end() });
-    forward_rules(table, (nat, forward), &[to_target, ports], action)
+    let mut destination = vec![to_address(target), ports];
+    destination.extend(forward.public.map(Expr::OriginalAddress));
+
+    forward_rules(table, (nat, forward), &destination, action)
 }
 
 /// Adds a set with the targets of each IP version, and returns the matches for the forwarded connections to them.
@@ -213,33 +271,49 @@ fn add_targets(table: &mut Table<'_>, forwards: &[Forward<'_>]) -> Vec<Vec<Expr>
     matches
 }
 
-/// The conditions for the forwarded connections that a NAT masquerades, each with its name.
-fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<(&'a str, Conditions)> {
-    let NatAction::Masquerade(out_on) = &nat.action else { return Vec::new() };
+fn masqueraded_paths<'a>(table: &mut Table<'_>, nat: &'a Nat) -> Vec<MasqueradedPath<'a>> {
+    let Some(masquerading) = nat.masquerading() else { return Vec::new() };
 
     let mut paths = Vec::new();
-    for mut path in clients(table, nat) {
+    for (family, mut conditions) in clients(table, nat) {
         // The host's own packets have no arriving interface.
-        path.head.push(Expr::interfaces(Side::Source, ANY));
-        path.interfaces.push(alternatives::interfaces(Side::Destination, out_on));
-        paths.push((nat.name.as_str(), path));
+        conditions.head.push(Expr::interfaces(Side::Source, ANY));
+        conditions.interfaces.push(alternatives::interfaces(Side::Destination, &masquerading.out_on));
+        paths.push(MasqueradedPath { name: &nat.name, masquerading, family, conditions });
     }
     paths
+}
+
+fn masquerading_rules(table: &mut Table<'_>, path: &MasqueradedPath<'_>) -> Vec<Rule> {
+    let MasqueradedPath { name, masquerading, family, conditions } = path;
+    let mut rules = Vec::new();
+
+    let except = Vec::from_iter(masquerading.except.iter().copied().filter(|net| Family::of(net) == *family));
+    if !except.is_empty() {
+        let mut excepted = conditions.clone();
+        excepted.tail.extend(in_nets(table, Side::Destination, *family, &except));
+        rules.extend(excepted.rules(table, name, &[Expr::accept()]));
+    }
+
+    let translate =
+        labelled(table, masquerading.source(*family).map_or(Expr::Masquerade, Expr::TranslateSource));
+    rules.extend(conditions.clone().rules(table, name, &translate));
+    rules
 }
 
 fn translate_sources(
     table: &mut Table<'_>,
     forwards: &[Forward<'_>],
     to_targets: &[Vec<Expr>],
-    masqueraded: &[(&str, Conditions)],
+    masqueraded: &[MasqueradedPath<'_>],
 ) {
-    let mut rules = Vec::from_iter(
-        to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))),
-    );
-    for (name, path) in masqueraded {
-        rules.extend(path.clone().rules(table, name, &[Expr::Masquerade]));
+    // With another source, the packet would no longer match the IPsec policy, and would leave unencrypted.
+    let mut rules = vec![with("IPsec", &[Expr::ToIpsec], Expr::accept())];
+    rules.extend(to_targets.iter().map(|matches| with("forwarded port", matches, Expr::jump(TO_TARGET))));
+    for path in masqueraded {
+        rules.extend(masquerading_rules(table, path));
     }
-    add_chain(table, "nat-postrouting", Some(Hook::nat(HookPoint::Postrouting, SOURCE_PRIORITY)), rules);
+    add_chain(table, POSTROUTING, Some(Hook::nat(HookPoint::Postrouting, SOURCE_PRIORITY)), rules);
     if to_targets.is_empty() {
         return;
     }
@@ -260,26 +334,24 @@ fn translate_sources(
 
 /// Clamps the MSS, because a tunnel or PPPoE has a smaller MTU, and a TCP connection hangs if the ICMP errors about that are lost. With a
 /// [`Guard`], the chain also drops the IPv4 packets that no NAT rule needs.
-fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[(&str, Conditions)]) {
+fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masqueraded: &[MasqueradedPath<'_>]) {
     let mut rules = vec![Rule::new("clamp the MSS", vec![Expr::ClampMss])];
 
-    if let Some(guard) = &table.options.guard {
+    if let Some(guard) = &table.options.nat.guard {
         // A connection that began while the table was missing is known, and a host without an endpoint has no other rule for UDP.
         rules.push(with("severed", &[Expr::Severed], Expr::drop()));
 
         let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
-        rules.push(accept(
-            "known connections",
-            &[Expr::CtState(vec![CtState::Established, CtState::Related])],
-        ));
+        rules.extend(known_connections(table).iter().map(|matches| accept("known connections", matches)));
         rules.push(accept("the node has switched on only IPv4", &[Expr::NfProto(Family::V6)]));
         rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
 
         // NAT ignores an invalid packet, which would leave with its private source.
-        for (name, path) in masqueraded {
-            let mut path = path.clone();
-            path.head.push(Expr::CtState(vec![CtState::New]));
-            rules.extend(path.rules(table, name, &[Expr::accept()]));
+        let admit = labelled(table, Expr::accept());
+        for path in masqueraded {
+            let mut conditions = path.conditions.clone();
+            conditions.head.push(Expr::CtState(vec![CtState::New]));
+            rules.extend(conditions.rules(table, path.name, &admit));
         }
 
         let from = |name: &String| [Expr::Interface { side: Side::Source, name: name.clone() }];
@@ -297,8 +369,24 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
     add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
 }
 
+/// The matches for the later packets of connections that the guard has admitted. It must not accept every reply: if only one
+/// interface had forwarded before, the replies would complete a path that no rule names.
+fn known_connections(table: &Table<'_>) -> Vec<Vec<Expr>> {
+    let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
+    if !table.options.labels {
+        return vec![vec![known]];
+    }
+
+    vec![vec![known.clone(), Expr::Translated], vec![known, Expr::HasLabel(OF_NAT)]]
+}
+
+/// Labels the connection if the kernel can do that, and then runs the action.
+fn labelled(table: &Table<'_>, action: Expr) -> Vec<Expr> {
+    table.options.labels.then_some(Expr::SetLabel(OF_NAT)).into_iter().chain([action]).collect()
+}
+
 /// The conditions for the clients of a NAT during its time, for each IP version that has clients.
-fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<Conditions> {
+fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<(Family, Conditions)> {
     let mut by_family = Vec::new();
     for family in Family::ALL {
         let nets = nat.clients(family);
@@ -312,12 +400,8 @@ fn clients(table: &mut Table<'_>, nat: &Nat) -> Vec<Conditions> {
         }
 
         let interfaces = vec![alternatives::interfaces(Side::Source, &nat.on)];
-        by_family.push(Conditions {
-            interfaces,
-            head: vec![Expr::NfProto(family)],
-            tail,
-            ..Conditions::default()
-        });
+        let head = vec![Expr::NfProto(family)];
+        by_family.push((family, Conditions { interfaces, head, tail, ..Conditions::default() }));
     }
     by_family
 }
@@ -335,6 +419,10 @@ fn with(label: &str, matches: &[Expr], action: Expr) -> Rule {
 
 fn at_both_sides(interface: &str) -> [Expr; 2] {
     [Side::Source, Side::Destination].map(|side| Expr::Interface { side, name: interface.to_owned() })
+}
+
+fn to_address(address: IpAddr) -> Expr {
+    Expr::Address { side: Side::Destination, op: Op::Eq, net: address.into() }
 }
 
 fn protocol(protocol: u8) -> Expr {

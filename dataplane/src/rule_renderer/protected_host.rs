@@ -14,7 +14,7 @@ use ipnet::IpNet;
 
 use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
 use crate::policy::desired::Protected;
-use crate::rule_renderer::{Table, purposes};
+use crate::rule_renderer::{Table, ipvs, purposes};
 
 /// The label of the rules that leave a packet to another stage.
 pub(crate) const OTHER_STAGE: &str = "for another stage";
@@ -74,6 +74,8 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
         rules.extend(
             bridges.keys().map(|name| Rule::new(FOR_GUESTS, vec![at(name), service(), Expr::accept()])),
         );
+    } else if matches!(stage, Stage::ForwardIngress | Stage::ForwardEgress) {
+        rules.extend(ipvs::accept_replies(table));
     }
     rules
 }
@@ -96,6 +98,7 @@ pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Opt
         }
     }
     rules.extend(resolvers_over_tcp(table));
+    rules.extend(ipvs::accept_outgoing(table));
     jump_unless_empty(table, NEEDED, rules)
 }
 

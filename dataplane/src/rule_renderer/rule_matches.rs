@@ -14,6 +14,7 @@ use crate::nft::{Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetK
 use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::alternatives::{self, Conditions};
+use crate::rule_renderer::link_local::{self, Variant};
 use crate::rule_renderer::shared_lookups::Lookup;
 use crate::rule_renderer::timers::End;
 use crate::rule_renderer::{Table, names};
@@ -104,6 +105,25 @@ fn for_family(
     label: &str,
     action: &[Expr],
 ) -> Vec<Rule> {
+    let sources = link_local::variants(table, &rule.source, family);
+    let destinations = link_local::variants(table, &rule.destination, family);
+
+    let mut rules = Vec::new();
+    for source in &sources {
+        for destination in &destinations {
+            rules.extend(conditions(table, rule, family, [source, destination]).rules(table, label, action));
+        }
+    }
+    rules
+}
+
+/// The conditions for one variant of the source and one of the destination.
+fn conditions(
+    table: &mut Table<'_>,
+    rule: &PolicyRule,
+    family: Option<Family>,
+    variants: [&Variant; 2],
+) -> Conditions {
     // The caller has chosen the family and the action, and `lifetime` reads the options.
     let PolicyRule {
         action: _,
@@ -124,7 +144,9 @@ fn for_family(
 
     let mut conditions = Conditions::default();
     let mut tail = lifetime(table, rule);
-    for (side, entity) in [(Side::Source, source), (Side::Destination, destination)] {
+    for ((side, entity), variant) in
+        [(Side::Source, source), (Side::Destination, destination)].into_iter().zip(variants)
+    {
         // `port_alternatives` reads the other ports.
         let EntityMatch {
             nets,
@@ -146,7 +168,16 @@ fn for_family(
         tail.extend(addresses(table, side, family, Op::Eq, nets));
         tail.extend(addresses(table, side, family, Op::NotEq, not_nets));
         tail.extend(domains.as_ref().map(|domains| by_name(table, side, family, domains)));
-        for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set)] {
+
+        tail.extend(addresses(table, side, family, Op::Eq, &variant.addresses));
+        tail.extend(addresses(table, side, family, Op::NotEq, &variant.excluded_addresses));
+        tail.extend(
+            variant.excluded_interfaces.iter().map(|name| Expr::OtherInterface { side, name: name.clone() }),
+        );
+        conditions.interfaces.push(alternatives::interfaces(side, &variant.interfaces));
+
+        let set = set.as_ref().filter(|_| !variant.replaces_set);
+        for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set.as_ref())] {
             let Some(id) = id else { continue };
             let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
             match &lookup.sets[..] {
@@ -162,7 +193,7 @@ fn for_family(
         head.extend(icmp_matches(*icmp, *not_icmp, family));
     }
 
-    Conditions { head, tail, ..conditions }.rules(table, label, action)
+    Conditions { head, tail, ..conditions }
 }
 
 /// The match of a local rule. After it, nft 1.1 refuses addresses and rejections, unless a match of the family follows.

@@ -230,6 +230,17 @@ pub fn rule_of(object: &AnyResource) -> Option<RuleCommand> {
     Some(id.to_command().map(|rule| options.added_to(RuleSpec { comment, ..rule }), |nat| nat))
 }
 
+/// The command that replaces a permanent `deny` by one with an exception for the peers of an `allow`. It keeps the options.
+pub fn with_exception_for(deny: &AnyResource, allow: &RuleId) -> Option<String> {
+    let id = RuleId::of_unedited(deny).filter(|id| !id.is_local && deny.expiries().next().is_none())?;
+    let (options, _) = Periods::of(deny).first()?;
+    let replaced = vec!["--instead-of".to_owned(), quoted_words(id.arguments())];
+
+    Some(quoted_words(
+        [id.with_exception_for(allow)?.arguments(), rule_flags(deny, options), replaced].concat(),
+    ))
+}
+
 /// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
 pub fn of_policy(object: &AnyResource) -> Option<String> {
     if object.meta().is_derived {

@@ -44,6 +44,8 @@ pub struct OwnHost {
     pub network: HostNetwork,
     /// The protocols and ports on which it listens. They matter only beside published ports.
     pub listening: BTreeSet<(u8, u16)>,
+    /// Those on which it listens only at loopback addresses. They matter only for a port forward.
+    pub loopback_ports: BTreeSet<(u8, u16)>,
 }
 
 /// What a rollback needs from the history.

@@ -23,6 +23,8 @@ pub struct SshSearch {
     pub found: Vec<u16>,
     /// All TCP ports on which the host listens.
     pub listening: Vec<u16>,
+    /// The protocols and ports on which it listens only at loopback addresses.
+    pub loopback_ports: BTreeSet<(u8, u16)>,
     /// The port of the user's session, if that is on this host.
     pub session: Option<u16>,
     /// The network of the host, if it has answered.

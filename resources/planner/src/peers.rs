@@ -16,7 +16,7 @@ use crate::source::{PlanError, Source};
 use crate::{list, nets};
 
 /// Alternatives in one selector, so that it is not too long.
-const SELECTORS_MAX: usize = 8;
+pub(crate) const SELECTORS_MAX: usize = 8;
 
 /// One end of a rule. A peer needs to match only one entry. Without entries, everybody matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -126,6 +126,24 @@ impl Peers {
 
     pub(crate) fn is_anywhere(&self) -> bool {
         *self == Peers::default()
+    }
+
+    /// Whether these are only addresses, each of which is in a network of the other peers.
+    pub(crate) fn are_addresses_within(&self, other: &Peers) -> bool {
+        let is_within = |own: &IpNet| other.nets.iter().any(|net| net.contains(own));
+
+        *self == Peers { nets: self.nets.clone(), ..Peers::default() } && self.nets.iter().all(is_within)
+    }
+
+    /// Adds the entries of other peers.
+    pub(crate) fn add(&mut self, other: Peers) {
+        let Peers { nets, names, sites, labels, all } = other;
+
+        self.nets.extend(nets);
+        self.names.extend(names);
+        self.sites.extend(sites);
+        self.labels.extend(labels);
+        self.all |= all;
     }
 
     /// The number of entries. Everybody counts as one.

@@ -464,6 +464,7 @@ pub(crate) fn open_to_all(host: &str, ports: Ports) -> RuleId {
         ports,
         own,
         other,
+        except: None,
         on: Vec::new(),
         forward: None,
     }

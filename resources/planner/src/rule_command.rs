@@ -90,7 +90,14 @@ impl RuleCommand {
     pub fn without_options(&self) -> RuleCommand {
         self.without_comment().map(
             |rule| RuleSpec { limit: None, reject: None, past_docker: None, for_seconds: None, ..rule },
-            |nat| NatSpec { masquerade: false, past_docker: None, for_seconds: None, ..nat },
+            |nat| NatSpec {
+                source: None,
+                except: None,
+                masquerade: false,
+                past_docker: None,
+                for_seconds: None,
+                ..nat
+            },
         )
     }
 
@@ -157,6 +164,7 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
         ports: _,
         from,
         to,
+        except,
         out,
         forward,
         at,
@@ -183,6 +191,7 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
         ("--from", Argument::List(from)),
         ("--to", Argument::List(to)),
         ("--at", Argument::List(at)),
+        ("--except", Argument::List(except)),
         ("--list", Argument::Text(list.clone())),
         ("--limit", Argument::Text(limit.clone().filter(|limit| limit != NO_LIMIT))),
         ("--no-limit", Argument::Switch(limit.as_deref() == Some(NO_LIMIT))),
@@ -197,8 +206,22 @@ fn rule_flags(rule: &RuleSpec) -> Flags<'_> {
 }
 
 fn nat_flags(nat: &NatSpec) -> Flags<'_> {
-    let NatSpec { ports: _, to, masquerade, past_docker, from, on, out_on, at, comment, for_seconds, remove } =
-        nat;
+    let NatSpec {
+        ports: _,
+        to,
+        address,
+        source,
+        except,
+        masquerade,
+        past_docker,
+        from,
+        on,
+        out_on,
+        at,
+        comment,
+        for_seconds,
+        remove,
+    } = nat;
 
     vec![
         ("--to", Argument::List(to)),
@@ -206,6 +229,9 @@ fn nat_flags(nat: &NatSpec) -> Flags<'_> {
         ("--out-on", Argument::List(out_on)),
         ("--from", Argument::List(from)),
         ("--at", Argument::List(at)),
+        ("--address", Argument::List(address)),
+        ("--source", Argument::List(source)),
+        ("--except", Argument::List(except)),
         ("--masquerade", Argument::Switch(*masquerade)),
         ("--past-docker", Argument::Switch(*past_docker == Some(true))),
         ("--no-past-docker", Argument::Switch(*past_docker == Some(false))),

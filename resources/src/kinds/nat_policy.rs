@@ -93,6 +93,8 @@ object! {
     pub struct PortForwardSpec {
         /// If omitted, both TCP and UDP.
         "protocol" => protocol: Option<String> as Shape::Enum(&["TCP", "UDP"]),
+        /// The only address of the host at which the forward applies, while the host has it. If omitted, all of its addresses.
+        "address" => address: Option<String>,
         /// The port at the addresses of the host, or the first port of a range.
         "port" => port: u16,
         /// The last port of the range.
@@ -107,10 +109,15 @@ object! {
         "masquerade" => masquerade: bool,
     }
 
-    /// Where masqueraded connections leave.
+    /// Where masqueraded connections leave, and with which address.
     pub struct MasqueradeSpec {
         /// The interfaces: names, prefixes such as eth*, or * for all.
         "outOn" => out_on: Vec<String>,
+        /// The source that the connections get: at most one address for each IP version. Without one, they get the address of the
+        /// interface at which they leave.
+        "source" => source: Vec<String>,
+        /// The addresses and ranges of the servers whose connections are forwarded without a translation.
+        "except" => except: Vec<String>,
     }
 }
 
@@ -136,6 +143,13 @@ impl PortForwardSpec {
             checker.invalid("spec.portForward.protocol", protocol, "must be TCP or UDP");
         }
 
+        if let Some(address) = &self.address {
+            let target = self.to_address.as_ref().and_then(|target| target.parse().ok());
+            checker.text("spec.portForward.address", address, |text| {
+                check_public(parse_address(text)?, target, sources)
+            });
+        }
+
         let Some(address) = &self.to_address else {
             if self.to_port.is_none() || self.masquerade {
                 checker.required(
@@ -145,9 +159,8 @@ impl PortForwardSpec {
             }
             return;
         };
-        checker.text("spec.portForward.toAddress", address, |text| {
-            check_target(text.parse().map_err(|_| "must be an IP address".to_owned())?, sources)
-        });
+        checker
+            .text("spec.portForward.toAddress", address, |text| check_target(parse_address(text)?, sources));
     }
 }
 
@@ -172,29 +185,79 @@ impl MasqueradeSpec {
                 checker.invalid(&format!("spec.from[{index}]"), net.to_string(), why);
             }
         }
+
+        let addresses = Vec::from_iter(self.source.iter().filter_map(|text| text.parse().ok()));
+        checker.unique_texts("spec.masquerade.source", &self.source, |text| {
+            check_source(parse_address(text)?, &addresses, &spec.sources())
+        });
+
+        checker.unique_texts("spec.masquerade.except", &self.except, is_exact_net);
+        checker.at_most("spec.masquerade.except", self.except.len(), NAT_SOURCES_MAX, "use wider networks");
     }
 }
 
 /// Checks the target of a port forward for these clients.
 pub fn check_target(address: IpAddr, sources: &[IpNet]) -> Result<(), String> {
+    if address.is_loopback() {
+        return Err(
+            "cannot be reached from the network; for a port of the host itself, leave the address out"
+                .to_owned(),
+        );
+    }
+    check_unicast(address)?;
+
+    if sources.iter().any(|net| net.addr().is_ipv4() != address.is_ipv4()) {
+        return Err(
+            "must have the IP version of all clients, because NAT cannot change the version".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// Checks the address of the host at which a port forward applies.
+pub fn check_public(address: IpAddr, target: Option<IpAddr>, sources: &[IpNet]) -> Result<(), String> {
+    check_unicast(address)?;
+
+    if target.is_some_and(|target| target.is_ipv4() != address.is_ipv4()) {
+        return Err(
+            "must have the IP version of the target, because NAT cannot change the version".to_owned()
+        );
+    }
+    check_target(address, sources)
+}
+
+/// Checks one of the `addresses` that masquerading gives to these clients.
+pub fn check_source(address: IpAddr, addresses: &[IpAddr], clients: &[IpNet]) -> Result<(), String> {
+    let has_same_version = |other: IpAddr| other.is_ipv4() == address.is_ipv4();
+    check_unicast(address)?;
+
+    if addresses.iter().any(|other| *other != address && has_same_version(*other)) {
+        return Err("must be the only address of its IP version; write one rule for each address".to_owned());
+    }
+    if !clients.is_empty() && !clients.iter().any(|net| has_same_version(net.addr())) {
+        return Err("must have the IP version of a client, because NAT cannot change the version".to_owned());
+    }
+    Ok(())
+}
+
+fn check_unicast(address: IpAddr) -> Result<(), String> {
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     let is_broadcast = address == std::net::Ipv4Addr::BROADCAST;
 
-    if address.is_loopback() {
-        Err("cannot be reached from the network; for a port of the host itself, leave the address out"
-            .to_owned())
-    } else if address.is_unspecified()
+    if address.is_unspecified()
+        || address.is_loopback()
         || address.is_multicast()
         || is_broadcast
         || is_link_local
         || address != address.to_canonical()
     {
-        Err("must be the routed address of one machine".to_owned())
-    } else if sources.iter().any(|net| net.addr().is_ipv4() != address.is_ipv4()) {
-        Err("must have the IP version of all clients, because NAT cannot change the version".to_owned())
-    } else {
-        Ok(())
+        return Err("must be the routed address of one machine".to_owned());
     }
+    Ok(())
+}
+
+fn parse_address(text: &str) -> Result<IpAddr, String> {
+    text.parse().map_err(|_| "must be an IP address".to_owned())
 }
 
 /// Checks a network whose connections are masqueraded.

@@ -9,7 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Nat, NatAction};
+use ipnet::IpNet;
+
+use super::{Masquerading, Nat, NatAction};
 use crate::address::Family;
 use crate::expiry::LATEST;
 use crate::kinds::policy_spec::DEFAULT_TIER;
@@ -155,7 +157,7 @@ fn rules(nat: &Nat, nets: Vec<String>) -> Vec<Rule> {
     };
 
     match &nat.action {
-        NatAction::Masquerade(out_on) => {
+        NatAction::Masquerade(Masquerading { out_on, .. }) => {
             vec![Rule {
                 destination: EntityRule { interfaces: out_on.clone(), ..EntityRule::default() },
                 ..rule
@@ -163,13 +165,14 @@ fn rules(nat: &Nat, nets: Vec<String>) -> Vec<Rule> {
         }
         NatAction::Forward(forward) => {
             let ports = vec![Port::Range { min: *forward.ports.start(), max: *forward.ports.end() }];
+            let nets = Vec::from_iter(forward.public.map(|address| IpNet::from(address).to_string()));
             let with_protocol = |number: &u8| Rule {
                 protocol: Some(Protocol::Name(if *number == TCP {
                     ProtocolName::Tcp
                 } else {
                     ProtocolName::Udp
                 })),
-                destination: EntityRule { ports: ports.clone(), ..EntityRule::default() },
+                destination: EntityRule { nets: nets.clone(), ports: ports.clone(), ..EntityRule::default() },
                 ..rule.clone()
             };
             forward.protocols.iter().map(with_protocol).collect()

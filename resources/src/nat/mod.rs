@@ -11,6 +11,7 @@
 
 pub mod admission;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -19,11 +20,11 @@ use ipnet::IpNet;
 
 use crate::address::Family;
 use crate::expiry::{EARLIEST, Time};
-use crate::kinds::nat_policy::{NatPolicy, PRIVATE_IPV6, PortForwardSpec};
+use crate::kinds::nat_policy::{MasqueradeSpec, NatPolicy, PRIVATE_IPV6, PortForwardSpec};
 use crate::packet::{TCP, UDP};
 use crate::protection::{HOST, endpoint_key, host_label};
 use crate::rule::interface;
-use crate::{AnyResource, Kind, ResourceKey, Selector};
+use crate::{AnyResource, Kind, ResourceKey, Selector, parse_net};
 
 /// Our chain in the table `filter` of iptables. It accepts the connections of rules with `--past-docker`.
 pub const PAST_DOCKER_CHAIN: &str = "APPLIANCE-FORWARD";
@@ -50,13 +51,37 @@ pub struct Nat {
 pub enum NatAction {
     /// It changes the destination.
     Forward(PortForward),
-    /// It changes the source of the connections that leave at an interface with one of these patterns.
-    Masquerade(Vec<String>),
+    /// It changes the source.
+    Masquerade(Masquerading),
+}
+
+/// Where connections leave, and which source they get.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Masquerading {
+    /// The patterns of the leaving interfaces.
+    pub out_on: Vec<String>,
+    /// The fixed sources, at most one for each IP version.
+    pub sources: Vec<IpAddr>,
+    /// The servers whose connections keep their source.
+    pub except: Vec<IpNet>,
+}
+
+/// The source that a [`Masquerading`] gives to one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewSource {
+    /// The connection is forwarded with the address of its client.
+    Unchanged,
+    /// It gets the address of the leaving interface.
+    OfInterface,
+    /// It gets this address.
+    Fixed(IpAddr),
 }
 
 /// Ports of the host, and their target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortForward {
+    /// The only address of the host at which it applies. `None` for all.
+    pub public: Option<IpAddr>,
     /// TCP, UDP or both.
     pub protocols: Vec<u8>,
     /// The ports at the addresses of the host.
@@ -79,7 +104,7 @@ impl Nat {
         let spec = &policy.spec;
         let action = match (&spec.port_forward, &spec.masquerade) {
             (Some(forward), None) => NatAction::Forward(PortForward::of(forward)),
-            (None, Some(masquerade)) => NatAction::Masquerade(masquerade.out_on.clone()),
+            (None, Some(masquerade)) => NatAction::Masquerade(Masquerading::of(masquerade)),
             _ => return None,
         };
 
@@ -101,11 +126,19 @@ impl Nat {
         }
     }
 
+    /// `None` for a port forward.
+    pub fn masquerading(&self) -> Option<&Masquerading> {
+        match &self.action {
+            NatAction::Forward(_) => None,
+            NatAction::Masquerade(masquerading) => Some(masquerading),
+        }
+    }
+
     /// The clients of one IP version. Empty if the NAT is not for that version.
     pub fn clients(&self, family: Family) -> Vec<IpNet> {
         if self
             .forward()
-            .and_then(|forward| forward.address)
+            .and_then(|forward| forward.address.or(forward.public))
             .is_some_and(|to| Family::of_address(to) != family)
         {
             return Vec::new();
@@ -136,20 +169,73 @@ impl Nat {
             && self.clients(Family::of_address(client)).iter().any(|net| net.contains(&client))
     }
 
-    /// Whether it masquerades a forwarded connection.
+    /// Whether it is a masquerading that forwards the connections of this client on this path. It may leave some untranslated.
     pub fn masquerades(&self, arriving: &str, leaving: &str, client: IpAddr) -> bool {
-        let NatAction::Masquerade(out_on) = &self.action else { return false };
-
-        interface::admits(out_on, Some(leaving)) && self.has_client(Some(arriving), client)
+        self.masquerading().is_some_and(|masquerading| interface::admits(&masquerading.out_on, Some(leaving)))
+            && self.has_client(Some(arriving), client)
     }
 
-    /// If two forwards have the same connection, the one with the lower value applies. That is one with an end before a permanent one,
+    /// Whether it is a port forward for this connection to an address of the host.
+    pub fn forwards(&self, arriving: Option<&str>, client: IpAddr, protocol: u8, server: SocketAddr) -> bool {
+        let has_server = |forward: &PortForward| {
+            forward.has_port(protocol, server.port()) && forward.public.is_none_or(|only| only == server.ip())
+        };
+
+        self.forward().is_some_and(has_server) && self.has_client(arriving, client)
+    }
+
+    /// If two rules have the same connection, the one with the lower value applies. That is one with an end before a permanent one,
     /// and otherwise the narrower one.
     pub fn precedence(&self) -> impl Ord + use<> {
+        let is_at_all_addresses = self.forward().is_none_or(|forward| forward.public.is_none());
         let widest_prefix = self.from.iter().map(IpNet::prefix_len).min().unwrap_or(0);
         let size = self.forward().map(|forward| (forward.ports.len(), forward.protocols.len()));
+        let interfaces =
+            self.masquerading().map(|masquerading| [&self.on, &masquerading.out_on].map(|list| width(list)));
 
-        (self.end.is_none(), std::cmp::Reverse(widest_prefix), self.on.is_empty(), size, self.name.clone())
+        (
+            self.end.is_none(),
+            is_at_all_addresses,
+            Reverse(widest_prefix),
+            self.on.is_empty(),
+            size,
+            interfaces,
+            self.name.clone(),
+        )
+    }
+}
+
+/// Orders lists of interfaces by how many they can match. A short prefix matches the most.
+fn width(patterns: &[String]) -> (Option<Reverse<usize>>, usize) {
+    let shortest_prefix = patterns.iter().filter_map(|pattern| pattern.strip_suffix('*')).map(str::len).min();
+
+    (shortest_prefix.map(Reverse), patterns.len())
+}
+
+impl Masquerading {
+    fn of(spec: &MasqueradeSpec) -> Masquerading {
+        Masquerading {
+            out_on: spec.out_on.clone(),
+            sources: spec.source.iter().filter_map(|address| address.parse().ok()).collect(),
+            except: spec.except.iter().filter_map(|net| parse_net(net)).collect(),
+        }
+    }
+
+    /// Whether all of its connections get the address of their interface.
+    pub fn is_plain(&self) -> bool {
+        self.sources.is_empty() && self.except.is_empty()
+    }
+
+    /// The fixed source for one IP version.
+    pub fn source(&self, family: Family) -> Option<IpAddr> {
+        self.sources.iter().copied().find(|source| Family::of_address(*source) == family)
+    }
+
+    fn new_source(&self, server: IpAddr) -> NewSource {
+        if self.except.iter().any(|net| net.contains(&server)) {
+            return NewSource::Unchanged;
+        }
+        self.source(Family::of_address(server)).map_or(NewSource::OfInterface, NewSource::Fixed)
     }
 }
 
@@ -162,6 +248,7 @@ impl PortForward {
         };
 
         PortForward {
+            public: spec.address.as_ref().and_then(|address| address.parse().ok()),
             protocols,
             ports: spec.port..=spec.end_port.unwrap_or(spec.port),
             address: spec.to_address.as_ref().and_then(|address| address.parse().ok()),
@@ -175,6 +262,12 @@ impl PortForward {
         self.protocols.contains(&protocol) && self.ports.contains(&port)
     }
 
+    /// Whether the target sees the address of the host. Without `--masquerade`, it does only if its reply would not return through the
+    /// host: if the packet leaves where it has arrived, or if the host itself is the client.
+    pub fn hides_client(&self, arriving: Option<&str>, leaving: &str) -> bool {
+        self.masquerades || arriving.is_none_or(|name| name == leaving)
+    }
+
     /// Whether both have a port of the host.
     pub fn shares_port_with(&self, other: &PortForward) -> bool {
         let first = *self.ports.start().max(other.ports.start());
@@ -182,6 +275,11 @@ impl PortForward {
         self.protocols
             .iter()
             .any(|protocol| self.has_port(*protocol, first) && other.has_port(*protocol, first))
+    }
+
+    /// Whether both apply at an address of the host.
+    pub fn shares_address_with(&self, other: &PortForward) -> bool {
+        self.public.zip(other.public).is_none_or(|(own, other)| own == other)
     }
 
     /// The target as `--to` takes it: `10.0.0.5`, `[fd00::5]:80` or `:8080`.
@@ -242,11 +340,22 @@ pub fn forward_for<'a>(
     arriving: Option<&str>,
     client: IpAddr,
     protocol: u8,
-    port: u16,
+    server: SocketAddr,
 ) -> Option<&'a PortForward> {
-    all.iter().find_map(|nat| {
-        nat.forward().filter(|forward| forward.has_port(protocol, port) && nat.has_client(arriving, client))
-    })
+    all.iter().find(|nat| nat.forwards(arriving, client, protocol, server))?.forward()
+}
+
+/// The source that a forwarded connection gets. `None` if no masquerading has it. `all` is in the same order.
+pub fn new_source(
+    all: &[Nat],
+    arriving: &str,
+    leaving: &str,
+    client: IpAddr,
+    server: IpAddr,
+) -> Option<NewSource> {
+    let first = all.iter().find(|nat| nat.masquerades(arriving, leaving, client))?;
+
+    Some(first.masquerading()?.new_source(server))
 }
 
 /// Whether other machines can route through this address of a host. The gateway of a routed guest is often a link-local IPv4 address.

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 
 use super::forward_policy::{End, ForwardPolicy, Service, address_ranges, port_ranges};
-use super::host::{HostNetwork, is_on_every_link};
+use super::host::HostNetwork;
 use super::routing::{MAIN_TABLE, RouteKind};
 use super::stable_names::DOCKER_BRIDGES;
 use crate::address::{Family, Ranges, number};
@@ -18,7 +18,7 @@ use crate::nat::{Nat, NatAction};
 use crate::packet::{LOOPBACK, Packet, Path, TCP, UDP};
 use crate::protection::Bridge;
 use crate::rule::interface::{ANY, matches};
-use crate::{Action, EntityRule, Port, Rule, parse_net};
+use crate::{Action, EntityRule, Port, Rule, is_link_local_v6, parse_net};
 
 /// Upper limit for the paths between two patterns. With more, nothing is known before the first packet.
 const PATHS_MAX: usize = 1_024;
@@ -136,7 +136,7 @@ impl HostNetwork {
         let mut nets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
         let mut not_by_default = Vec::new();
         for route in &self.routing.routes {
-            if is_on_every_link(route.to.addr()) || route.to.addr().is_multicast() {
+            if is_link_local_v6(&route.to.addr()) || route.to.addr().is_multicast() {
                 continue;
             }
             for name in route.interfaces.iter().filter(|name| *name != LOOPBACK) {
@@ -221,9 +221,9 @@ impl<'a> Named<'a> {
         let clients = peers(&nat.on, address_ranges(&nat.clients(family), family));
 
         match &nat.action {
-            NatAction::Masquerade(out_on) => Named {
+            NatAction::Masquerade(masquerading) => Named {
                 clients,
-                servers: peers(out_on, family.addresses()),
+                servers: peers(&masquerading.out_on, family.addresses()),
                 service: any_service(),
                 is_nat: true,
             },

@@ -11,10 +11,10 @@ use super::routing::{Route, RouteKind, Routing, interfaces_of};
 use super::translation::{Arrival, Translation};
 use crate::address::Family;
 use crate::host::nat::{NatRule, NatTarget};
-use crate::is_visible_to_others;
 use crate::nat::Nat;
 use crate::packet::{LOOPBACK, Message, Packet, Path};
 use crate::protection::FoundBridge;
+use crate::{Links, is_link_local_v6, is_visible_to_others};
 
 /// The kinds of interfaces whose peers reach each other only through a host.
 const VPN_KINDS: [&str; 2] = ["wireguard", "tun"];
@@ -109,6 +109,11 @@ impl HostNetwork {
         self.interfaces
             .iter()
             .flat_map(|(name, interface)| interface.addresses.iter().map(|net| (name.as_str(), *net)))
+    }
+
+    /// The same as a list that does not borrow the description.
+    pub fn to_links(&self) -> Links {
+        self.links().map(|(name, net)| (name.to_owned(), net)).collect()
     }
 
     /// The interface that has this address.
@@ -226,7 +231,8 @@ impl HostNetwork {
 
     /// Where a packet leaves. `arriving` is `None` for a packet of the host itself.
     pub fn leaving(&self, arriving: Option<&str>, source: IpAddr, destination: IpAddr) -> Vec<&str> {
-        if destination.is_multicast() || destination == Ipv4Addr::BROADCAST || is_on_every_link(destination) {
+        if destination.is_multicast() || destination == Ipv4Addr::BROADCAST || is_link_local_v6(&destination)
+        {
             return self.link_of(source);
         }
         interfaces_of(self.routing.find(arriving.unwrap_or(LOOPBACK), source, destination))
@@ -279,7 +285,7 @@ impl HostNetwork {
     }
 
     fn routes_of_reply(&self, source: IpAddr, destination: IpAddr) -> Vec<&Route> {
-        if is_on_every_link(source) {
+        if is_link_local_v6(&source) {
             return Vec::new();
         }
         let mut reply_arrives = LOOPBACK;
@@ -296,8 +302,4 @@ impl HostNetwork {
             .map(|(name, _)| name)
             .collect()
     }
-}
-
-pub(super) fn is_on_every_link(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }

@@ -7,9 +7,9 @@ use ipnet::IpNet;
 use super::host::HostNetwork;
 use crate::address::Family;
 use crate::host::nat::{NatCondition, NatRule, NatTarget};
-use crate::nat::{self, Nat, PortForward, can_be_gateway};
+use crate::nat::{self, Nat, NewSource, PortForward, can_be_gateway};
 use crate::packet::stage::InterfaceSide;
-use crate::packet::{Packet, Path, TCP};
+use crate::packet::{Packet, TCP};
 use crate::rule::interface::ANY;
 
 /// The table of our own rules, as nft names it.
@@ -61,20 +61,30 @@ impl HostNetwork {
     }
 
     /// The source that our NAT gives to a packet. `None` if the source stays.
-    ///
-    /// A forwarded port keeps the address of its client, unless the reply would not return through this host. That is the case if the
-    /// packet leaves where it has arrived, or if the host itself is the client.
     pub fn translated_source(&self, packet: &Packet) -> Option<IpAddr> {
         let leaving = packet.path.interface(InterfaceSide::Leaving)?;
         let arriving = packet.path.interface(InterfaceSide::Arriving);
-        let hides_client =
-            |forward: &PortForward| forward.masquerades || arriving.is_none_or(|name| name == leaving);
-        if !self.forward_of(packet).is_some_and(hides_client) && !self.is_masqueraded(packet) {
-            return None;
-        }
 
+        let client = packet.source.ip();
+        let new_source =
+            if self.forward_of(packet).is_some_and(|forward| forward.hides_client(arriving, leaving)) {
+                NewSource::OfInterface
+            } else {
+                nat::new_source(&self.own_nat, arriving?, leaving, client, packet.final_destination().ip())?
+            };
+
+        match new_source {
+            NewSource::Unchanged => None,
+            NewSource::OfInterface => self.masquerading_address(leaving, client),
+            NewSource::Fixed(address) => Some(address),
+        }
+    }
+
+    /// The address that the kernel gives to a masqueraded client at this interface.
+    pub fn masquerading_address(&self, leaving: &str, client: IpAddr) -> Option<IpAddr> {
         let mut addresses = self.links().filter(|(name, _)| *name == leaving).map(|(_, net)| net.addr());
-        addresses.find(|own| own.is_ipv4() == packet.source.is_ipv4() && can_be_gateway(own))
+
+        addresses.find(|own| own.is_ipv4() == client.is_ipv4() && can_be_gateway(own))
     }
 
     /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs
@@ -93,19 +103,7 @@ impl HostNetwork {
             return None;
         }
 
-        nat::forward_for(
-            &self.own_nat,
-            arriving,
-            packet.source.ip(),
-            packet.protocol,
-            packet.destination.port(),
-        )
-    }
-
-    fn is_masqueraded(&self, packet: &Packet) -> bool {
-        let Path::Through { from, to } = &packet.path else { return false };
-
-        self.own_nat.iter().any(|nat| nat.masquerades(from, to, packet.source.ip()))
+        nat::forward_for(&self.own_nat, arriving, packet.source.ip(), packet.protocol, packet.destination)
     }
 
     /// One rule for each arriving interface.
@@ -116,6 +114,7 @@ impl HostNetwork {
             NatCondition::Ports(vec![(*forward.ports.start(), *forward.ports.end())]),
         ];
         conditions.extend(forward.address.map(|to| NatCondition::Family(Family::of_address(to))));
+        conditions.extend(forward.public.map(|only| NatCondition::Destination(vec![only.into()])));
         if !nat.from.is_empty() {
             conditions.push(NatCondition::Source(nat.from.clone()));
         }

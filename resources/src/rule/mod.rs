@@ -139,9 +139,10 @@ object! {
     /// The metadata of a rule.
     #[derive(Eq)]
     pub struct RuleMetadata {
-        /// Annotations. Four have an effect: appliance/reject: "true" makes a Deny rule answer with an error,
+        /// Annotations. Five have an effect: appliance/reject: "true" makes a Deny rule answer with an error,
         /// appliance/limit: 6/30s limits the new connections that an Allow rule accepts from each address,
-        /// appliance/past-docker: "true" lets the forwarded connections of an Allow rule pass the FORWARD policy of Docker, and
+        /// appliance/past-docker: "true" lets the forwarded connections of an Allow rule pass the FORWARD policy of Docker,
+        /// appliance/except: "true" makes notSelector exclude addresses even if another object of the selector has them, and
         /// appliance/expires: 2027-03-01T18:00:00Z ends the rule.
         "annotations" => annotations: Labels,
     }

@@ -17,8 +17,11 @@ pub const REJECT: &str = "appliance/reject";
 pub const LIMIT: &str = "appliance/limit";
 /// The annotation of an Allow rule whose forwarded connections pass the FORWARD policy of Docker.
 pub const PAST_DOCKER: &str = "appliance/past-docker";
+/// The annotation of a rule whose `notSelector` excludes addresses. Beside a `selector`, Calico's excludes only objects, so a host
+/// could be no exception from a list that has its address.
+pub const EXCEPT: &str = "appliance/except";
 /// All annotations of a rule that have an effect.
-pub const ALL: [&str; 4] = [REJECT, LIMIT, EXPIRES, PAST_DOCKER];
+pub const ALL: [&str; 5] = [REJECT, LIMIT, EXPIRES, PAST_DOCKER, EXCEPT];
 
 /// Upper limit for the connections in one period of a limit.
 const CONNECTIONS_MAX: u32 = 10_000;
@@ -62,6 +65,13 @@ impl Rule {
             past_docker: annotations.get(PAST_DOCKER).is_some_and(|value| value == "true"),
             expires: Time::of(annotations),
         }
+    }
+
+    /// Whether it has the annotation [`EXCEPT`].
+    pub fn has_exception(&self) -> bool {
+        let value = self.metadata.as_ref().and_then(|metadata| metadata.annotations.get(EXCEPT));
+
+        value.is_some_and(|value| value == "true")
     }
 }
 

@@ -9,7 +9,7 @@ use crate::field_error::Cause;
 use crate::labels::Labels;
 use crate::rule::NETS_MAX;
 use crate::rule::cidr::{parse_cidr, parse_net};
-use crate::rule::options::{LIMIT, Limit, PAST_DOCKER, REJECT};
+use crate::rule::options::{EXCEPT, LIMIT, Limit, PAST_DOCKER, REJECT};
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
 use crate::rule::{Action, EntityRule, Icmp, Rule, interface};
@@ -335,7 +335,7 @@ fn check_options(checker: &mut Checker, path: &str, action: Action, annotations:
     for (key, value) in annotations {
         checker.text(&format!("{path}[{key}]"), value, |value| match key.as_str() {
             REJECT if action != Action::Deny => Err("needs the action Deny".to_owned()),
-            REJECT | PAST_DOCKER if !matches!(value, "true" | "false") => {
+            REJECT | PAST_DOCKER | EXCEPT if !matches!(value, "true" | "false") => {
                 Err("must be \"true\" or \"false\"".to_owned())
             }
             LIMIT | PAST_DOCKER if action != Action::Allow => Err("needs the action Allow".to_owned()),

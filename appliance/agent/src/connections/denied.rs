@@ -33,8 +33,13 @@ pub(crate) fn search(
 ) -> io::Result<Found> {
     let network = network::read()?;
     let forwarding = KernelForwarding::for_open_connections(&network);
-    let host =
-        Host { interfaces: network.addresses(), found_bridges: network.found_bridges(), forwarding, ..host };
+    let host = Host {
+        interfaces: network.addresses(),
+        links: network.to_links(),
+        found_bridges: network.found_bridges(),
+        forwarding,
+        ..host
+    };
     let host = ChangedHost::new(states, host, &network);
 
     let mut kernel = Connections::open()?;

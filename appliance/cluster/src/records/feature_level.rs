@@ -10,6 +10,7 @@
 
 use appliance_consensus::transport;
 use appliance_resources::blocks::only_host;
+use appliance_resources::kinds::nat_policy::NatPolicy;
 use appliance_resources::nat::admission;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::options::RuleOptions;
@@ -176,6 +177,17 @@ const FEATURES: &[Feature] = &[
         used_by: |object| match object {
             AnyResource::NatPolicy(nat) => nat.spec.past_docker,
             _ => object.rules().any(|rule| rule.options().past_docker),
+        },
+    },
+    Feature { level: 14, name: "deny --except", used_by: |object| object.rules().any(Rule::has_exception) },
+    Feature {
+        level: 14,
+        name: "NAT with --address, --source or --except",
+        used_by: |object| {
+            let AnyResource::NatPolicy(NatPolicy { spec, .. }) = object else { return false };
+
+            spec.port_forward.iter().any(|forward| forward.address.is_some())
+                || spec.masquerade.iter().any(|own| !own.source.is_empty() || !own.except.is_empty())
         },
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },

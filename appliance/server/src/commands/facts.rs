@@ -107,7 +107,10 @@ async fn describe_own_host(api: &Api, needs_listeners: bool) -> Option<Box<OwnHo
         } else {
             BTreeSet::new()
         };
-        Some(Box::new(OwnHost { name, network, listening }))
+        let loopback_ports =
+            if needs_listeners { listeners::loopback_ports().ok()? } else { BTreeSet::new() };
+
+        Some(Box::new(OwnHost { name, network, listening, loopback_ports }))
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }

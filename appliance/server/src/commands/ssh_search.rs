@@ -33,6 +33,7 @@ pub(crate) async fn ask(
         let listening = reply.services.iter().filter(|service| service.protocol == TCP);
         let search = SshSearch {
             listening: listening.map(|service| service.port).collect(),
+            loopback_ports: reply.loopback_ports,
             found: reply.ssh_ports,
             network: reply.inventory.map(|inventory| inventory.bounded().network),
             session: None,

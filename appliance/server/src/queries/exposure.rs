@@ -279,6 +279,7 @@ impl Policy<'_> {
             interfaces,
             inventory,
             local_rules,
+            loopback_ports: _,
         } = reply.unwrap_or_default();
         host.problems = problems;
         host.open_interfaces = open_interfaces;

@@ -18,12 +18,16 @@ use super::args::Leave;
 use super::{cluster_error, cluster_path, cluster_status, local_client, post, wait_for_status};
 use crate::args::DryRun;
 use crate::client::Client;
+use crate::commands::firewall::nat;
 use crate::commands::writer::Writer;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
+
+/// The warning for a gateway that is opened.
+const NAT_ENDS: &str = "the port forwards and the masquerading of this host have ended, so the machines behind it lose those connections";
 
 /// Opens a host whose node is removed.
 const OPEN_COMMAND: &str = "appliance reset --open";
@@ -46,7 +50,9 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
-    let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name)?);
+    // An older node does not know the kind.
+    let has_nat = nat::host_has_rules(&local, &own.name).await.unwrap_or(false);
+    let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name, has_nat)?);
     let (other, token_id) = other_members(env, &local, own).await?;
     let left = leave(&local, &other, own, opens).await;
     // The token also expires by itself.
@@ -60,6 +66,9 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
             .then(", also after a reboot. To open it: ")
             .shell(OPEN_COMMAND),
     };
+    if opens && has_nat {
+        env.console.warn(NAT_ENDS);
+    }
     env.console.say(Message::from(format!("{} has left the cluster. ", own.name)).then(state).then("\n"));
     Ok(ExitStatus::Success)
 }
@@ -159,13 +168,14 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, Message> {
     Err(Message::from("nothing was changed: ").then(why))
 }
 
-fn ask_whether_to_open(env: &mut Environment, name: &str) -> Result<bool, CommandError> {
+fn ask_whether_to_open(env: &mut Environment, name: &str, has_nat: bool) -> Result<bool, CommandError> {
     let choice = Message::from(format!("{name} will leave the cluster, which deletes "))
         .either("its Node and its endpoints", "its labels and its protection")
         .then(". Afterwards the host is\n  closed  it keeps its ")
         .either("last policy", "last rules")
         .then(", which nobody can change until it joins a cluster\n")
-        .then("  open    it accepts all traffic\n");
+        .then("  open    it accepts all traffic")
+        .then(if has_nat { ", and its port forwards and masquerading end\n" } else { "\n" });
     if !env.interactive {
         return Err(choice.then("nothing was changed: choose with --closed or --open").into());
     }

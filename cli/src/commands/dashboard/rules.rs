@@ -9,6 +9,7 @@ const RULE_FIELDS: &[&str] = &[
     "ports",
     "from",
     "to",
+    "except",
     "out",
     "forward",
     "at",
@@ -19,8 +20,20 @@ const RULE_FIELDS: &[&str] = &[
     "pastDocker",
     "comment",
 ];
-const NAT_FIELDS: &[&str] =
-    &["ports", "to", "masquerade", "from", "on", "outOn", "at", "pastDocker", "comment"];
+const NAT_FIELDS: &[&str] = &[
+    "ports",
+    "to",
+    "address",
+    "source",
+    "except",
+    "masquerade",
+    "from",
+    "on",
+    "outOn",
+    "at",
+    "pastDocker",
+    "comment",
+];
 
 /// A change of one rule.
 #[derive(Default, Deserialize)]

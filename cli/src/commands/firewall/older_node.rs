@@ -163,6 +163,7 @@ async fn ask_hosts(
         let session = if own == Some(&host.name) { client.ssh_session() } else { None };
         let search = SshSearch {
             network: None,
+            loopback_ports: Default::default(),
             found: host.ssh_ports,
             listening: services.map(|service| service.port).collect(),
             session: session.map(|session| session.local.port()),

@@ -71,8 +71,12 @@ pub(super) fn allow_without_file(args: &Allow, resolved: Resolved) -> RuleSpec {
 }
 
 pub(super) fn deny_without_file(args: &Deny, resolved: Resolved) -> RuleSpec {
-    let Deny { rule: flags, reject, no_reject, sever: _, change: _ } = args;
-    RuleSpec { reject: (*reject || *no_reject).then_some(*reject), ..rule(flags, resolved) }
+    let Deny { rule: flags, except, reject, no_reject, sever: _, change: _ } = args;
+    RuleSpec {
+        except: if_given(except),
+        reject: (*reject || *no_reject).then_some(*reject),
+        ..rule(flags, resolved)
+    }
 }
 
 /// Both sides name all their fields, so that the compiler finds a flag without a field, and a field without a flag.
@@ -111,6 +115,7 @@ fn rule(args: &RuleFlags, resolved: Resolved) -> RuleSpec {
         list: list.list.clone(),
         download: list::download(list),
         addresses: None,
+        except: None,
         limit: None,
         reject: None,
         past_docker: None,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 
 use appliance_resources::packet::TCP;
 use rustix::net::netlink::SOCK_DIAG;
 
 use crate::netlink::Socket;
-use crate::netlink::wire::{NLM_F_DUMP, Writer, attribute};
+use crate::netlink::wire::{NLM_F_DUMP, Writer, attribute, ip_address};
 
 const GET_SOCKETS: u16 = 20;
 /// `AF_INET` and `AF_INET6`.
@@ -18,6 +19,8 @@ const UNCONNECTED: u32 = 1 << 7;
 const ID_BYTES: usize = 48;
 /// `struct inet_diag_msg`, and the positions of its fields.
 const MESSAGE_BYTES: usize = 72;
+const PORT_POSITION: usize = 4;
+const ADDRESS_POSITION: usize = 8;
 const INTERFACE_POSITION: usize = 40;
 const INODE_POSITION: usize = 68;
 /// `INET_DIAG_SKV6ONLY`.
@@ -28,6 +31,8 @@ const CONTROL_GROUP: u16 = 21;
 /// The options of one socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SocketOptions {
+    /// The address and the port to which it is bound.
+    pub local: Option<SocketAddr>,
     /// Whether a socket at `::` refuses IPv4.
     pub is_ipv6_only: bool,
     /// The index of the interface to which it is bound, or 0.
@@ -57,7 +62,12 @@ fn read(payload: &[u8]) -> Option<(u64, SocketOptions)> {
     let attributes = payload.get(MESSAGE_BYTES..)?;
     let control_group = attribute(attributes, CONTROL_GROUP).and_then(<[u8]>::first_chunk);
 
+    let address_bytes = if payload.first() == Some(&FAMILIES[0]) { 4 } else { 16 };
+    let address = ip_address(payload.get(ADDRESS_POSITION..ADDRESS_POSITION + address_bytes)?)?;
+    let port = u16::from_be_bytes(*payload.get(PORT_POSITION..)?.first_chunk()?);
+
     let options = SocketOptions {
+        local: Some(SocketAddr::new(address.to_canonical(), port)),
         is_ipv6_only: attribute(attributes, IPV6_ONLY) == Some(&[1]),
         control_group: control_group.copied().map(u64::from_ne_bytes),
         interface: number(INTERFACE_POSITION)?,

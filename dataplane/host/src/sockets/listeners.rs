@@ -42,6 +42,20 @@ pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
     Ok(sockets.map(|socket| (socket.protocol, socket.local.port())).collect())
 }
 
+/// The protocols and ports that have sockets only at loopback addresses.
+pub fn loopback_ports() -> io::Result<BTreeSet<(u8, u16)>> {
+    let mut at_loopback = BTreeSet::new();
+    let mut at_others = BTreeSet::new();
+
+    for transport in [Transport::Tcp, Transport::Udp] {
+        for row in table::read(transport)?.into_iter().filter(|row| row.is_waiting(transport)) {
+            let ports = if row.local.ip().is_loopback() { &mut at_loopback } else { &mut at_others };
+            ports.insert((transport as u8, row.local.port()));
+        }
+    }
+    Ok(&at_loopback - &at_others)
+}
+
 fn list_without_processes() -> io::Result<Vec<Listening>> {
     let describe = |row: &Row, protocol, port| Listening {
         protocol,

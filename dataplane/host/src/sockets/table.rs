@@ -35,8 +35,12 @@ pub(crate) struct Row {
 impl Row {
     /// Whether the socket waits for clients on other hosts.
     pub(crate) fn listens(&self, transport: Transport) -> bool {
+        self.is_waiting(transport) && !self.local.ip().is_loopback()
+    }
+
+    /// Whether it waits for clients, which may have to be on this host.
+    pub(crate) fn is_waiting(&self, transport: Transport) -> bool {
         self.state == if transport == Transport::Tcp { LISTENING } else { UNCONNECTED }
-            && !self.local.ip().is_loopback()
     }
 }
 

@@ -34,6 +34,18 @@ options:
     description: For C(port-forward), the target, such as C(10.0.0.5:80), C(10.0.0.5) or C(:8080). Each IP version can have one.
     type: list
     elements: str
+  address:
+    description: For C(port-forward), the addresses of the host at which the rule applies. The default is all of them.
+    type: list
+    elements: str
+  source:
+    description: For C(masquerade), the address that the clients get. Each IP version can have one. The default is that of the interface.
+    type: list
+    elements: str
+  except:
+    description: For C(masquerade), the networks whose connections are forwarded without a translation.
+    type: list
+    elements: str
   masquerade:
     description: For C(port-forward), the target sees the address of the host instead of that of the client.
     type: bool
@@ -110,10 +122,27 @@ warning_reasons:
 """
 
 # The options with a list, and their flags.
-LISTS = {"to": "to", "from": "from", "interface": "on", "out_interface": "out-on", "at": "at"}
+LISTS = {
+    "to": "to",
+    "address": "address",
+    "source": "source",
+    "except": "except",
+    "from": "from",
+    "interface": "on",
+    "out_interface": "out-on",
+    "at": "at",
+}
 
 # The options that only one action has.
-ACTIONS = {"port": "port-forward", "to": "port-forward", "masquerade": "port-forward", "out_interface": "masquerade"}
+ACTIONS = {
+    "port": "port-forward",
+    "to": "port-forward",
+    "address": "port-forward",
+    "masquerade": "port-forward",
+    "out_interface": "masquerade",
+    "source": "masquerade",
+    "except": "masquerade",
+}
 
 
 def arguments(options: dict[str, Any]) -> list[str]:
@@ -141,7 +170,7 @@ def main() -> None:
     )
     unused = [option for option, action in ACTIONS.items() if action != module.params["action"]]
     if module.params["state"] == "absent":
-        unused.append("to")
+        unused += ["to", "source", "except"]
     options = {**module.params, **read_lists(module, unused)}
 
     for option, action in ACTIONS.items():

@@ -39,6 +39,10 @@ options:
     description: The servers, in the same form. The default is this host, or with C(out) or C(forward) anywhere.
     type: list
     elements: str
+  except:
+    description: For C(deny), the clients, or with C(out) the servers, to which the rule does not apply. They have the same form.
+    type: list
+    elements: str
   out:
     description: The rule is for outgoing connections.
     type: bool
@@ -123,7 +127,7 @@ warning_reasons:
 """
 
 # The options with a list, and their flags.
-LISTS = {"from": "from", "to": "to", "interface": "on", "out_interface": "out-on", "at": "at"}
+LISTS = {"from": "from", "to": "to", "except": "except", "interface": "on", "out_interface": "out-on", "at": "at"}
 
 
 def arguments(options: dict[str, Any]) -> list[str]:
@@ -159,12 +163,16 @@ def main() -> None:
         supports_check_mode=True,
     )
     unused = [] if module.params["forward"] else ["out_interface", "at"]
+    if module.params["action"] == "allow":
+        unused.append("except")
     options = {**module.params, **read_lists(module, unused)}
 
     if options["action"] == "deny" and options["limit"] is not None:
         module.fail_json(msg="`limit` needs the action allow")
     if options["action"] == "allow" and options["reject"]:
         module.fail_json(msg="`reject` needs the action deny")
+    if options["action"] == "allow" and options["except"]:
+        module.fail_json(msg="`except` needs the action deny")
     module.exit_json(**Ctl(module).change(options["action"], arguments(options)))
 
 

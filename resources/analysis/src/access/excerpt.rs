@@ -89,6 +89,11 @@ impl<'a> Excerpts<'a> {
         PortExcerpts { host: self, way, source_port: None, walks, nat }
     }
 
+    /// The link-local addresses of the protected hosts at an interface, in the last state.
+    pub(crate) fn link_local_hosts_at(&self, interface: &str) -> Vec<IpAddr> {
+        self.states.last().map(|state| state.evaluator.link_local_hosts_at(interface)).unwrap_or_default()
+    }
+
     fn samples(&self, ranges: &[Range], family: Family) -> Rc<Samples> {
         let mut known = self.samples.borrow_mut();
         let entry = known.entry((family, ranges.to_vec()));

@@ -15,11 +15,15 @@ use super::state::State;
 use crate::evaluator::Addresses;
 
 impl Collector<'_> {
-    /// Masquerading depends on the client, and so can the route.
+    /// Masquerading depends on the client and the server, and so can the route.
     pub(super) fn of_forwarding(&mut self, state: &State<'_>) -> Vec<Condition> {
         let mut sets: BTreeSet<(usize, Vec<IpNet>)> = BTreeSet::new();
-        for nat in state.network.own_nat.iter().filter(|nat| nat.forward().is_none()) {
+        for nat in &state.network.own_nat {
+            let Some(masquerading) = nat.masquerading() else { continue };
             sets.extend(Family::ALL.map(|family| (SOURCE, nat.clients(family))));
+            if !masquerading.except.is_empty() {
+                sets.insert((DESTINATION, masquerading.except.clone()));
+            }
         }
 
         let routing = &state.network.routing;

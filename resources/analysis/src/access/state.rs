@@ -202,8 +202,13 @@ impl<'a> State<'a> {
 
         let port = packet.destination.port();
         let arriving = packet.path.interface(InterfaceSide::Arriving);
-        let forward =
-            nat::forward_for(&self.network.own_nat, arriving, packet.source.ip(), packet.protocol, port);
+        let forward = nat::forward_for(
+            &self.network.own_nat,
+            arriving,
+            packet.source.ip(),
+            packet.protocol,
+            packet.destination,
+        );
         let translation = Translation {
             address: (!self.network.is_own(to.ip())).then_some(to.ip()),
             port: (to.port() != port).then_some(to.port()),

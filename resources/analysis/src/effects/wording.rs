@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use appliance_planner::as_command::rule_of;
+use appliance_planner::as_command::{self, rule_of};
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::quoted_words;
 use appliance_resources::blocks::LIST;
@@ -12,7 +12,7 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::protection::COMMAND;
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Selector};
+use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Rule, Selector};
 
 use super::connections::Connections;
 use super::defaults::{always_open, stays_open, uncovered_guests};
@@ -73,7 +73,10 @@ impl Wording<'_> {
                 also(verdict).then(self.overruled(*verdict, new, earlier))
             }
             Finding::Overridden(policy) if self.is_expected_to_win(policy) => return None,
-            Finding::Overridden(policy) => about(policy, "wins over this rule for"),
+            Finding::Overridden(policy) => {
+                let exception = self.statement.rules.keys().find_map(|allow| self.exception(policy, allow));
+                about(policy, "wins over this rule for").then(exception.unwrap_or_default())
+            }
             Finding::ClosedTier(tier) => {
                 format!("the tier {tier} comes first, and denies {these} at its end; add a Pass rule to it")
                     .into()
@@ -110,12 +113,22 @@ impl Wording<'_> {
             Verdict::Deny => self
                 .quoted(earlier)
                 .then(" allows that, but deny wins over allow in any order")
-                .then(self.removal(new, ". To remove the deny")),
+                .then(self.removal(new, ". To remove the deny"))
+                .then(self.exception(new, earlier).unwrap_or_default()),
             Verdict::Allow => self
                 .quoted(earlier)
                 .then(" denies that, but the new rule comes before it in the order of rules")
                 .then(self.removal(new, ". To remove the new rule")),
         }
+    }
+
+    /// The end of a warning with the command that makes the peers of an `allow` an exception from a `deny`.
+    fn exception(&self, deny: &ResourceKey, allow: &ResourceKey) -> Option<Message> {
+        let has_names = self.object(allow)?.rules().any(Rule::has_domains);
+        let command =
+            as_command::with_exception_for(self.object(deny)?, &self.rule(allow).filter(|_| !has_names)?)?;
+
+        Some(Message::from("; or to keep it for all others: ").ctl(command))
     }
 
     fn wider_rule(&self, verdict: Verdict, policy: &ResourceKey) -> Message {

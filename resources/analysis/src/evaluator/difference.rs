@@ -77,6 +77,14 @@ impl<'a> Difference<'a> {
     /// Whether the connection that begins with this packet can have another verdict. Its destination must not be translated.
     pub(crate) fn concerns(&self, first: &Packet) -> bool {
         let Some(rules) = &self.rules else { return true };
+        // The host behind a link-local address depends on the interface.
+        if [first.source, first.destination]
+            .iter()
+            .any(|end| appliance_resources::is_link_local_v6(&end.ip()))
+        {
+            return true;
+        }
+
         let differs = |packet: &Packet| {
             let Packet { protocol, icmp, source, destination, .. } = *packet;
             // Each stage sees other interfaces, so a rule counts as changed wherever they differ.
@@ -88,6 +96,7 @@ impl<'a> Difference<'a> {
                 arriving: None,
                 leaving: None,
                 names: &packet.names,
+                link_local_hosts: Default::default(),
             };
             let action = |rule: Option<&'a Rule>| {
                 rule.filter(|rule| {

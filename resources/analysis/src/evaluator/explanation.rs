@@ -7,7 +7,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, PolicyType, ResourceKey};
 
 use super::Evaluator;
-use super::rule::{Rule, Seen};
+use super::rule::Rule;
 use super::trace::{ConnectionEvaluation, Evaluation, Reason, RuleResult, StageTrace, Steps};
 use super::visit::is_dhcp;
 
@@ -92,7 +92,7 @@ impl Evaluator {
             let endpoint = interface.and_then(|name| self.endpoints_at(name).into_iter().flatten().next());
             let Some(endpoint) = endpoint else { continue };
 
-            let seen = Seen::new(packet, &info);
+            let seen = self.seen(packet, &info);
             let direction = info.direction();
             let matches = |rule: &Rule| {
                 rule.action != Action::Log

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use appliance_resources::address::Family;
-use appliance_resources::nat;
+use appliance_resources::nat::{self, NewSource};
 use appliance_resources::packet::stage::{InterfaceSide, Stage};
 use appliance_resources::packet::{ConnectionState, Packet, Path, UNPOLICED};
 use appliance_resources::rule::verdict::Verdict;
@@ -52,7 +52,7 @@ impl Evaluator {
         if first.translated_to.is_some()
             && self.host.has_address(first.destination.ip())
             && let Some(forward) =
-                nat::forward_for(&self.nat, arriving, first.source.ip(), first.protocol, port)
+                nat::forward_for(&self.nat, arriving, first.source.ip(), first.protocol, first.destination)
         {
             return Some(OwnTranslation::Forward {
                 address: forward.address,
@@ -60,7 +60,11 @@ impl Evaluator {
             });
         }
 
-        self.masquerades(first).then_some(OwnTranslation::Masquerade)
+        let Path::Through { from, to } = &first.path else { return None };
+        let new_source =
+            nat::new_source(&self.nat, from, to, first.source.ip(), first.final_destination().ip())?;
+
+        (new_source != NewSource::Unchanged).then_some(OwnTranslation::Masquerade)
     }
 
     /// Whether the translation that a connection has in an earlier state ends or changes.

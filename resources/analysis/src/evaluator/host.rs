@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use appliance_resources::kinds::felix_configuration::{FelixConfigurationSpec, ProtoPort};
 use appliance_resources::packet::always_open::AlwaysOpen;
-use appliance_resources::parse_net;
 use appliance_resources::protection::FoundBridge;
 use appliance_resources::rule::interface;
+use appliance_resources::{Links, parse_net};
 use ipnet::IpNet;
 use regex_lite::Regex;
 
@@ -21,6 +21,8 @@ pub struct Host {
     pub name: String,
     /// The interfaces with their addresses.
     pub interfaces: BTreeMap<String, Vec<IpAddr>>,
+    /// The same addresses with their networks, as far as these are known.
+    pub links: Links,
     /// The names of the HostEndpoints that keep an interface although it has another name or address now, by interface.
     pub protected: BTreeMap<String, String>,
     /// The bridges that the host has recognised by facts.

@@ -32,6 +32,7 @@ mod forwarding;
 mod host;
 mod interfaces;
 mod kernel_forwarding;
+mod link_local;
 mod members;
 mod named_connections;
 mod objects;
@@ -49,7 +50,7 @@ mod trace;
 mod visit;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use appliance_resources::address::{Family, Range, Ranges};
@@ -91,9 +92,11 @@ pub use self::{
     },
 };
 
+pub(crate) use self::link_local::LinkLocalHosts;
+use self::rule::Seen;
 #[cfg(test)]
 pub(crate) use self::visit::COMPARED_RULES;
-use appliance_resources::packet::stage::Stage;
+use appliance_resources::packet::stage::{Stage, StageInfo};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use ipnet::IpNet;
 
@@ -109,6 +112,7 @@ pub struct Evaluator {
     blocks: Arc<Blocks>,
     /// The port forwards and the masquerading of the host.
     nat: Vec<Nat>,
+    link_local_hosts: Arc<LinkLocalHosts>,
     /// Whether each source has used up each limit.
     exceeds_limits: bool,
 }
@@ -132,6 +136,28 @@ impl Evaluator {
     #[must_use]
     pub fn over_limits(self) -> Evaluator {
         Evaluator { exceeds_limits: true, ..self }
+    }
+
+    /// The same policy, whose selectors also match the link-local addresses of these hosts.
+    pub(crate) fn with_link_local(self, link_local_hosts: Arc<LinkLocalHosts>) -> Evaluator {
+        Evaluator { link_local_hosts, ..self }
+    }
+
+    /// The link-local addresses of the protected hosts on the link of an interface.
+    pub(crate) fn link_local_hosts_at(&self, interface: &str) -> Vec<IpAddr> {
+        self.link_local_hosts.at_interface(interface, &self.host.links)
+    }
+
+    /// The packet as the rules of one stage see it.
+    fn seen<'p>(&'p self, packet: &'p Packet, info: &StageInfo) -> Seen<'p> {
+        let seen = Seen::new(packet, info);
+        let labels =
+            |end: SocketAddr, interface| self.link_local_hosts.labels(end.ip(), interface, &self.host.links);
+
+        Seen {
+            link_local_hosts: [labels(seen.source, seen.arriving), labels(seen.destination, seen.leaving)],
+            ..seen
+        }
     }
 
     /// The blocked addresses of one IP version.
@@ -175,6 +201,7 @@ impl Evaluator {
             endpoints,
             has_untracked_policy,
             cluster_access,
+            link_local_hosts: Arc::default(),
             exceeds_limits: false,
         }
     }

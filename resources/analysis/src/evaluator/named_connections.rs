@@ -99,11 +99,9 @@ impl Evaluator {
                 self.nat.iter().find(|nat| nat.masquerades(from, to, client))
             }
             _ if !self.host.has_address(first.destination.ip()) => None,
-            _ => self.nat.iter().find(|nat| {
-                nat.forward()
-                    .is_some_and(|forward| forward.has_port(first.protocol, first.destination.port()))
-                    && nat.has_client(arriving, client)
-            }),
+            _ => {
+                self.nat.iter().find(|nat| nat.forwards(arriving, client, first.protocol, first.destination))
+            }
         }
     }
 }

@@ -12,7 +12,8 @@ use appliance_resources::rule::domain::{self, AddressNames};
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
-    Action, EntityRule, Icmp, PolicyType, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
+    Action, EntityRule, Icmp, Labels, PolicyType, Port, Protocol, ProtocolName, ResourceKey, Selector,
+    parse_net,
 };
 
 use super::address_set::{AddressSet, Addresses, PortSet};
@@ -32,6 +33,8 @@ pub(super) struct Seen<'p> {
     pub(super) arriving: Option<&'p str>,
     pub(super) leaving: Option<&'p str>,
     pub(super) names: &'p AddressNames,
+    /// For the source and for the destination: if the address is link-local, the labels of the hosts that have it on this link.
+    pub(super) link_local_hosts: [Vec<&'p Labels>; 2],
 }
 
 impl<'p> Seen<'p> {
@@ -60,6 +63,7 @@ impl<'p> Seen<'p> {
             arriving,
             leaving,
             names: &packet.names,
+            link_local_hosts: Default::default(),
         }
     }
 }
@@ -89,6 +93,8 @@ struct Entity {
     not_nets: Option<Addresses>,
     selected: Option<Arc<Addresses>>,
     not_selected: Option<Arc<Addresses>>,
+    /// The selectors of those two sets. `None` if there is neither.
+    selectors: Option<Box<Peers>>,
     ports: Option<Ports>,
     not_ports: Option<Ports>,
     interfaces: Box<[String]>,
@@ -137,8 +143,8 @@ impl Rule {
             icmp: *icmp,
             not_icmp: *not_icmp,
             port_span: span(&destination.ports),
-            source: Entity::new(source, policy, members)?,
-            destination: Entity::new(destination, policy, members)?,
+            source: Entity::new(source, rule.has_exception(), policy, members)?,
+            destination: Entity::new(destination, rule.has_exception(), policy, members)?,
         })
     }
 
@@ -150,6 +156,7 @@ impl Rule {
                 not_nets: _,
                 selected,
                 not_selected,
+                selectors: _,
                 ports,
                 not_ports,
                 interfaces: _,
@@ -216,11 +223,15 @@ impl Rule {
         if not_icmp.is_some_and(|icmp| packet.icmp.is_none() || is_message(icmp, packet)) {
             return Some(Condition::NotIcmp);
         }
-        if let Some(condition) = source.mismatch(packet.protocol, packet.source, &packet.names.source) {
+
+        let [clients, servers] = &packet.link_local_hosts;
+        if let Some(condition) =
+            source.mismatch(packet.protocol, packet.source, &packet.names.source, clients)
+        {
             return Some(Condition::Source(condition));
         }
         destination
-            .mismatch(packet.protocol, packet.destination, &packet.names.destination)
+            .mismatch(packet.protocol, packet.destination, &packet.names.destination, servers)
             .map(Condition::Destination)
     }
 
@@ -358,6 +369,7 @@ impl Rule {
                 not_nets,
                 selected,
                 not_selected,
+                selectors: _,
                 ports,
                 not_ports,
                 interfaces: _,
@@ -392,7 +404,12 @@ impl Rule {
 }
 
 impl Entity {
-    fn new(entity: &EntityRule, policy: &ResourceKey, members: &Members) -> Result<Entity, ResourceKey> {
+    fn new(
+        entity: &EntityRule,
+        has_exception: bool,
+        policy: &ResourceKey,
+        members: &Members,
+    ) -> Result<Entity, ResourceKey> {
         // `peers` reads the selectors, and validation refuses `services`.
         let EntityRule {
             nets,
@@ -407,14 +424,15 @@ impl Entity {
             interfaces,
             domains,
         } = entity;
-        let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
-        let Peers { selector, not_selector } = peers;
+        let peers = peers(entity, policy.namespace.as_deref(), has_exception).map_err(|_| policy.clone())?;
+        let Peers { selector, not_selector } = &peers;
         let owners = selector.clone().unwrap_or_else(Selector::all);
         Ok(Entity {
             nets: ranges(nets),
             not_nets: ranges(not_nets),
-            selected: selector.map(|selector| members.addresses(&selector)).transpose()?,
-            not_selected: not_selector.map(|selector| members.addresses(&selector)).transpose()?,
+            selected: selector.as_ref().map(|selector| members.addresses(selector)).transpose()?,
+            not_selected: not_selector.as_ref().map(|selector| members.addresses(selector)).transpose()?,
+            selectors: (selector.is_some() || not_selector.is_some()).then(|| Box::new(peers)),
             ports: Ports::new(ports, &owners, members)?,
             not_ports: Ports::new(not_ports, &owners, members)?,
             interfaces: interfaces[..].into(),
@@ -441,13 +459,34 @@ impl Entity {
         interface::covers(&other.interfaces, &self.interfaces)
     }
 
-    fn mismatch(&self, protocol: u8, peer: SocketAddr, names: &[String]) -> Option<EntityCondition> {
+    fn mismatch(
+        &self,
+        protocol: u8,
+        peer: SocketAddr,
+        names: &[String],
+        hosts: &[&Labels],
+    ) -> Option<EntityCondition> {
         // `Rule::mismatch` compares the interfaces.
-        let Entity { nets, not_nets, selected, not_selected, ports, not_ports, interfaces: _, domains } =
-            self;
+        let Entity {
+            nets,
+            not_nets,
+            selected,
+            not_selected,
+            selectors,
+            ports,
+            not_ports,
+            interfaces: _,
+            domains,
+        } = self;
         let address = peer.ip();
         let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
+        let has_host = |of_end: fn(&Peers) -> &Option<Selector>| {
+            hosts.iter().any(|labels| {
+                selectors.iter().flat_map(|peers| of_end(peers)).any(|one| one.matches(*labels))
+            })
+        };
+
         if nets.as_ref().is_some_and(|nets| !within(nets)) {
             Some(EntityCondition::Nets)
         } else if not_nets.as_ref().is_some_and(within) {
@@ -456,9 +495,13 @@ impl Entity {
             Some(EntityCondition::Ports)
         } else if not_ports.as_ref().is_some_and(has_port) {
             Some(EntityCondition::NotPorts)
-        } else if selected.as_ref().is_some_and(|members| !within(members)) {
+        } else if selected.as_ref().is_some_and(|members| !within(members))
+            && !has_host(|peers| &peers.selector)
+        {
             Some(EntityCondition::Selector)
-        } else if not_selected.as_ref().is_some_and(|members| within(members)) {
+        } else if not_selected.as_ref().is_some_and(|members| within(members))
+            || has_host(|peers| &peers.not_selector)
+        {
             Some(EntityCondition::NotSelector)
         } else if !domains.is_empty() && !domain::matches_any(domains, names) {
             Some(EntityCondition::Domains)

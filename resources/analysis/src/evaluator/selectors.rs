@@ -7,7 +7,7 @@ use appliance_resources::selector::{Expr, SelectorError};
 use appliance_resources::{EntityRule, PolicySpec, Selector};
 
 /// The addresses that one side of a rule selects.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(super) struct Peers {
     /// The address must belong to an object that this selects.
     pub(super) selector: Option<Selector>,
@@ -38,7 +38,11 @@ pub(super) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
 }
 
 /// The addresses for the source or the destination of a rule. `namespace` is that of the policy.
-pub(super) fn peers(entity: &EntityRule, namespace: Option<&str>) -> Result<Peers, SelectorError> {
+pub(super) fn peers(
+    entity: &EntityRule,
+    namespace: Option<&str>,
+    has_exception: bool,
+) -> Result<Peers, SelectorError> {
     let not_selector = optional(&entity.not_selector)?;
     let mut parts = Vec::new();
     parts.extend(optional(&entity.selector)?);
@@ -59,11 +63,11 @@ pub(super) fn peers(entity: &EntityRule, namespace: Option<&str>) -> Result<Peer
         (None, _) => {}
     }
     Ok(match parts.into_iter().reduce(Selector::and) {
-        Some(selector) => {
+        Some(selector) if !has_exception => {
             let excluded = not_selector.map(Selector::negated);
             Peers { selector: Some(excluded.into_iter().fold(selector, Selector::and)), not_selector: None }
         }
-        None => Peers { selector: None, not_selector },
+        selector => Peers { selector, not_selector },
     })
 }
 

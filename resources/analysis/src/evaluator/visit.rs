@@ -42,7 +42,7 @@ pub(super) struct Visit<'a, 'p> {
     is_limited: bool,
 }
 
-impl<'a, 'p> Visit<'a, 'p> {
+impl<'a: 'p, 'p> Visit<'a, 'p> {
     pub(super) fn new(
         evaluator: &'a Evaluator,
         endpoint: &'a Endpoint,
@@ -51,7 +51,7 @@ impl<'a, 'p> Visit<'a, 'p> {
         packet: &'p Packet,
         wanted: Steps,
     ) -> Visit<'a, 'p> {
-        let seen = Seen::new(packet, info);
+        let seen = evaluator.seen(packet, info);
         Visit { steps: Vec::new(), wanted, evaluator, endpoint, stage, info, packet, seen, is_limited: false }
     }
 

@@ -20,6 +20,9 @@ const DHCP_SERVERS_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 
 
 const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
 
+/// Stands for the ports that a TFTP client and its server choose for a transfer.
+const TFTP_CLIENT_PORT: u16 = 50_000;
+
 /// One service under examination.
 struct Reach<'a> {
     excerpts: &'a Excerpts<'a>,
@@ -34,8 +37,13 @@ struct Reach<'a> {
 /// The protocols and ports whose cells [`examine`] reads for these services.
 pub(super) fn ports(services: &[Service]) -> impl Iterator<Item = (u8, u16)> {
     let of_dhcp_clients = services.iter().filter_map(|service| Some((UDP, service.dhcp_client_port()?)));
+    let of_tftp_clients = services.iter().any(Service::is_tftp_server).then_some((UDP, TFTP_CLIENT_PORT));
 
-    services.iter().map(|service| (service.protocol, service.port)).chain(of_dhcp_clients)
+    services
+        .iter()
+        .map(|service| (service.protocol, service.port))
+        .chain(of_dhcp_clients)
+        .chain(of_tftp_clients)
 }
 
 /// Adds to a service what the policy means for it.
@@ -73,7 +81,7 @@ pub(super) fn examine(
         audience: audience(sides, &open_on),
         open_on,
         closes_on,
-        cannot_send: reach.cannot_send() || reach.cannot_answer_dhcp(),
+        cannot_send: reach.cannot_send() || reach.cannot_answer_dhcp() || reach.cannot_answer_tftp(),
         ..service
     }
 }
@@ -221,6 +229,23 @@ impl Reach<'_> {
         total.is_closed()
     }
 
+    /// Whether a TFTP server gets requests, but can answer none of them. It answers from a new port, which needs an outgoing rule.
+    fn cannot_answer_tftp(&self) -> bool {
+        if !self.service.is_tftp_server() {
+            return false;
+        }
+
+        let mut total = Summary::default();
+        for side in self.sides.iter().filter(|side| self.clients_at(side).0.some_pass) {
+            let responses = self
+                .excerpts
+                .of_port(Way::Outgoing, UDP, TFTP_CLIENT_PORT)
+                .with_source_port(TFTP_CLIENT_PORT);
+            total.add(responses.between(side, &side.routed, &[only(side.own)], |_| true));
+        }
+        total.is_closed()
+    }
+
     /// The port of the clients, if the service is the DHCP server for the IP version of this side.
     fn dhcp_client_port(&self, side: &Side<'_>) -> Option<u16> {
         let port = self.service.dhcp_client_port()?;
@@ -239,6 +264,13 @@ impl Reach<'_> {
                 [(self.peers(listener, side), &groups), (unicast_peers(listener, side), &own)]
             {
                 summary.add(self.arriving.between(side, &peers, destinations, is_served));
+            }
+
+            // No cell tells the link-local address of a protected host from that of a stranger.
+            if self.peers(listener, side) == [LINK_LOCAL] {
+                for host in self.excerpts.link_local_hosts_at(side.interface) {
+                    summary.add(self.arriving.between(side, &only(host), &groups, is_served));
+                }
             }
         }
         summary

@@ -6,6 +6,7 @@ use std::ops::Not;
 
 use appliance_resources::packet::UDP;
 use appliance_resources::packet::always_open::DHCP;
+use appliance_resources::services::TFTP_PORT;
 use serde::{Deserialize, Serialize};
 
 /// A port on which something waits for connections, or a protocol without ports that is in use.
@@ -51,7 +52,7 @@ pub struct Service {
     /// In a preview: where the change closes it for some or all clients.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closes_on: BTreeSet<String>,
-    /// For a tunnel, a DHCP server or a protocol without ports: whether the policy denies those of its packets that count as no reply.
+    /// For a tunnel, a DHCP or TFTP server, or a protocol without ports: whether the policy denies those of its packets that count as no reply.
     #[serde(skip_serializing_if = "Not::not")]
     pub cannot_send: bool,
 }
@@ -98,6 +99,11 @@ impl Service {
     /// Whether the program is a VPN server. An established tunnel outlasts a trial, so its closed port would be noticed too late.
     pub fn is_vpn_server(&self) -> bool {
         ["wireguard", "wireguard-go", "openvpn"].contains(&self.process.as_str())
+    }
+
+    /// Whether a socket of the host has the port of TFTP.
+    pub fn is_tftp_server(&self) -> bool {
+        (self.protocol, self.port) == (UDP, TFTP_PORT) && !self.addresses.is_empty()
     }
 
     /// The port of the clients, if this is the port of a DHCP or DHCPv6 server.

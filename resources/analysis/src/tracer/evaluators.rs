@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, HostEndpoint, Kind};
 
 use super::Tracer;
-use crate::evaluator::{Evaluator, Host, KernelForwarding};
+use crate::evaluator::{Evaluator, Host, KernelForwarding, LinkLocalHosts};
 
 impl Tracer {
     /// The policy for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
+        let find = || Arc::new(LinkLocalHosts::new(self.objects(), Arc::clone(&self.topology.reported)));
+
         Evaluator::in_cluster(host, &self.policy)
+            .with_link_local(Arc::clone(self.link_local_hosts.get_or_init(find)))
     }
 
     /// The policy of a host, with the interfaces that the cluster knows.
@@ -64,6 +68,7 @@ impl Tracer {
     fn host_in(&self, node: &str, network: &HostNetwork) -> Host {
         let mut host = self.topology.host(node);
         host.interfaces = network.addresses();
+        host.links = network.to_links();
         host.found_bridges = network.found_bridges();
         host.forwarding = KernelForwarding::of(network);
         host.protected = self.inherited_endpoints(node, network);

@@ -34,7 +34,7 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
@@ -54,7 +54,7 @@ pub use self::{
     topology::Member,
     ways::PacketAt,
 };
-use crate::evaluator::{Changes, ClusterPolicy, Evaluator, Objects};
+use crate::evaluator::{Changes, ClusterPolicy, Evaluator, LinkLocalHosts, Objects};
 
 /// The policy of a whole cluster, prepared for many questions.
 #[derive(Default)]
@@ -63,6 +63,7 @@ pub struct Tracer {
     topology: Topology,
     /// The policy of each host, from the first question about it on.
     evaluators: BTreeMap<String, OnceLock<Evaluator>>,
+    link_local_hosts: OnceLock<Arc<LinkLocalHosts>>,
 }
 
 impl Tracer {
@@ -120,7 +121,7 @@ impl Tracer {
         topology.add_own_nat(&policy);
 
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
-        Tracer { policy, topology, evaluators }
+        Tracer { policy, topology, evaluators, link_local_hosts: OnceLock::new() }
     }
 
     /// The same cluster as if no host translated destinations. `None` if none does.

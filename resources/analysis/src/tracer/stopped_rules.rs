@@ -93,7 +93,7 @@ fn with_consents(network: &HostNetwork, nat: &[Nat], rules: &[(ResourceKey, &Rul
 fn drops_of_nat(mut nat: Nat, network: &HostNetwork) -> ForeignDrops<'_> {
     let can_arrive = keep_present(&mut nat.on, network);
     let can_leave = match &mut nat.action {
-        NatAction::Masquerade(out_on) => keep_present(out_on, network),
+        NatAction::Masquerade(masquerading) => keep_present(&mut masquerading.out_on, network),
         NatAction::Forward(_) => true,
     };
 

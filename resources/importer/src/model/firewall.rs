@@ -150,9 +150,9 @@ pub(crate) enum Target {
     Jump(String),
     Goto(String),
     Translate(Translation),
-    /// Masquerading without options.
-    Masquerade,
-    /// SNAT, a mark or the like. It decides nothing, and must go on after the switch.
+    /// Masquerading without options, or with `Some` SNAT to one address.
+    Masquerade(Option<u128>),
+    /// Other SNAT, a mark or the like. It decides nothing, and must go on after the switch.
     Modify,
     Unknown,
 }

@@ -220,7 +220,13 @@ impl<'a> Parser<'a> {
             ))?,
             "CT" if self.flag(&["--notrack"]).is_some() => Target::Unknown,
             "MASQUERADE" if self.flag(&["--to-ports", "--random", "--random-fully"]).is_none() => {
-                Target::Masquerade
+                Target::Masquerade(None)
+            }
+            "SNAT" if self.flag(&["--random", "--random-fully", "--persistent"]).is_none() => {
+                let address = self.value(&["--to-source", "--to"]).and_then(|text| text.parse().ok());
+                address
+                    .and_then(|address| self.family.number(address))
+                    .map_or(Target::Modify, |source| Target::Masquerade(Some(source)))
             }
             _ if is_among(name, MODIFYING) => Target::Modify,
             _ => Target::Jump(name.to_owned()),

@@ -48,8 +48,11 @@ fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<
         }
         "vmap" => return verdict_map(&expression("key")?, &expression("data")?, matcher),
         "counter" | "log" | "mangle" => Rule::default(),
-        "masquerade" if content.is_null() => then(Target::Masquerade),
-        "snat" | "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
+        "masquerade" if content.is_null() => then(Target::Masquerade(None)),
+        "snat" => then(
+            fixed_source(content, matcher).map_or(Target::Modify, |source| Target::Masquerade(Some(source))),
+        ),
+        "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
         "limit" => when(vec![rate(content, true)?]),
         "meter" => meter(&content["key"], &content["stmt"], family)?,
         "set" if matcher.has_state(content["set"].as_str()?) => return None,
@@ -120,6 +123,13 @@ fn rate(content: &Value, is_shared: bool) -> Option<Condition> {
         .filter(|found| found.rate_unit.as_deref().is_none_or(|unit| unit == "packets"))?;
     let limit = limit(found.rate, &found.per?, found.burst.filter(|burst| *burst > 0).unwrap_or(BURST))?;
     Some(Condition::Rate { limit, is_over: found.inv == Some(true), is_shared })
+}
+
+/// The address of an SNAT statement that has neither ports nor flags.
+fn fixed_source(content: &Value, matcher: &Matcher) -> Option<u128> {
+    let is_plain = content.as_object()?.keys().all(|key| ["addr", "family"].contains(&key.as_str()));
+
+    translation(content, matcher).filter(|_| is_plain)?.address
 }
 
 fn translation(content: &Value, matcher: &Matcher) -> Option<Translation> {

@@ -104,7 +104,7 @@ fn modifying_chains<'a>(parts: &[&'a Table], converted: &Converted) -> BTreeSet<
                 let is_nat = table.name.rsplit(' ').next() == Some("nat")
                     || chain.base.is_some_and(|base| base.is_nat);
                 let modifies = |rule: &Rule| match &rule.target {
-                    Target::Modify | Target::Masquerade | Target::Translate(_) => {
+                    Target::Modify | Target::Masquerade(_) | Target::Translate(_) => {
                         !converted.contains(&*rule.origin)
                     }
                     Target::Jump(to) | Target::Goto(to) if table.chains.contains_key(to) => {

@@ -44,7 +44,8 @@ pub(super) enum Verdict {
     /// The packets leave their chain. With a limit, only those within the limit do.
     Return(Option<Limit>),
     Translate(Translation),
-    Masquerade,
+    /// With `Some`, to a fixed source.
+    Masquerade(Option<u128>),
     Unknown,
 }
 

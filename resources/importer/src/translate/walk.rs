@@ -138,11 +138,11 @@ impl<'a> Walk<'a> {
             Target::Jump(name) | Target::Goto(name) if is_chain(name) => Effect::Call(name),
 
             Target::Translate(to) if is_nat => Effect::Decide(Verdict::Translate(*to)),
-            Target::Masquerade if is_nat => Effect::Decide(Verdict::Masquerade),
+            Target::Masquerade(source) if is_nat => Effect::Decide(Verdict::Masquerade(*source)),
             // This can be SNAT, after which a packet meets no further rule.
             Target::Modify if is_nat && hook == Hook::Postrouting => Effect::Decide(Verdict::Unknown),
 
-            Target::Continue | Target::Modify | Target::Masquerade => Effect::Nothing,
+            Target::Continue | Target::Modify | Target::Masquerade(_) => Effect::Nothing,
             _ => Effect::Decide(Verdict::Unknown),
         }
     }

@@ -294,6 +294,9 @@ impl Limiter<'_> {
 
         id.own = Peers::host(name.to_owned());
         id.other = self.peers(&id.other, &ends.other)?;
+        if let Some(except) = &mut id.except {
+            *except = self.peers(except, &ends.except)?;
+        }
         if let Some(forward) = &mut id.forward {
             forward.to = self.peers(&forward.to, &ends.forwarded_to)?;
         }

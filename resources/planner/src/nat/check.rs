@@ -15,6 +15,7 @@ use appliance_resources::protection::{SSH_PORT, Scope};
 use appliance_resources::rule::interface;
 use appliance_resources::{Kind, Message, Selector};
 
+use super::obstacles::Obstacles;
 use super::rule::{NatRule, ports_text};
 use crate::facts::Facts;
 use crate::fleet::{Fleet, Host};
@@ -73,13 +74,19 @@ pub(super) fn compare(
 
         let search = facts.forwarding_hosts.get(&host.name);
         let reported = search.map(|search| search.listening.iter().map(|port| (TCP, *port)).collect());
+        let loopback_ports = search.map(|search| search.loopback_ports.clone()).unwrap_or_default();
+        let loopback_ports = own.map_or(&loopback_ports, |own| &own.loopback_ports);
 
-        warn_of_other_forwards(compared, host, fleet, plan)?;
+        warn_of_competing_rules(compared, host, fleet, plan)?;
         for NatRule { nat, .. } in compared {
             warn_of_policy(nat, host, fleet, plan);
             if let Some(network) = &network {
                 Check { nat, host: &host.name, network, closes_forwarding, plan }
                     .run(own.map(|own| &own.listening).or(reported.as_ref()));
+            }
+            if let Some(network) = network.as_ref().filter(|network| network.is_described()) {
+                let obstacles = Obstacles { nat, host: &host.name, network, loopback_ports };
+                obstacles.warnings().into_iter().for_each(|warning| warning.add_to(&mut plan.warnings));
             }
         }
 
@@ -171,8 +178,8 @@ fn warn_of_policy(nat: &Nat, host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
     }
 }
 
-/// Names the other forwards of a host that have some of the same connections, and says which one applies.
-fn warn_of_other_forwards(
+/// Names the other rules of a host that have some of the same connections, and says which one applies.
+fn warn_of_competing_rules(
     rules: &[NatRule],
     host: &Host,
     fleet: &Fleet<'_>,
@@ -196,7 +203,7 @@ fn warn_of_other_forwards(
                     WarningReason::Overridden,
                     format!("the rule `{command}` still applies to the connections that match both rules"),
                 );
-            } else {
+            } else if rule.nat.forward().is_some() {
                 let time = if rule.nat.end.is_some() { " until it ends" } else { "" };
                 plan.warn(
                     WarningReason::Replaced,
@@ -208,9 +215,22 @@ fn warn_of_other_forwards(
     Ok(())
 }
 
-/// Whether two forwards send a connection to different targets.
+/// Whether a new rule and another one translate a connection differently. Plain masquerading is expected to leave some clients to a
+/// narrower rule.
 fn compete(one: &Nat, other: &Nat) -> bool {
-    let (Some(first), Some(second)) = (one.forward(), other.forward()) else { return false };
+    let differ = match (&one.action, &other.action) {
+        (NatAction::Forward(first), NatAction::Forward(second)) => {
+            first.shares_port_with(second)
+                && first.shares_address_with(second)
+                && (first.address, first.port) != (second.address, second.port)
+        }
+        (NatAction::Masquerade(first), NatAction::Masquerade(second)) => {
+            !first.is_plain()
+                && interface::overlap(&first.out_on, &second.out_on)
+                && (&first.sources, &first.except) != (&second.sources, &second.except)
+        }
+        _ => false,
+    };
     let share_client = |family: Family| {
         let others = other.clients(family);
         one.clients(family)
@@ -218,10 +238,7 @@ fn compete(one: &Nat, other: &Nat) -> bool {
             .any(|net| others.iter().any(|other| net.contains(other) || other.contains(net)))
     };
 
-    first.shares_port_with(second)
-        && (first.address, first.port) != (second.address, second.port)
-        && interface::overlap(&one.on, &other.on)
-        && Family::ALL.into_iter().any(share_client)
+    differ && interface::overlap(&one.on, &other.on) && Family::ALL.into_iter().any(share_client)
 }
 
 impl Check<'_> {
@@ -231,8 +248,8 @@ impl Check<'_> {
         self.interfaces(&self.nat.on);
 
         match &self.nat.action {
-            NatAction::Masquerade(out_on) => {
-                self.interfaces(out_on);
+            NatAction::Masquerade(masquerading) => {
+                self.interfaces(&masquerading.out_on);
                 self.warn_of_clients_at_uplink();
             }
             NatAction::Forward(forward) => {
@@ -326,8 +343,9 @@ impl Check<'_> {
             .flatten()
             .any(|(protocol, port)| forward.has_port(*protocol, *port) && forward.port != Some(*port))
         {
+            let at = forward.public.map(|address| format!(" at {address}")).unwrap_or_default();
             let message = format!(
-                "a service of {host} listens on {ports}, and the clients of this rule no longer reach it"
+                "a service of {host} listens on {ports}, and the clients of this rule no longer reach it{at}"
             );
             self.plan.warn(WarningReason::ClosesMore, message);
         }

@@ -1,9 +1,10 @@
 //! `port-forward` and `masquerade`.
 //!
 //! [`rule`] has the name, the command and the NatPolicy of one rule, and `parse` reads the flags. `check` refuses a forward that would
-//! lock somebody out, and says what else the host needs.
+//! lock somebody out, and says what else the host needs. `obstacles` says why the connections of a rule cannot work.
 
 mod check;
+mod obstacles;
 pub(crate) mod parse;
 pub(crate) mod rule;
 

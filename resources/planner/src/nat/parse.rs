@@ -1,15 +1,19 @@
 //! Reads the flags of `port-forward` and `masquerade`. Each error names the flag, and what to write instead.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use appliance_resources::ProtocolName;
+use appliance_resources::address::Family;
 use appliance_resources::command::NatSpec;
 use appliance_resources::expiry::Time;
-use appliance_resources::kinds::nat_policy::{NAT_SOURCES_MAX, check_masqueraded, check_target};
-use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::kinds::nat_policy::{
+    NAT_SOURCES_MAX, check_masqueraded, check_public, check_source, check_target,
+};
+use appliance_resources::nat::{Masquerading, Nat, NatAction, PortForward};
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::rule::interface::ANY;
+use appliance_resources::{ProtocolName, parse_net};
 use ipnet::IpNet;
 
 use super::rule::NatRule;
@@ -27,8 +31,10 @@ const TARGET_FORMS: &str = "write an address and a port such as 10.0.0.5:80 or [
     :8080 for another port of the same host";
 
 /// The value of `--to`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Target {
+    /// The value of `--address` for which it is the target.
+    public: Option<IpAddr>,
     address: Option<IpAddr>,
     ports: Option<RangeInclusive<u16>>,
 }
@@ -46,6 +52,12 @@ pub(crate) fn port_forwards(
                 .to_owned(),
         );
     }
+    if spec.source.is_some() || spec.except.is_some() {
+        return Err(
+            "--source and --except are only for masquerade; to keep some clients from a forward, use `deny`"
+                .to_owned(),
+        );
+    }
     if ports.is_empty() {
         return Err(
             "name the port of this host and its target, such as: port-forward 8080/tcp --to 10.0.0.5:80"
@@ -56,9 +68,12 @@ pub(crate) fn port_forwards(
     let on = arriving(spec)?;
 
     let mut rules = Vec::new();
-    let targets = targets(spec)?;
+    let targets = at_addresses(targets(spec)?, spec)?;
+    let versions = BTreeSet::from_iter(
+        targets.iter().map(|target| target.address.or(target.public).map(Family::of_address)),
+    );
     for target in &targets {
-        let from = clients_of(target, &sources, targets.len())?;
+        let from = clients_of(target, &sources, versions.len())?;
         for ports in ports {
             for forward in forwards(*ports, target, spec)? {
                 let nat = Nat {
@@ -90,6 +105,11 @@ pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Resul
         );
     }
 
+    if spec.address.is_some() {
+        return Err("--address is only for port-forward; to give the clients a fixed address, use --source"
+            .to_owned());
+    }
+
     let from = sources(spec)?;
     for net in &from {
         check_masqueraded(*net).map_err(|why| {
@@ -109,8 +129,19 @@ pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Resul
         out_on.push(ANY.to_owned());
     }
 
+    let sources = addresses("--source", spec.source.as_deref())?;
+    for source in &sources {
+        check_source(*source, &sources, &from).map_err(|why| format!("--source {source} {why}"))?;
+    }
+
+    let except = networks("--except", spec.except.as_deref())?;
+    if spec.except.is_some() && except.is_empty() {
+        return Err("with --except any, nothing would be masqueraded; to forward without NAT, use `allow any --forward`".to_owned());
+    }
+
     let past_docker = spec.past_docker == Some(true);
-    let nat = Nat { name: String::new(), from, on, end, past_docker, action: NatAction::Masquerade(out_on) };
+    let action = NatAction::Masquerade(Masquerading { out_on, sources, except });
+    let nat = Nat { name: String::new(), from, on, end, past_docker, action };
     Ok(NatRule { at: at.clone(), nat })
 }
 
@@ -119,30 +150,81 @@ fn arriving(spec: &NatSpec) -> Result<Vec<String>, String> {
 }
 
 fn sources(spec: &NatSpec) -> Result<Vec<IpNet>, String> {
-    let from = Peers::parse("--from", spec.from.as_deref().unwrap_or_default())?;
-
-    if from != (Peers { nets: from.nets.clone(), ..Peers::default() }) {
-        return Err(
-            "for NAT, --from takes only addresses and networks, and no hosts, labels, lists or DNS names"
-                .to_owned(),
-        );
-    }
-    if from.nets.len() > NAT_SOURCES_MAX {
-        return Err(format!(
-            "--from has more than {NAT_SOURCES_MAX} networks; use wider networks, or repeat the command for the others"
-        ));
-    }
-    Ok(from.nets.into_iter().collect())
+    networks("--from", spec.from.as_deref())
 }
 
-/// With a target for each IP version, each gets the clients of its version.
-fn clients_of(target: &Target, sources: &[IpNet], target_count: usize) -> Result<Vec<IpNet>, String> {
-    let Some(address) = target.address else { return Ok(sources.to_vec()) };
+/// Empty for `any`, and without the flag.
+fn networks(flag: &str, values: Option<&[String]>) -> Result<Vec<IpNet>, String> {
+    let peers = Peers::parse(flag, values.unwrap_or_default())?;
 
-    let own = Vec::from_iter(sources.iter().filter(|net| net.addr().is_ipv4() == address.is_ipv4()).copied());
-    let checked = if target_count > 1 && !own.is_empty() { &own } else { sources };
-    check_target(address, checked).map_err(|why| format!("--to {address} {why}"))?;
+    if peers != (Peers { nets: peers.nets.clone(), ..Peers::default() }) {
+        return Err(format!(
+            "for NAT, {flag} takes only addresses and networks, and no hosts, labels, lists or DNS names"
+        ));
+    }
+    if peers.nets.len() > NAT_SOURCES_MAX {
+        let remedy = if flag == "--from" { ", or repeat the command for the others" } else { "" };
+        return Err(format!("{flag} has more than {NAT_SOURCES_MAX} networks; use wider networks{remedy}"));
+    }
+    Ok(peers.nets.into_iter().collect())
+}
+
+/// The single addresses of a flag, sorted.
+fn addresses(flag: &str, values: Option<&[String]>) -> Result<Vec<IpAddr>, String> {
+    let mut addresses = BTreeSet::new();
+    for text in values.into_iter().flatten().flat_map(|value| value.split(',')).map(str::trim) {
+        let net = parse_net(text.trim_start_matches('[').trim_end_matches(']'));
+        let address = net.filter(|net| net.prefix_len() == net.max_prefix_len()).ok_or_else(|| {
+            format!("{flag} {text:?} is no single address; write it without a prefix length and a port, such as 203.0.113.7")
+        })?;
+        addresses.insert(address.addr());
+    }
+    Ok(Vec::from_iter(addresses))
+}
+
+/// With a rule for each IP version, each gets the clients of its version.
+fn clients_of(target: &Target, sources: &[IpNet], version_count: usize) -> Result<Vec<IpNet>, String> {
+    let Some(of_version) = target.address.or(target.public) else { return Ok(sources.to_vec()) };
+
+    let own =
+        Vec::from_iter(sources.iter().filter(|net| net.addr().is_ipv4() == of_version.is_ipv4()).copied());
+    let checked = if version_count > 1 && !own.is_empty() { &own } else { sources };
+    if let Some(address) = target.address {
+        check_target(address, checked).map_err(|why| format!("--to {address} {why}"))?;
+    }
+    if let Some(public) = target.public {
+        check_public(public, target.address, checked).map_err(|why| format!("--address {public} {why}"))?;
+    }
     Ok(own)
+}
+
+/// Gives each value of `--address` the target of its IP version.
+fn at_addresses(targets: Vec<Target>, spec: &NatSpec) -> Result<Vec<Target>, String> {
+    let publics = addresses("--address", spec.address.as_deref())?;
+    if publics.is_empty() {
+        return Ok(targets);
+    }
+    let fits = |target: &Target, public: &IpAddr| {
+        target.address.is_none_or(|address| address.is_ipv4() == public.is_ipv4())
+    };
+
+    let mut pairs = Vec::new();
+    for public in &publics {
+        let target = targets.iter().find(|target| fits(target, public)).ok_or_else(|| {
+            format!(
+                "--address {public} needs a target of its IP version, because NAT cannot change the version"
+            )
+        })?;
+        pairs.push(Target { public: Some(*public), ..target.clone() });
+    }
+
+    let unused = targets.iter().find(|target| !publics.iter().any(|public| fits(target, public)));
+    match unused.and_then(|target| target.address) {
+        Some(address) => {
+            Err(format!("--to {address} needs an --address of its IP version, or a command of its own"))
+        }
+        None => Ok(pairs),
+    }
 }
 
 /// At most one target for each IP version. A removal needs none.
@@ -171,7 +253,7 @@ fn targets(spec: &NatSpec) -> Result<Vec<Target>, String> {
 
 fn target(text: &str) -> Option<Target> {
     if let Ok(address) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        return Some(Target { address: Some(address), ports: None });
+        return Some(Target { address: Some(address), ..Target::default() });
     }
 
     let (address, ports) = text.rsplit_once(':').unwrap_or(("", text));
@@ -183,7 +265,7 @@ fn target(text: &str) -> Option<Target> {
 
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let ports = first.parse().ok()?..=last.parse().ok()?;
-    (*ports.start() > 0 && !ports.is_empty()).then_some(Target { address, ports: Some(ports) })
+    (*ports.start() > 0 && !ports.is_empty()).then_some(Target { public: None, address, ports: Some(ports) })
 }
 
 fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortForward>, String> {
@@ -206,6 +288,7 @@ fn forwards(ports: Ports, target: &Target, spec: &NatSpec) -> Result<Vec<PortFor
     }
 
     let forward = |ports: RangeInclusive<u16>, port: Option<u16>| PortForward {
+        public: target.public,
         protocols: protocols.clone(),
         ports,
         address: target.address,

@@ -1,7 +1,8 @@
 //! One rule of `port-forward` or `masquerade`: its name, its command and its NatPolicy.
 //!
-//! The ports, the clients and the hosts identify a forward, so a command with another target replaces it. It has one object for each
-//! IP version. A rule with an end has an object of its own, so the permanent rule applies again afterwards.
+//! The ports, the address, the clients and the hosts identify a forward, so a command with another target replaces it. In the same way,
+//! another `--source` or `--except` replaces a masquerading. A forward has one object for each IP version.
+//! A rule with an end has an object of its own, so the permanent rule applies again afterwards.
 
 use std::net::IpAddr;
 
@@ -9,7 +10,7 @@ use appliance_resources::command::NatSpec;
 use appliance_resources::command_result::{ResultAction, ResultLine};
 use appliance_resources::expiry::EXPIRES;
 use appliance_resources::kinds::nat_policy::{MasqueradeSpec, NatPolicy, NatPolicySpec, PortForwardSpec};
-use appliance_resources::nat::{Nat, NatAction, PortForward};
+use appliance_resources::nat::{Masquerading, Nat, NatAction, PortForward};
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{self, COMMAND, COMMENT, short_hash};
 use appliance_resources::rule::cidr::net_text;
@@ -142,11 +143,17 @@ impl NatRule {
                 ports: vec![ports_text(forward)],
                 to: (forward.address.is_some() || forward.port.is_some())
                     .then(|| vec![forward.target_text()]),
+                address: forward.public.map(|address| vec![address.to_string()]),
                 masquerade: forward.masquerades,
                 ..common
             }),
-            NatAction::Masquerade(out_on) => {
-                RuleCommand::Masquerade(NatSpec { out_on: Some(vec![interfaces_text(out_on)]), ..common })
+            NatAction::Masquerade(Masquerading { out_on, sources, except }) => {
+                RuleCommand::Masquerade(NatSpec {
+                    out_on: Some(vec![interfaces_text(out_on)]),
+                    source: joined_field(&texts(sources)),
+                    except: joined_field(&Vec::from_iter(except.iter().map(net_text))),
+                    ..common
+                })
             }
         }
     }
@@ -165,15 +172,26 @@ impl NatRule {
                     Some(_) => forward.target_text(),
                     None => format!("its port {}", &forward.target_text()[1..]),
                 };
+                let at = forward.public.map(|address| format!(" at {address}")).unwrap_or_default();
                 (
                     ResultAction::Forward,
-                    format!("{} of {hosts} from {clients} to {target}", ports_text(forward)),
+                    format!("{} of {hosts}{at} from {clients} to {target}", ports_text(forward)),
                 )
             }
-            NatAction::Masquerade(out_on) => (
-                ResultAction::Masquerade,
-                format!("connections from {clients} that leave {hosts} on {}", interfaces_text(out_on)),
-            ),
+            NatAction::Masquerade(Masquerading { out_on, sources, except }) => {
+                let mut subject =
+                    format!("connections from {clients} that leave {hosts} on {}", interfaces_text(out_on));
+                if !sources.is_empty() {
+                    subject += &format!(" as {}", texts(sources).join(" or "));
+                }
+                if !except.is_empty() {
+                    subject += &format!(
+                        ", except those to {}",
+                        Vec::from_iter(except.iter().map(net_text)).join(",")
+                    );
+                }
+                (ResultAction::Masquerade, subject)
+            }
         };
         if self.nat.past_docker {
             subject += ", past Docker";
@@ -204,12 +222,17 @@ impl NatRule {
         };
 
         match &self.nat.action {
-            NatAction::Masquerade(out_on) => {
-                spec.masquerade = Some(MasqueradeSpec { out_on: out_on.clone() })
+            NatAction::Masquerade(Masquerading { out_on, sources, except }) => {
+                spec.masquerade = Some(MasqueradeSpec {
+                    out_on: out_on.clone(),
+                    source: texts(sources),
+                    except: texts(except),
+                });
             }
             NatAction::Forward(forward) => {
                 spec.port_forward = Some(PortForwardSpec {
                     protocol: protocol_name(forward).map(str::to_uppercase),
+                    address: forward.public.map(|address| address.to_string()),
                     port: *forward.ports.start(),
                     end_port: (forward.ports.len() > 1).then(|| *forward.ports.end()),
                     to_address: forward.address.map(|address| address.to_string()),
@@ -277,6 +300,10 @@ fn protocol_name(forward: &PortForward) -> Option<&'static str> {
         [_] => Some("udp"),
         _ => None,
     }
+}
+
+fn texts(values: &[impl ToString]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
 }
 
 fn interfaces_text(patterns: &[String]) -> String {

@@ -206,6 +206,7 @@ impl Parser<'_> {
             is_local: false,
             own,
             other: other.unwrap_or_default(),
+            except: exception(action, spec)?,
             on,
             forward,
         })
@@ -236,7 +237,7 @@ impl Parser<'_> {
 
         if !at.nets.is_empty() || !at.sites.is_empty() {
             return Err(
-                "--at takes only hosts, labels and `all`. A forward applies at all addresses of its hosts"
+                "--at takes only hosts, labels and `all`. To forward at only one address of a host, use --address"
                     .to_owned(),
             );
         }
@@ -304,6 +305,20 @@ fn nat_rules(spec: &NatSpec, rules: Vec<nat::rule::NatRule>) -> Result<NatRules,
         comment: spec.comment.clone(),
         keeps_past_docker: spec.past_docker.is_none(),
     })
+}
+
+fn exception(action: Action, spec: &RuleSpec) -> Result<Option<Peers>, String> {
+    match peers("--except", spec.except.as_deref())? {
+        Some(_) if action != Action::Deny => Err(
+            "--except is only for deny; to allow fewer clients, name them with --from, or deny the others"
+                .to_owned(),
+        ),
+        Some(except) if except.is_anywhere() => {
+            Err("with --except any, the rule would deny nothing; name the addresses, hosts, labels or lists"
+                .to_owned())
+        }
+        except => Ok(except),
+    }
 }
 
 fn named_options(action: Action, spec: &RuleSpec) -> Result<NamedOptions, String> {

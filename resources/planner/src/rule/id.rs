@@ -16,6 +16,7 @@ use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
 
+use super::exception;
 use super::periods::Periods;
 use crate::interfaces;
 use crate::peers::{Meaning, Meanings, Peers, Resolved, list_name, list_selector, unknown_name};
@@ -25,7 +26,7 @@ use crate::source::PlanError;
 use crate::text::slug;
 
 /// The flags with values in the annotation of a stored rule, in the order of [`RuleCommand::to_words`].
-const FLAGS: [&str; 5] = ["--on", "--out-on", "--from", "--to", "--at"];
+const FLAGS: [&str; 6] = ["--on", "--out-on", "--from", "--to", "--at", "--except"];
 
 /// Local rules share a tier, in which a Deny comes first.
 const LOCAL_DENY_ORDER: f64 = 1.0;
@@ -40,6 +41,8 @@ pub struct RuleId {
     pub(crate) own: Peers,
     /// The other end. For forwarded connections, the clients.
     pub(crate) other: Peers,
+    /// For `deny`: the peers to which the rule does not apply.
+    pub(crate) except: Option<Peers>,
     /// The interfaces that lead to the other end. Empty for all.
     pub(crate) on: Vec<String>,
     /// `None` for the connections of the hosts themselves.
@@ -64,6 +67,7 @@ pub(crate) struct Ends {
     pub(crate) other: Resolved,
     /// The servers of forwarded connections.
     pub(crate) forwarded_to: Resolved,
+    pub(crate) except: Resolved,
 }
 
 impl RuleId {
@@ -74,7 +78,7 @@ impl RuleId {
         let ports = *Ports::parse(&[words.next()?.to_owned()], "").ok()?.first()?;
         let is_outgoing = words.next_if_eq(&"--out").is_some();
         let is_forwarded = words.next_if_eq(&"--forward").is_some();
-        let [on, out_on, from, to, at] = FLAGS.map(|flag| {
+        let [on, out_on, from, to, at, except] = FLAGS.map(|flag| {
             let mut values = Vec::new();
             while words.next_if_eq(&flag).is_some() {
                 values.extend(words.next().map(str::to_owned));
@@ -82,7 +86,8 @@ impl RuleId {
             values
         });
         // An invalid value counts as missing, which leads to another name.
-        let [from, to, at] = [from, to, at].map(|values| Peers::parse("", &values).unwrap_or_default());
+        let [from, to, at, except] =
+            [from, to, at, except].map(|values| Peers::parse("", &values).unwrap_or_default());
         let [on, out_on] = [on, out_on].map(|values| {
             interfaces::parse("", Some(&values), interfaces::ANY).ok().flatten().unwrap_or_default()
         });
@@ -97,6 +102,7 @@ impl RuleId {
             ports,
             own,
             other,
+            except: Some(except).filter(|peers| !peers.is_anywhere()),
             on,
             forward,
             is_local: words.next() == Some("--local"),
@@ -145,6 +151,12 @@ impl RuleId {
                 Some(forward) => forward.to.resolve_with(meanings)?,
                 None => Resolved::default(),
             },
+            except: self
+                .except
+                .as_ref()
+                .map(|peers| peers.resolve_with(meanings))
+                .transpose()?
+                .unwrap_or_default(),
         })
     }
 
@@ -158,7 +170,13 @@ impl RuleId {
         let sites = |peers: &Peers| Peers { sites: peers.sites.clone(), ..Peers::default() };
         let forward =
             self.forward.as_ref().map(|forward| Forward { to: sites(&forward.to), out_on: Vec::new() });
-        RuleId { ports: Ports::Any, other: sites(&self.other), forward, ..self.clone() }
+        RuleId {
+            ports: Ports::Any,
+            other: sites(&self.other),
+            except: self.except.as_ref().map(sites),
+            forward,
+            ..self.clone()
+        }
     }
 
     /// A rules file has the rules of the same hosts together, in the order of their ports.
@@ -176,10 +194,14 @@ impl RuleId {
     /// The content of its policy, with all defaults.
     pub(crate) fn spec(&self, ends: &Ends, periods: &Periods) -> Result<PolicySpec, String> {
         self.check_domains(ends)?;
-        let plain = self.rules(ends);
+        let mut plain = self.rules(ends);
         if plain.is_empty() {
             return Err("--from and --to have no addresses of the same IP version".to_owned());
         }
+        if self.except.is_some() {
+            plain = self.with_exception(&plain, &ends.except)?;
+        }
+
         let mut spec = PolicySpec {
             tier: self.tier().to_owned(),
             apply_on_forward: self.forward.is_some(),
@@ -196,7 +218,61 @@ impl RuleId {
         for options in periods.options() {
             rules.extend(plain.iter().map(|rule| Rule { metadata: options.metadata(), ..rule.clone() }));
         }
+        if self.except.is_some() {
+            rules.iter_mut().for_each(exception::annotate);
+        }
         Ok(spec)
+    }
+
+    fn with_exception(&self, rules: &[Rule], except: &Resolved) -> Result<Vec<Rule>, String> {
+        exception::check(except)?;
+        let end: fn(&mut Rule) -> &mut EntityRule =
+            if self.excepts_servers() { |rule| &mut rule.destination } else { |rule| &mut rule.source };
+
+        let exclude = |rule: &Rule| exception::exclude(rule, families(rule).first().copied(), except, end);
+        let narrower = Vec::from_iter(rules.iter().flat_map(exclude));
+        if narrower.is_empty() {
+            return Err("--except has all addresses of the rule, so it would deny nothing".to_owned());
+        }
+        Ok(narrower)
+    }
+
+    /// Whether the exception names servers. Both ends of a forwarded connection are other machines, so there it names clients, unless
+    /// it is a part of `--to` and no part of `--from`.
+    fn excepts_servers(&self) -> bool {
+        match (&self.forward, &self.except) {
+            (Some(forward), Some(except)) => {
+                except.are_addresses_within(&forward.to) && !except.are_addresses_within(&self.other)
+            }
+            _ => self.direction == PolicyType::Egress,
+        }
+    }
+
+    /// The same `deny` with an exception for the peers of an `allow`. `None` if no exception can name them.
+    pub fn with_exception_for(&self, allow: &RuleId) -> Option<RuleId> {
+        let is_same_way =
+            self.direction == allow.direction && self.forward.is_some() == allow.forward.is_some();
+        if (self.action, allow.action) != (Action::Deny, Action::Allow) || !is_same_way {
+            return None;
+        }
+
+        // Each end of a forwarded connection can be the exception, if the rule then reads it as meant.
+        let clients = (&allow.other, &self.other, self.direction == PolicyType::Egress);
+        let servers =
+            allow.forward.iter().zip(&self.forward).map(|(allowed, denied)| (&allowed.to, &denied.to, true));
+
+        std::iter::once(clients).chain(servers).find_map(|(allowed, denied, are_servers)| {
+            let mut except = self.except.clone().unwrap_or_default();
+            except.add(allowed.clone());
+
+            let keeps_end = self.except.is_none() || self.excepts_servers() == are_servers;
+            let leaves_peers =
+                denied.is_anywhere() || !(denied == allowed || denied.are_addresses_within(&except));
+            let narrower = RuleId { except: Some(except), ..self.clone() };
+            let is_meant = !allowed.is_anywhere() && keeps_end && narrower.excepts_servers() == are_servers;
+
+            (is_meant && leaves_peers && narrower.except != self.except).then_some(narrower)
+        })
     }
 
     /// Refuses the DNS names that no host could enforce, in the words of the command.
@@ -236,11 +312,14 @@ impl RuleId {
     /// The hosts and lists at all its ends.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         let of_servers = self.forward.iter().flat_map(|forward| &forward.to.names);
-        self.own.names.iter().chain(&self.other.names).chain(of_servers)
+        let excepted = self.except.iter().flat_map(|except| &except.names);
+
+        self.own.names.iter().chain(&self.other.names).chain(of_servers).chain(excepted)
     }
 
     pub(crate) fn has_sites(&self) -> bool {
         !self.other.sites.is_empty()
+            || self.except.as_ref().is_some_and(|except| !except.sites.is_empty())
             || self.forward.as_ref().is_some_and(|forward| !forward.to.sites.is_empty())
     }
 
@@ -298,11 +377,12 @@ impl RuleId {
 
     /// The command without the options. `--local` is no field of a rule, so it is missing too.
     pub fn to_command(&self) -> RuleCommand {
-        let RuleId { action, direction, ports, own, other, on, forward, is_local: _ } = self;
+        let RuleId { action, direction, ports, own, other, except, on, forward, is_local: _ } = self;
         let mut rule = RuleSpec {
             ports: vec![ports.to_string()],
             out: *direction == PolicyType::Egress,
             on: joined_field(on),
+            except: except.as_ref().map(Peers::values),
             ..RuleSpec::default()
         };
 
@@ -341,13 +421,22 @@ impl fmt::Display for RuleId {
             if names.is_empty() { peers.to_string() } else { format!("{peers} on {}", names.join(",")) }
         };
         let ports = if self.ports == Ports::Any { "any port".to_owned() } else { self.ports.to_string() };
+        let except = self.except.as_ref().map(|peers| format!(" except {peers}")).unwrap_or_default();
+        let (of_clients, of_servers) = if self.excepts_servers() { ("", &*except) } else { (&*except, "") };
+
         let (own, other) = (&self.own, at(&self.other, &self.on));
         match (&self.forward, self.direction) {
             (Some(Forward { to, out_on }), _) => {
-                write!(formatter, "{ports} from {other} to {}, forwarded by {own}", at(to, out_on))
+                write!(
+                    formatter,
+                    "{ports} from {other}{of_clients} to {}{of_servers}, forwarded by {own}",
+                    at(to, out_on)
+                )
             }
-            (None, PolicyType::Ingress) => write!(formatter, "{ports} from {other} to {own}"),
-            (None, PolicyType::Egress) => write!(formatter, "outgoing {ports} from {own} to {other}"),
+            (None, PolicyType::Ingress) => write!(formatter, "{ports} from {other}{of_clients} to {own}"),
+            (None, PolicyType::Egress) => {
+                write!(formatter, "outgoing {ports} from {own} to {other}{of_servers}")
+            }
         }
     }
 }
@@ -371,17 +460,23 @@ impl Ends {
 /// Whether a rule of an object names this list in the way that commands do.
 pub(crate) fn uses_list(object: &AnyResource, list: &str) -> bool {
     let selector = list_selector(list);
-    object
-        .rules()
-        .any(|rule| rule.source.selector.contains(&selector) || rule.destination.selector.contains(&selector))
+    let mut ends = object.rules().flat_map(|rule| [&rule.source, &rule.destination]);
+
+    ends.any(|end| end.selector.contains(&selector) || end.not_selector.contains(&selector))
 }
 
 fn has_one_family(rule: &Rule) -> bool {
+    let families = families(rule);
+
+    families.iter().all(|family| *family == families[0])
+}
+
+/// The IP version of each part of a rule that has one.
+fn families(rule: &Rule) -> Vec<Family> {
     let first_nets = [&rule.source, &rule.destination].into_iter().filter_map(|end| end.nets.first());
     let of_nets = first_nets.map(|net| if net.contains(':') { Family::V6 } else { Family::V4 });
     let icmp = rule.protocol.filter(|_| rule.icmp.is_some());
     let of_protocol = icmp.map(|protocol| if protocol.is_icmp_v6() { Family::V6 } else { Family::V4 });
 
-    let families: Vec<Family> = of_nets.chain(of_protocol).collect();
-    families.iter().all(|family| *family == families[0])
+    of_nets.chain(of_protocol).collect()
 }

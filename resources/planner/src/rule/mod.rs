@@ -1,10 +1,11 @@
 //! `allow` and `deny`.
 //!
-//! [`id`] has the name and the policy of one rule, [`periods`] its options over time, and [`profiles`] the application profiles that
+//! [`id`] has the name and the policy of one rule, [`periods`] its options over time, `exception` the conditions for `--except`, and [`profiles`] the application profiles that
 //! need it. `write` plans that policy. `warnings` says at which hosts and
 //! for which clients a rule is not enforced, with the help of `protocols` and `ssh`. `network` compares it with the networks of
 //! its hosts. Whether another rule wins is a question for the evaluator, so a plan only lists its [`StatedRule`]s.
 
+mod exception;
 pub mod id;
 pub(crate) mod network;
 pub mod periods;
@@ -168,6 +169,10 @@ impl Rules {
                 Some(forward) => forward.to.resolve(source, new_lists, other)?,
                 None => Resolved::default(),
             },
+            except: match &self.common.except {
+                Some(except) => except.resolve(source, new_lists, other)?,
+                None => Resolved::default(),
+            },
         };
         if self.removes {
             self.ids()?.iter().try_for_each(|id| remove(source, plan, id, &self.profiles, facts.now))?;
@@ -282,7 +287,7 @@ impl Rules {
                 );
             }
         }
-        for set in ends.other.sites.iter().chain(&ends.forwarded_to.sites) {
+        for set in ends.other.sites.iter().chain(&ends.forwarded_to.sites).chain(&ends.except.sites) {
             set.plan(source, plan)?;
         }
         if self.common.is_local {

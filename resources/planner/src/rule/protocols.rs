@@ -2,9 +2,12 @@
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::packet::IGMP;
-use appliance_resources::{Action, Message, ProtocolName};
+use appliance_resources::protection::Outgoing;
+use appliance_resources::services::TFTP_PORT;
+use appliance_resources::{Action, Message, PolicyType, ProtocolName};
 
 use super::id::RuleId;
+use crate::fleet::Host;
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::text::command;
@@ -13,6 +16,9 @@ const FTP_PORT: u16 = 21;
 
 /// An example: each FTP server has its own range.
 const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protocol: Some(ProtocolName::Tcp) };
+
+/// A TFTP client can send from any port, and its server answers from any other.
+const ALL_UDP_PORTS: Ports = Ports::Range { first: 1, last: u16::MAX, protocol: Some(ProtocolName::Udp) };
 
 /// `all_ports` are those of the whole command.
 pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut Plan) {
@@ -35,4 +41,31 @@ pub(crate) fn explain(id: &RuleId, all_ports: &[Ports], plan: &mut Plan) {
             "no rule closes IGMP, which keeps a host in its multicast groups",
         );
     }
+}
+
+/// A TFTP server answers from a new port, so its answer is a new connection in the other direction.
+pub(crate) fn explain_tftp(id: &RuleId, hosts: &[&Host], plan: &mut Plan) {
+    let is_tftp = id.ports.has(ProtocolName::Udp, TFTP_PORT)
+        && matches!(id.ports, Ports::Range { first, last, .. } if first == last);
+    if id.action != Action::Allow || id.forward.is_some() || !is_tftp {
+        return;
+    }
+
+    let closes_outgoing = hosts.iter().any(|host| Outgoing::of(host.labels()) == Outgoing::Closed);
+    let direction = match id.direction {
+        PolicyType::Ingress if closes_outgoing => PolicyType::Egress,
+        PolicyType::Ingress => return,
+        PolicyType::Egress => PolicyType::Ingress,
+    };
+
+    let advice = "a TFTP server answers from a new port, which this rule does not cover";
+    let message = if id.is_for_everybody() {
+        let flags = if direction == PolicyType::Egress { "--out --to CLIENTS" } else { "--from SERVER" };
+        Message::from(format!("{advice}; unless another rule does, you also need `allow any/udp {flags}`"))
+    } else {
+        let answers = RuleId { ports: ALL_UDP_PORTS, direction, ..id.clone() };
+        Message::from(format!("{advice}; unless another rule does, you also need: "))
+            .then(command(answers.arguments()))
+    };
+    plan.warn(WarningReason::Kept, message);
 }

@@ -50,6 +50,7 @@ impl<'a> Check<'a> {
         let has_limit = matches!(option, Some(RuleOption::Limit(_)));
         if self.first.action == Action::Deny {
             self.closing(plan);
+            self.other_exceptions(plan)?;
         } else if self.first.forward.is_some() {
             self.blocks(plan)?;
         } else if self.first.direction == PolicyType::Ingress {
@@ -69,6 +70,7 @@ impl<'a> Check<'a> {
 
         let ports = Vec::from_iter(self.ids.iter().map(RuleId::ports));
         self.ids.iter().for_each(|id| protocols::explain(id, &ports, plan));
+        self.ids.iter().for_each(|id| protocols::explain_tftp(id, &self.hosts, plan));
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
@@ -138,12 +140,44 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Two rules that differ only in their exceptions deny each other's exception, so the author probably wants to replace one.
+    fn other_exceptions(&self, plan: &mut Plan) -> Result<(), PlanError> {
+        if self.first.except.is_none() {
+            return Ok(());
+        }
+        let without_exception = |id: &RuleId| RuleId { except: None, ..id.clone() }.command();
+        let added = BTreeSet::from_iter(self.ids.iter().map(without_exception));
+
+        for stored in in_force(self.fleet.source, Kind::GlobalNetworkPolicy, "")? {
+            let Some(other) = RuleId::of_policy(&stored).filter(|_| !plan.decides(&stored.key())) else {
+                continue;
+            };
+            if added.contains(&without_exception(&other)) && self.first.except != other.except {
+                let message = format!(
+                    "the rule `{}` stays, and does not have this exception; to remove it: ",
+                    other.command()
+                );
+                let removal = command(other.arguments().into_iter().chain(["--remove".to_owned()]));
+                plan.warn(WarningReason::OtherRuleRemains, Message::from(message).then(removal));
+            }
+        }
+        Ok(())
+    }
+
     /// A host is named by the labels of its endpoint, so a rule waits for `protect`.
     fn missing_hosts(&self, plan: &mut Plan) -> Result<(), PlanError> {
-        let mut named =
-            [&self.ends.own.hosts[..], &self.ends.other.hosts, &self.ends.forwarded_to.hosts].concat();
+        let mut named = [
+            &self.ends.own.hosts[..],
+            &self.ends.other.hosts,
+            &self.ends.forwarded_to.hosts,
+            &self.ends.except.hosts,
+        ]
+        .concat();
         let of_servers = self.first.forward.iter().flat_map(|forward| &forward.to.labels);
-        for labels in self.first.own.labels.iter().chain(&self.first.other.labels).chain(of_servers) {
+        let excepted = self.first.except.iter().flat_map(|except| &except.labels);
+        for labels in
+            self.first.own.labels.iter().chain(&self.first.other.labels).chain(of_servers).chain(excepted)
+        {
             let has_them =
                 |host: &&Host| labels.iter().all(|(key, value)| host.labels().get(key) == Some(value));
             let (open, matched): (Vec<&Host>, Vec<&Host>) =

@@ -1,6 +1,6 @@
 //! The hosts in `testdata/hosts.yaml`: what the cluster knows about a member besides its objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
@@ -27,6 +27,7 @@ pub(crate) struct Host {
     pub(crate) network: Option<HostNetwork>,
     ssh: Vec<u16>,
     listening: Vec<u16>,
+    listening_at_loopback: Vec<u16>,
     nat_router: Option<IpAddr>,
     is_relayed: bool,
 }
@@ -50,9 +51,14 @@ impl Host {
         }
     }
 
+    fn loopback_ports(&self) -> BTreeSet<(u8, u16)> {
+        self.listening_at_loopback.iter().map(|port| (TCP, *port)).collect()
+    }
+
     /// The response of the host to the search for its SSH server.
     pub(crate) fn ssh_search(&self, session: Option<u16>) -> SshSearch {
         SshSearch {
+            loopback_ports: self.loopback_ports(),
             found: self.ssh.clone(),
             listening: [&self.ssh[..], &self.listening].concat(),
             session,
@@ -63,6 +69,11 @@ impl Host {
     /// What the node of this host knows about it.
     pub(crate) fn as_own_host(&self, name: &str) -> Option<Box<OwnHost>> {
         let listening = self.ssh.iter().chain(&self.listening).map(|port| (TCP, *port)).collect();
-        Some(Box::new(OwnHost { name: name.to_owned(), network: self.network.clone()?, listening }))
+        Some(Box::new(OwnHost {
+            name: name.to_owned(),
+            network: self.network.clone()?,
+            listening,
+            loopback_ports: self.loopback_ports(),
+        }))
     }
 }

@@ -29,6 +29,9 @@ const FIELDS = {
   forward: 'direction',
   from: 'list',
   to: 'list',
+  except: 'list',
+  address: 'list',
+  source: 'list',
   on: 'list',
   outOn: 'list',
   at: 'list',
@@ -40,7 +43,7 @@ const FIELDS = {
 };
 
 /** The fields below "More options", which is open if one of them has a value. */
-const RARE = ['direction', 'on', 'outOn', 'at', 'limit', 'reject', 'masquerade', 'pastDocker'];
+const RARE = ['direction', 'except', 'address', 'source', 'on', 'outOn', 'at', 'limit', 'reject', 'masquerade', 'pastDocker'];
 
 export const addRule = () => showForm({ title: 'Add a rule', values: { kind: 'allow' }, fields, command: values => toCommand(values, {}), redrawnBy: 'kind' });
 
@@ -109,16 +112,19 @@ function fields(values) {
   let usual = [port, field(values, 'from', 'From', { hint: 'anywhere', choices: hosts }), field(values, 'to', 'To', { hint: 'this host', choices: hosts })];
   let rare = [
     menu(values, 'direction', 'Direction', DIRECTIONS),
+    values.kind === 'deny' ? field(values, 'except', 'Except', { hint: 'nobody', choices: hosts }) : [],
     on,
     h('fieldset.form', h('legend', 'For forwarded connections'), outOn, at, values.kind === 'allow' ? pastDocker : []),
     values.kind === 'allow' ? field(values, 'limit', 'Limit for each address', { hint: '6/30s' }) : checkbox(values, 'reject', 'Answer with an error'),
   ];
   if (values.kind === 'portForward') {
     usual = [port, field(values, 'to', 'Target', { hint: '10.0.0.5:80', required: true }), at];
-    rare = [networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host'), pastDocker];
+    const address = field(values, 'address', 'Only at the address', { hint: 'all addresses of the host' });
+    rare = [address, networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host'), pastDocker];
   } else if (values.kind === 'masquerade') {
     usual = [on, outOn, at];
-    rare = [networks, pastDocker];
+    const source = field(values, 'source', 'Leave with the address', { hint: 'that of the interface' });
+    rare = [networks, source, field(values, 'except', 'Except to the networks', { hint: 'none' }), pastDocker];
   }
 
   const isOpen = RARE.some(name => values[name]) || (Boolean(values.from) && !['allow', 'deny'].includes(values.kind));

@@ -6,18 +6,20 @@ use std::net::IpAddr;
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::command::NatSpec;
 use appliance_resources::is_visible_to_others;
-use appliance_resources::kinds::nat_policy::{NAT_SOURCES_MAX, PRIVATE_IPV6, check_target};
+use appliance_resources::kinds::nat_policy::{NAT_SOURCES_MAX, PRIVATE_IPV6, check_source, check_target};
 use appliance_resources::nat::PortForward;
 use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::protection::{Bridge, comment_text};
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::interface::PATTERNS_MAX;
+use ipnet::IpNet;
 
 use super::Allowed;
 use super::rules::{NatRule, Piece};
 use crate::model::firewall::Firewall;
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets};
+use crate::translate::decision::{Decision, Decisions, Verdict};
 use crate::translate::host::Host;
 use crate::translate::lists::is_negation;
 use crate::translate::services;
@@ -34,7 +36,7 @@ pub(super) struct Part {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
-    Forward { address: Option<IpAddr>, port: Option<u16>, masquerades: bool },
+    Forward { public: Option<IpAddr>, address: Option<IpAddr>, port: Option<u16>, masquerades: bool },
     Masquerade,
 }
 
@@ -50,14 +52,15 @@ pub(super) fn of_forward(
         return None;
     }
     let masqueraded = || masquerading.iter().flat_map(|rule| &rule.pieces);
+    let with_own_address =
+        || masquerading.iter().filter(|rule| rule.source.is_none()).flat_map(|rule| &rule.pieces);
 
     let mut parts = Vec::new();
     for piece in &rule.pieces {
         let family = piece.family;
         let (address, port) = target(piece)?;
-        if !is_at_host(piece, masqueraded(), host) {
-            return None;
-        }
+        let publics =
+            if is_at_host(piece, masqueraded(), host) { vec![None] } else { named_addresses(piece, host)? };
 
         for packets in allowed[family as usize].parts_of(piece) {
             if packets[Field::Destination] != piece.packets[Field::Destination]
@@ -72,17 +75,22 @@ pub(super) fn of_forward(
 
             let translated = Piece { family, packets: packets.clone(), to: piece.to }.translated(host);
             let masquerades = translated.is_some_and(|after| {
-                masqueraded().any(|piece| piece.family == family && piece.packets.covers(&after.packets))
+                with_own_address().any(|piece| piece.family == family && piece.packets.covers(&after.packets))
             });
-            parts.push(Part { family, packets, action: Action::Forward { address, port, masquerades } });
+            for public in publics.iter().copied() {
+                let action = Action::Forward { public, address, port, masquerades };
+                parts.push(Part { family, packets: packets.clone(), action });
+            }
         }
     }
 
-    notes.insert(
-        "A port forward applies at all addresses of the host, and not to connections that only pass through it. It also works for \
-         clients in the network of its target."
-            .to_owned(),
-    );
+    if parts.iter().any(|part| matches!(part.action, Action::Forward { public: None, .. })) {
+        notes.insert(
+            "A port forward applies at all addresses of the host, and not to connections that only pass through it. It also works \
+             for clients in the network of its target."
+                .to_owned(),
+        );
+    }
     parts.iter().all(has_few_sources).then_some(parts)
 }
 
@@ -95,7 +103,17 @@ pub(super) fn of_masquerading(
     published: &[Piece],
     notes: &mut BTreeSet<String>,
 ) -> Option<Vec<Part>> {
-    if rule.is_doubtful {
+    // SNAT for all sources also translates the connections of the host itself, which `masquerade` does not.
+    let has_all_sources = |piece: &Piece| {
+        piece.packets[Field::Source] == piece.family.addresses()
+            && piece.packets[Field::Arriving] == Ranges::all()
+    };
+    let is_unusable = |source| {
+        host.includes_other_hosts
+            || check_source(source, &[], &[]).is_err()
+            || rule.pieces.iter().any(has_all_sources)
+    };
+    if rule.is_doubtful || rule.precedes_unknown || rule.source.is_some_and(is_unusable) {
         return None;
     }
 
@@ -131,8 +149,24 @@ pub(super) fn of_masquerading(
 
     let names_only_path = |part: &Part| {
         let all = Packets::all(part.family);
-        let unnamed = [Field::Protocol, Field::Port, Field::SourcePort, Field::Destination];
+        let unnamed = [Field::Protocol, Field::Port, Field::SourcePort];
+
+        // The command also allows the connections that it leaves untranslated.
+        let allows_exception = |packets: Packets| {
+            let excepted = Piece { family: part.family, packets: packets.clone(), to: None };
+            Decisions::from_iter(
+                allowed[part.family as usize]
+                    .parts_of(&excepted)
+                    .into_iter()
+                    .map(|part| Decision::new(part, Verdict::ALLOW)),
+            )
+            .covers(&packets)
+        };
+        let has_exception = is_negation(part.family, &part.packets[Field::Destination])
+            && part.exception().len() <= NAT_SOURCES_MAX;
+
         unnamed.into_iter().all(|field| part.packets[field] == all[field])
+            && part.excepted_packets().is_none_or(|packets| has_exception && allows_exception(packets))
     };
     if !host.network.forwards_ipv4 {
         // Such a rule has no effect now. As a command, it would switch forwarding on and make the host a relay for everybody.
@@ -152,32 +186,92 @@ pub(super) fn of_masquerading(
     parts.iter().all(|part| names_only_path(part) && has_few_sources(part)).then_some(parts)
 }
 
+/// Whether the commands for `rules[index]` leave each packet to the same rule as before. `converted` has the parts of the later rules.
+///
+/// The order of the other firewall is lost. Afterwards, the rules that are kept come first, and among our commands the narrowest one.
+pub(super) fn keeps_order(
+    rules: &[NatRule],
+    index: usize,
+    parts: &[Part],
+    converted: &[Option<Vec<Part>>],
+) -> bool {
+    let rule = &rules[index];
+    let prefixes = |parts: &[Part]| {
+        let nets = parts.iter().flat_map(|part| part.family.nets(&part.packets[Field::Source]));
+        BTreeSet::from_iter(nets.map(|net| net.prefix_len()))
+    };
+
+    // Another rule would not get the packets that this one leaves untranslated.
+    let others =
+        || rules.iter().enumerate().filter(|(position, _)| *position != index).map(|(_, other)| other);
+    let hides_other = |part: &Part| {
+        part.excepted_packets()
+            .is_some_and(|packets| others().any(|other| other.overlaps(part.family, &packets)))
+    };
+
+    let loses_to = |(later, its_parts): (&NatRule, &Option<Vec<Part>>)| {
+        let is_wider = its_parts
+            .as_deref()
+            .is_some_and(|its_parts| prefixes(its_parts).last() < prefixes(parts).first());
+        later.source != rule.source
+            && !is_wider
+            && parts.iter().any(|part| later.overlaps(part.family, &part.packets))
+    };
+
+    !parts.iter().any(hides_other) && !rules.iter().zip(converted).skip(index + 1).any(loses_to)
+}
+
+impl Part {
+    /// For masquerading: the destinations that it leaves untranslated.
+    fn exception(&self) -> Vec<IpNet> {
+        let Action::Masquerade = self.action else { return Vec::new() };
+
+        self.family.nets(&self.family.addresses().without(&self.packets[Field::Destination]))
+    }
+
+    fn excepted_packets(&self) -> Option<Packets> {
+        let destinations = self.family.addresses().without(&self.packets[Field::Destination]);
+
+        (!destinations.is_empty()).then(|| self.packets.with(Field::Destination, destinations))
+    }
+}
+
 /// The parts that differ only in their clients or their IP version become one command.
 pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec> {
     let mut clients: BTreeMap<_, [Ranges; 2]> = BTreeMap::new();
-    for Part { family, packets, action } in parts {
+    for part @ Part { family, packets, action } in parts {
         let ports = if *action == Action::Masquerade { None } else { services::names(packets) };
         let names = |field| (packets[field] != Ranges::all()).then(|| interfaces::patterns(&packets[field]));
 
-        let key = (*action, ports.unwrap_or_default(), names(Field::Arriving), names(Field::Leaving));
+        let key = (
+            *action,
+            ports.unwrap_or_default(),
+            names(Field::Arriving),
+            names(Field::Leaving),
+            part.exception(),
+        );
         let sources = &mut clients.entry(key).or_default()[*family as usize];
         *sources = Ranges::union([&*sources, &packets[Field::Source]]);
     }
 
     let mut specs = Vec::new();
-    for ((action, ports, on, out_on), sources) in clients {
+    for ((action, ports, on, out_on, except), sources) in clients {
         let nets =
             Vec::from_iter(Family::ALL.iter().flat_map(|family| family.nets(&sources[*family as usize])));
         let needs_from = sources != default_clients(action) || (action == Action::Masquerade && on.is_none());
         let comment = rule.comment.as_deref().map(comment_text);
         let mut spec = NatSpec { ports, on, comment, at: Some(vec![host.to.clone()]), ..NatSpec::default() };
 
-        if let Action::Forward { address, port, masquerades } = action {
-            let forward = PortForward { protocols: Vec::new(), ports: 0..=0, address, port, masquerades };
+        if let Action::Forward { public, address, port, masquerades } = action {
+            spec.address = public.map(|public| vec![public.to_string()]);
+            let forward =
+                PortForward { public, protocols: Vec::new(), ports: 0..=0, address, port, masquerades };
             spec.to = Some(vec![forward.target_text()]);
             spec.masquerade = masquerades;
         } else {
             spec.out_on = Some(out_on.unwrap_or_else(|| vec!["any".to_owned()]));
+            spec.source = rule.source.map(|source| vec![source.to_string()]);
+            spec.except = (!except.is_empty()).then(|| except.iter().map(net_text).collect());
         }
 
         // Each part has few sources, but several parts together can have more than one command takes.
@@ -192,7 +286,11 @@ pub(super) fn specs(parts: &[Part], rule: &NatRule, host: &Host) -> Vec<NatSpec>
 /// The clients of a command without `--from`.
 fn default_clients(action: Action) -> [Ranges; 2] {
     Family::ALL.map(|family| match action {
-        Action::Forward { address: Some(to), .. } if Family::of_address(to) != family => Ranges::default(),
+        Action::Forward { public, address, .. }
+            if address.or(public).is_some_and(|one| Family::of_address(one) != family) =>
+        {
+            Ranges::default()
+        }
         Action::Masquerade if family == Family::V6 => Ranges::new(family.range(&PRIVATE_IPV6)),
         _ => family.addresses(),
     })
@@ -240,6 +338,19 @@ fn is_at_host<'a>(piece: &Piece, mut masqueraded: impl Iterator<Item = &'a Piece
 
     let is_for_outside = has_uplink && packets[Field::Source] == family.addresses();
     is_for_outside || !masqueraded.any(has_only_inner_clients)
+}
+
+/// The values of `--address` for a rule that names some addresses of the host. `None` if it has any other destination.
+fn named_addresses(piece: &Piece, host: &Host) -> Option<Vec<Option<IpAddr>>> {
+    let destinations = &piece.packets[Field::Destination];
+    let own = host.network.links().map(|(_, net)| net.addr()).filter(is_visible_to_others);
+    let named = BTreeSet::from_iter(
+        own.filter_map(|own| piece.family.number(own)).filter(|own| destinations.has(*own)),
+    );
+
+    let has_only_own = Ranges::of(named.iter().copied()).covers(destinations);
+    (has_only_own && !host.includes_other_hosts)
+        .then(|| named.into_iter().map(|own| Some(piece.family.address(own))).collect())
 }
 
 fn can_forward(packets: &Packets, host: &Host) -> bool {

@@ -1,4 +1,4 @@
-//! Turns DNAT, redirects and masquerading into `port-forward` and `masquerade`, where these mean the same.
+//! Turns DNAT, redirects, SNAT and masquerading into `port-forward` and `masquerade`, where these mean the same.
 //!
 //! [`rules`] finds the packets that each NAT rule translates. Our commands also allow their connections, so they get only the packets
 //! that the imported filter allows anyway, and [`commands`] writes them. A rule is converted as a whole or not at all, because the
@@ -78,17 +78,19 @@ impl Conversion {
         }
 
         let forwarded = filters[Direction::Forwarded as usize].each_ref().map(Allowed::new);
-        for rule in &masquerading {
-            let mut notes = BTreeSet::new();
-            let parts = commands::of_masquerading(
-                rule,
-                firewall,
-                host,
-                &forwarded,
-                &left_to_masquerading,
-                &mut notes,
-            );
 
+        // Whether a rule can be converted depends on the later ones.
+        let mut converted = Vec::from_iter(masquerading.iter().map(|_| None));
+        let mut all_notes = vec![BTreeSet::new(); masquerading.len()];
+        for (index, rule) in masquerading.iter().enumerate().rev() {
+            let notes = &mut all_notes[index];
+            let parts =
+                commands::of_masquerading(rule, firewall, host, &forwarded, &left_to_masquerading, notes);
+            converted[index] =
+                parts.filter(|parts| commands::keeps_order(&masquerading, index, parts, &converted));
+        }
+
+        for ((rule, parts), notes) in masquerading.iter().zip(converted).zip(all_notes) {
             conversion.add(rule, parts, Direction::Forwarded, host, notes, findings);
         }
         Ok(conversion)

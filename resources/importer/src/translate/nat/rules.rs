@@ -1,9 +1,12 @@
 //! The NAT rules that a person has written, each with the packets that it really translates.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use appliance_resources::address::{Family, Ranges};
+
+use appliance_resources::network::is_public;
 
 use crate::model::firewall::{Firewall, Hook, Origin, Translation};
 use crate::model::interfaces;
@@ -22,6 +25,10 @@ pub(super) struct NatRule {
     pub(super) pieces: Vec<Piece>,
     /// Whether an unknown match in it or before it hides which packets it translates.
     pub(super) is_doubtful: bool,
+    /// For SNAT: the address that it gives to its clients.
+    pub(super) source: Option<IpAddr>,
+    /// Whether a later rule that we cannot read has some of its packets. That rule is kept, and would come before our command.
+    pub(super) precedes_unknown: bool,
 }
 
 /// Packets that no earlier NAT rule takes.
@@ -30,6 +37,12 @@ pub(super) struct Piece {
     pub(super) packets: Packets,
     /// `None` for masquerading.
     pub(super) to: Option<Translation>,
+}
+
+impl NatRule {
+    pub(super) fn overlaps(&self, family: Family, packets: &Packets) -> bool {
+        self.pieces.iter().any(|piece| piece.family == family && piece.packets.and(packets).is_some())
+    }
 }
 
 impl Piece {
@@ -42,7 +55,7 @@ impl Piece {
         }
 
         // A file can come from a host with other routes. Then only the rules for all interfaces apply.
-        let leaving = host.network.interface_to(target).map(interfaces::matching);
+        let leaving = interface_to(target, host).map(interfaces::matching);
         let mut packets = self.packets.with(Field::Destination, Ranges::of(address));
         packets[Field::Leaving] = leaving.unwrap_or_else(|| Ranges::of([0_u8]));
         if ports.is_some() {
@@ -52,12 +65,26 @@ impl Piece {
     }
 }
 
+/// The interface that leads to the target of a forward. A link that is down has no routes, so the default route would claim its
+/// machines. Therefore the networks of the interfaces count too, and a default route counts only for a public target.
+fn interface_to(target: IpAddr, host: &Host) -> Option<&str> {
+    let network = &host.network;
+    let has_own_route =
+        network.routing.routes.iter().any(|route| !route.is_default() && route.to.contains(&target));
+    let links = network.links().filter(|(_, net)| net.contains(&target));
+
+    match links.max_by_key(|(_, net)| net.prefix_len()) {
+        Some((name, _)) => Some(name),
+        None => network.interface_to(target).filter(|_| has_own_route || is_public(target)),
+    }
+}
+
 /// The rules with DNAT or a redirect for arriving packets.
 pub(super) fn forwards(firewall: &Firewall, host: &Host) -> Result<Vec<NatRule>, String> {
     find(firewall, host, Direction::Incoming, Hook::Prerouting)
 }
 
-/// The rules that masquerade forwarded packets.
+/// The rules that masquerade forwarded packets, or give them a fixed source.
 pub(super) fn masquerading(firewall: &Firewall, host: &Host) -> Result<Vec<NatRule>, String> {
     find(firewall, host, Direction::Forwarded, Hook::Postrouting)
 }
@@ -77,16 +104,14 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
         {
             // Programs such as Docker translate in the same way for their own guests, whichever rule comes first.
             let mut decisions = walk::flatten(&route, table, chain, base, findings)?;
-            decisions
-                .retain(|decision| decision.owner().is_none() || decision.verdict != Verdict::Masquerade);
+            decisions.retain(|decision| {
+                decision.owner().is_none() || !matches!(decision.verdict, Verdict::Masquerade(_))
+            });
 
             for decision in decisions {
                 let to = if let Verdict::Translate(to) = decision.verdict { Some(to) } else { None };
-                let translates = if hook == Hook::Prerouting {
-                    to.is_some()
-                } else {
-                    decision.verdict == Verdict::Masquerade
-                };
+                let masquerades = matches!(decision.verdict, Verdict::Masquerade(_));
+                let translates = if hook == Hook::Prerouting { to.is_some() } else { masquerades };
 
                 if translates && decision.owner().is_none() {
                     let position = *positions.entry(decision.origin.clone()).or_insert(rules.len());
@@ -97,18 +122,32 @@ fn find(firewall: &Firewall, host: &Host, direction: Direction, hook: Hook) -> R
                             comment: decision.comment.clone(),
                             pieces: Vec::new(),
                             is_doubtful: false,
+                            source: None,
+                            precedes_unknown: false,
                         });
                     }
 
                     let rule = &mut rules[position];
                     let parts = remainder(&decision.packets, &earlier, findings)?;
                     rule.pieces.extend(parts.into_iter().map(|packets| Piece { family, packets, to }));
+                    if let Verdict::Masquerade(Some(source)) = decision.verdict {
+                        rule.source = Some(family.address(source));
+                    }
                     rule.is_doubtful |= decision.doubt.is_some()
                         || earlier.overlapping(&decision.packets).any(|one| one.doubt.is_some());
                 }
 
-                // It does not matter which of two rules masquerades a packet.
-                if decision.verdict != Verdict::Masquerade {
+                if hook == Hook::Postrouting
+                    && decision.verdict == Verdict::Unknown
+                    && decision.owner().is_none()
+                {
+                    rules
+                        .iter_mut()
+                        .for_each(|rule| rule.precedes_unknown |= rule.overlaps(family, &decision.packets));
+                }
+
+                // `commands::keeps_order` decides which of two rules for the source gets a packet.
+                if !masquerades {
                     earlier.push(decision);
                 }
             }
