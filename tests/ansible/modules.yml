@@ -56,10 +56,22 @@
             - {changed: true, options: {port: 81/tcp, to: ":8080", comment: shop}}
             - {changed: false, options: {port: 81/tcp, to: ":8080", comment: shop}}
             - {changed: true, options: {port: 81/tcp, state: absent}}
+            - {changed: true, options: {port: 81/tcp, to: ":8080", address: 192.0.2.7}}
+            - {changed: false, options: {port: 81/tcp, state: absent}}
+            - {changed: true, options: {port: 81/tcp, address: 192.0.2.7, state: absent}}
+            - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0, source: 192.0.2.7}}
+            - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0, except: [10.0.0.0/8]}}
+            - {changed: false, options: {action: masquerade, interface: wg0, out_interface: eth0, except: [10.0.0.0/8]}}
             - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0}}
             - {changed: true, options: {action: masquerade, interface: wg0, out_interface: eth0, state: absent}}
           register: result
           failed_when: result is failed or result.changed != item.changed
+
+        - name: Deny with an exception
+          appliance.firewall.rule: {action: deny, port: 8082/tcp, except: [10.0.0.200], state: "{{ item }}"}
+          loop: [present, absent]
+          register: result
+          failed_when: result is failed or result is not changed
 
         - name: Show a warning
           appliance.firewall.rule: {port: 8081/tcp, to: role=none}

@@ -171,6 +171,7 @@ impl Arguments {
             ports: self.ports(POSITIONAL),
             own: self.peers(own),
             other: self.peers(other),
+            except: self.peers("--except"),
             on: self.list("--on"),
             servers: if way == Way::Forwarded { self.list("--to") } else { &[] },
             out_on: self.list("--out-on"),

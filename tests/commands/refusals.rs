@@ -111,7 +111,7 @@ pub(crate) fn is_impossible(model: &Model, command: &Command) -> bool {
             true
         }
         Action::Add { rule, .. } | Action::AddNat { rule, .. } | Action::LocalRule { rule, .. } => {
-            let mut peers = rule.own.iter().chain(rule.other);
+            let mut peers = rule.own.iter().chain(rule.other).chain(rule.except);
             peers.any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host)))
         }
         Action::Rollback { only, .. } => {

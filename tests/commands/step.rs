@@ -154,6 +154,8 @@ pub(crate) struct Rule {
     /// The hosts that enforce it.
     pub(crate) own: List<Who>,
     pub(crate) other: List<Who>,
+    /// The part of `other` that a `deny` leaves out. Empty for none.
+    pub(crate) except: List<Who>,
     /// The patterns of the interfaces that lead to `other`.
     pub(crate) on: List<&'static str>,
     /// The servers of forwarded connections.

@@ -208,9 +208,10 @@ impl Display for Rule {
         };
         write!(
             formatter,
-            "{verb} {ports}{way}{}{}{ends}",
+            "{verb} {ports}{way}{}{}{ends}{}",
             flag("--on", self.on),
-            flag("--out-on", self.out_on)
+            flag("--out-on", self.out_on),
+            peers("--except", self.except)
         )
     }
 }

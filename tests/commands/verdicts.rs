@@ -191,6 +191,7 @@ impl Model {
             && rule.ip_version.is_none_or(|version| version == ip_version(probe.other))
             && has_any(rule.own, |own| self.is(own, probe.host, facts))
             && has_any(rule.other, |other| self.is(other, probe.other, facts))
+            && !rule.except.iter().any(|who| self.is(*who, probe.other, facts) && is_known(*who, facts))
     }
 
     /// Whether the hosts know that the other end of the rule has this machine.

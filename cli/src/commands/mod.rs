@@ -36,6 +36,7 @@ mod plan;
 mod prune;
 mod rollback;
 mod sever;
+mod stored;
 mod test;
 mod trace;
 mod transaction;

@@ -199,3 +199,33 @@ fn names_of_nfs_3_explain_the_port_of_mountd() {
     machine.check("NFS", "2049", &["also has 111", "needs a fixed port"]);
     machine.check("mountd", "20048/tcp", &["needs a fixed port"]);
 }
+
+#[test]
+fn installed_profile_wins_over_a_name_of_cluster_software() {
+    Machine::new().check("corosync", "5404-5412/udp", &[]);
+
+    let machine = Machine::new().service(PACKAGED, "galera", &tcp(3306));
+    machine.check("galera", "3306/tcp", &["the built-in name also has"]);
+}
+
+#[test]
+fn name_for_both_protocols_tells_of_a_profile_with_one() {
+    let machine = Machine::new().service(PACKAGED, "openvpn", "<port protocol='udp' port='1194'/>");
+
+    machine.file("etc", "services", "openvpn 1194/tcp\nopenvpn 1194/udp\n").check(
+        "openvpn",
+        "1194",
+        &["has only 1194/udp"],
+    );
+}
+
+#[test]
+fn services_file_is_read_as_the_c_library_reads_it() {
+    let text =
+        b"# caf\xe9\n  shop\t81/tcp  till # the other name\r\nshop 82/tcp\nbroken\nlast 83/udp#comment";
+    let machine = Machine::new().file("etc", "services", text);
+
+    machine.check("shop", "81/tcp", &[]);
+    machine.check("till", "81/tcp", &[]);
+    machine.check("last", "83/udp", &[]);
+}

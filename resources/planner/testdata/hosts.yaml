@@ -3,6 +3,7 @@
 #   labels      the labels of its Node
 #   ssh         the ports at which it finds its SSH server. A host without any does not answer
 #   listening   its other TCP ports
+#   listeningAtLoopback   the TCP ports at which it listens only on loopback
 #   natRouter   the address at which the other members see it
 #   isRelayed   whether they see it only through a proxy
 #   network     its HostNetwork. The other members reach it at the addresses of eth0
@@ -10,6 +11,7 @@
 web1:
   labels: {role: web}
   ssh: [22]
+  listeningAtLoopback: [9443]
   network:
     interfaces:
       eth0: {addresses: [192.0.2.11/24, "2001:db8::11/64"]}

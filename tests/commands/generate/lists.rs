@@ -119,6 +119,9 @@ fn lists(rng: &mut Rng, verb: &str, (way, own, other): Way) -> Vec<(&'static str
         lists.extend(HOST_LISTS.map(|values| (other, values)));
         lists.extend([(other, "site-of:host1,site-of:host2"), (other, "198.51.100.1,host2")]);
     }
+    if verb == "deny" {
+        lists.extend([("--except", "198.51.100.1,2001:db8::1"), ("--except", "198.51.100.1,host2")]);
+    }
     if verb == "allow" && way != "--forward" {
         lists.extend([(other, "office.example,stranger.example"), (other, "203.0.113.1,office.example")]);
     }
@@ -128,9 +131,10 @@ fn lists(rng: &mut Rng, verb: &str, (way, own, other): Way) -> Vec<(&'static str
 /// A rule with this list. The other flags have one random value, or none.
 fn rule(rng: &mut Rng, verb: &str, (way, own, other): Way, listed: &str, values: &str) -> String {
     let port = format!("{}/tcp", rng.choose(&[WEB, DATABASE]));
-    let hosts = if listed == other { "all" } else { *rng.choose(&["all", "host1", "role=web"]) };
+    let has_peers = listed == other || listed == "--except";
+    let hosts = if has_peers { "all" } else { *rng.choose(&["all", "host1", "role=web"]) };
     let mut flags = vec![("", port.as_str()), (own, hosts)];
-    if rng.percent(40) {
+    if rng.percent(40) && !has_peers {
         flags.push((other, *rng.choose(&[OFFICE, STRANGER])));
     }
     if rng.percent(30) {

@@ -299,6 +299,7 @@ impl Generator {
             ports: self.some_of(90, &PORTS),
             own: self.several(Self::hosts),
             other: if self.rng.percent(25) { &[] } else { self.several(|generator| generator.peer(allows)) },
+            except: &[],
             on: self.some_of(25, &[PUBLIC, VPN, "wg*"]),
             servers: self.some_of(of_servers, &[SERVERS[0].1, SERVERS[1].1]),
             out_on: self.some_of(of_servers, &[SERVERS[0].0, SERVERS[1].0]),
@@ -307,6 +308,9 @@ impl Generator {
         // Commands name the servers only by their IPv4 addresses.
         if rule.other.contains(&Who::One(PHONE)) {
             rule.servers = &[];
+        }
+        if !allows && self.rng.percent(40) {
+            rule.except = self.several(|generator| generator.exception());
         }
 
         self.rules.push(rule);
@@ -323,6 +327,10 @@ impl Generator {
         } else {
             self.hosts()
         }
+    }
+
+    fn exception(&mut self) -> Who {
+        if self.rng.percent(50) { Who::One(self.outsider()) } else { self.hosts() }
     }
 
     fn hosts(&mut self) -> Who {

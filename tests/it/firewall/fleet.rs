@@ -11,7 +11,7 @@ use appliance_tests::testbed::{BARE, object};
 
 use super::{assert_has, change, ctl};
 
-pub(super) fn cluster(size: usize) -> Cluster {
+pub(crate) fn cluster(size: usize) -> Cluster {
     let cluster = Cluster::form_with(size, Options { seed: seed(), enforce: true, ..Options::default() });
     let level = || ctl(&cluster.nodes[0], "block 192.0.2.1 --dry-run");
     let _ = cluster.eventually("the feature level to rise", level, |output| output.code == 0);

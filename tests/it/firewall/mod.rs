@@ -3,12 +3,14 @@
 mod audit;
 mod bans;
 mod blocks;
+mod exceptions;
 mod exposure;
 mod fail2ban;
-mod fleet;
+pub(crate) mod fleet;
 mod host_state;
 mod hour;
 mod interfaces;
+mod link_local;
 mod list_server;
 mod list_urls;
 mod lists;

@@ -333,3 +333,29 @@ fn change_policy_without_third_host(
     let status = cluster.ctl(0, &["cluster", "status"]).out;
     assert!(status.contains("h3 needs an upgrade"), "{status}");
 }
+
+#[test]
+fn flags_that_a_member_would_ignore_are_refused_until_it_is_upgraded() {
+    let binary = Some(newest_release());
+    let mut cluster = Cluster::form_with(2, Options { seed: seed(), binary, ..Options::default() });
+    restart_as(&mut cluster, 0, &appliance());
+    let commands = [
+        "deny ping --except 10.0.0.5 --to all",
+        "port-forward 8080/tcp --to 10.0.0.5 --address 192.0.2.7 --at all",
+        "masquerade --on eth1 --out-on eth0 --source 192.0.2.7 --at all",
+        "masquerade --on eth2 --out-on eth0 --except 10.0.0.0/8 --at all",
+    ];
+    let run = |cluster: &Cluster, line: &str| {
+        cluster.nodes[0].ctl_of(&appliance(), &Vec::from_iter(line.split(' ')), "")
+    };
+
+    for line in commands {
+        let refusal = run(&cluster, line).failure();
+        assert!(refusal.contains("these members cannot enforce it: h2"), "{line}: {refusal}");
+    }
+
+    restart_as(&mut cluster, 1, &appliance());
+    for line in commands {
+        let _ = cluster.eventually(line, || run(&cluster, line), |output| output.code == 0);
+    }
+}

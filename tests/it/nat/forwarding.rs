@@ -1,15 +1,13 @@
 //! The kernel's setting for forwarding: the node switches on what NAT needs, and leaves the administrator's choice alone.
 
-use std::net::UdpSocket;
 use std::thread;
 
-use appliance_tests::delivery::until_delivered;
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::netns::Host;
 use appliance_tests::packets::tcp;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::{ctl, units};
 
+use super::running_flows::Flow;
 use super::{Gateway, INNER, INNER6};
 use crate::firewall::assert_has;
 
@@ -51,35 +49,35 @@ fn traces_and_drops_show_what_is_not_for_nat() {
 }
 
 #[test]
-fn sever_ends_a_flow_that_began_without_the_table_and_keeps_those_of_nat() {
+fn flow_that_began_without_the_table_ends_and_those_of_nat_stay() {
     let mut gateway = Gateway::new();
     gateway.change("masquerade --on eth1 --out-on eth0");
-    let outside = gateway.p0.namespace.clone();
-    let pair = |client: &Host, server: &Host| {
-        [client, server].map(|host| {
-            let socket = host.namespace.inside(|| UdpSocket::bind((host.ipv4, 0))).expect("a port");
-            socket.set_nonblocking(true).expect("a socket");
-            socket
-        })
-    };
-    let inward = pair(&gateway.p0, &gateway.p1);
-    let outward = pair(&gateway.p1, &gateway.p0);
-    let passes = |[client, server]: &[UdpSocket; 2]| {
-        until_delivered(&outside, || client.send_to(b"request", server.local_addr()?))
-            .expect("a sent packet");
-        let Ok((_, sender)) = server.recv_from(&mut [0; 16]) else { return false };
-        until_delivered(&outside, || server.send_to(b"response", sender)).is_ok()
-    };
+    let routed = &mut gateway.0;
+    let inward = Flow::new(&routed.p0, &routed.p1, 6000);
+    let outward = Flow::new(&routed.p1, &routed.p0, 6000);
 
-    gateway.0.node.stop();
-    gateway.shell("nft 'flush ruleset; table inet other { chain input { type filter hook input priority 0; ct state new; }; }'");
-    assert!(passes(&inward));
-    gateway.0.node.run();
-    gateway.node.wait_enforced();
-    assert!(passes(&inward) && passes(&outward));
+    routed.node.stop();
+    let flush = "nft 'flush ruleset; table inet other { chain input { type filter hook input priority 0; ct state new; }; }'";
+    assert_eq!(routed.r1.namespace.shell(flush), "");
+    assert!(inward.seen_as().is_some());
 
-    let _ = gateway.ctl("sever").success();
-    assert!(!passes(&inward) && passes(&outward));
+    routed.node.run();
+    routed.node.wait_enforced();
+    assert!(inward.seen_as().is_none() && outward.seen_as().is_some());
+
+    let _ = routed.node.ctl_on_host(&["sever"]).success();
+    assert!(outward.seen_as().is_some());
+}
+
+#[test]
+fn forward_completes_no_path_that_was_open_in_one_direction() {
+    let gateway = Gateway::new();
+    gateway.shell("echo 1 >/proc/sys/net/ipv4/conf/eth0/forwarding");
+    let reaches_server = || tcp(&gateway.p0.namespace, gateway.p1.ipv4.into(), 8055);
+    assert!(!reaches_server());
+
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
+    assert!(tcp(&gateway.p0.namespace, gateway.outside(), 8080) && !reaches_server());
 }
 
 #[test]
@@ -139,8 +137,10 @@ fn reset_leaves_no_router_behind() {
     gateway.0.node.stop();
 
     let mut reset = gateway.r1.namespace.command(&appliance().to_string_lossy());
-    let _ = ctl::run(reset.args(["reset", "--open", "--yes", "--data-dir"]).arg(gateway.node.data_dir()), "")
-        .success();
+    let output =
+        ctl::run(reset.args(["reset", "--open", "--yes", "--data-dir"]).arg(gateway.node.data_dir()), "");
+    assert_has(&output.err, &["the masquerading of this host end"]);
+    let _ = output.success();
     assert_eq!(gateway.forwarding(), "");
 }
 

@@ -1,8 +1,10 @@
 //! `port-forward` and `masquerade` with real packets. The random tests `commands` and `agreement` have NAT too.
 
+mod addresses;
 mod forwarding;
 mod ordinary_rule;
 mod other_programs;
+mod running_flows;
 mod translation;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};

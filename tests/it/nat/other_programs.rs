@@ -18,7 +18,7 @@ END";
 const RULES: &str = "*nat
 -A PREROUTING -i eth0 -p tcp --dport 8080 -j DNAT --to-destination 198.51.100.2:80
 -A PREROUTING -p tcp --dport 81 -j REDIRECT --to-ports 443
--A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 192.0.2.9
+-A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 192.0.2.9-192.0.2.12
 -A POSTROUTING -s 198.51.100.0/24 -o eth0 -j MASQUERADE
 COMMIT
 *filter
@@ -79,5 +79,8 @@ fn imported_nat_works_without_the_other_firewall() {
     let saved = String::from_iter(
         saved.map(|file| fs::read_to_string(file.expect("a file").path()).expect("a text")),
     );
-    assert_eq!(saved, "*nat\n-A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 192.0.2.9\nCOMMIT\n");
+    assert_eq!(
+        saved,
+        "*nat\n-A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 192.0.2.9-192.0.2.12\nCOMMIT\n"
+    );
 }

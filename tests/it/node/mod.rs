@@ -5,6 +5,7 @@ mod errors;
 mod installation;
 mod monitoring;
 mod nftables_service;
+mod other_kernel;
 mod platforms;
 mod released_data;
 mod stored_data;

@@ -1,5 +1,6 @@
 //! What the firewall does, as `drops`, `flows`, `suggest` and `unused` show it.
 
+mod cluster_software;
 mod drops;
 mod foreign_drops;
 mod interfaces;

@@ -400,8 +400,10 @@ impl Decider {
     }
 
     /// The addresses of all members, also those at their other networks.
-    pub(super) fn member_addresses(&self) -> BTreeSet<IpAddr> {
-        self.prepared.tracer.member_addresses().flat_map(|(_, addresses)| addresses).collect()
+    pub(super) fn member_addresses(&mut self) -> Result<BTreeSet<IpAddr>, String> {
+        self.with_policy(|tracer, _, _| {
+            tracer.member_addresses().flat_map(|(_, addresses)| addresses).collect()
+        })
     }
 
     fn host(&self, changes: &Changes) -> Host {

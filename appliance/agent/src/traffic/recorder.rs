@@ -226,7 +226,8 @@ impl Recorder {
         let now = self.clock.now();
         match subject {
             Subject::Flows(filter) => {
-                let mut traffic = self.records.select(now, filter, &self.known());
+                let known = self.known();
+                let mut traffic = self.records.select(now, filter, &known);
                 self.mark_allowed(now, &mut traffic.flows);
                 Reply::Flows(traffic)
             }
@@ -274,8 +275,9 @@ impl Recorder {
     fn stopped(&mut self, now: u32, change: &PendingChange, limit: usize) -> Result<HostTraffic, String> {
         let verdicts = vec![Outcome::Allow, Outcome::WouldDeny];
         let filter = Filter { seconds: SECONDS_KEPT, verdicts, limit: COMPARED_MAX, ..Filter::default() };
+        let known = self.known();
         let HostTraffic { mut flows, more_flows, seconds, omitted, .. } =
-            self.records.select(now, &filter, &self.known());
+            self.records.select(now, &filter, &known);
         // A flow has one row for each rule that has allowed it.
         flows.sort_unstable_by_key(|flow| (flow.key, flow.last_seconds_ago));
         flows.retain(|flow| flow.answered + flow.open > 0);
@@ -287,12 +289,12 @@ impl Recorder {
         Ok(traffic)
     }
 
-    fn known(&self) -> Known {
+    fn known(&mut self) -> Known {
         let mut listening = listeners::ports().unwrap_or_default();
         listening
             .extend(self.records.network.published().map(|published| (published.protocol, published.port)));
 
-        Known { members: self.decider.member_addresses(), listening }
+        Known { members: self.decider.member_addresses().unwrap_or_default(), listening }
     }
 
     fn observation(&mut self, now: u32, seconds: u32) -> Observation {

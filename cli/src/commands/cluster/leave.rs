@@ -18,7 +18,7 @@ use super::args::Leave;
 use super::{cluster_error, cluster_path, cluster_status, local_client, post, wait_for_status};
 use crate::args::DryRun;
 use crate::client::Client;
-use crate::commands::firewall::nat;
+use crate::commands::stored;
 use crate::commands::writer::Writer;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let warnings = env.console.warnings();
     warnings.withdraw();
     // An older node does not know the kind.
-    let has_nat = nat::host_has_rules(&local, &own.name).await.unwrap_or(false);
+    let has_nat = stored::has_nat(&local, &own.name).await.unwrap_or(false);
     let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name, has_nat)?);
     let (other, token_id) = other_members(env, &local, own).await?;
     let left = leave(&local, &other, own, opens).await;

@@ -8,9 +8,9 @@ use appliance_resources::expiry::Time;
 use appliance_resources::yaml;
 use serde_json::json;
 
-use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::client::Client;
+use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::output::{self, printable};

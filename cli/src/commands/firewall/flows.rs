@@ -10,10 +10,10 @@ use appliance_resources::yaml;
 use serde_json::{Value, json};
 
 use super::random_ports::{self, HostPort};
-use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
+use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};

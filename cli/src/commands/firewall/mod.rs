@@ -27,7 +27,6 @@ pub(super) mod rules_file;
 pub(super) mod send;
 pub(super) mod services;
 pub(super) mod status;
-mod stored;
 mod stray_ports;
 pub(super) mod suggest;
 pub(super) mod unused;

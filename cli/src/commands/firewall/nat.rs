@@ -1,15 +1,11 @@
 //! `port-forward` and `masquerade`.
 
 use appliance_resources::command::{CommandSpec, NatSpec, ReplacedSpec};
-use appliance_resources::nat::NatPolicies;
-use appliance_resources::protection::endpoint_key;
-use appliance_resources::{Kind, ResourceKey};
 
+use super::past_docker;
 use super::rule::port_texts;
 use super::send::if_given;
-use super::{past_docker, stored};
 use crate::args::nat::{Masquerade, NatFlags, PortForward};
-use crate::client::Client;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::services::{Resolved, Services};
@@ -38,20 +34,6 @@ pub(crate) async fn masquerade(
 
     let spec = CommandSpec { masquerade, instead_of, ..CommandSpec::default() };
     past_docker::ask_and_run(env, spec, &args.change).await
-}
-
-/// Whether the cluster has a port forward or a masquerading for this host.
-pub(crate) async fn host_has_rules(client: &Client, host: &str) -> Result<bool, CommandError> {
-    let all = NatPolicies::new(&stored::list(client, Kind::NatPolicy).await?);
-    if all.is_empty() {
-        return Ok(false);
-    }
-
-    let mut labelled = Vec::new();
-    for key in [endpoint_key(host), ResourceKey::global(Kind::Node, host)] {
-        labelled.extend(stored::find(client, &key).await?);
-    }
-    Ok(!all.of_host(host, |key| labelled.iter().find(|object| object.key() == *key)).is_empty())
 }
 
 pub(super) fn port_forward_spec(args: &PortForward, resolved: &Resolved) -> NatSpec {

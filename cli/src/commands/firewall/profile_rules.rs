@@ -9,7 +9,7 @@ use appliance_resources::Kind;
 use appliance_resources::command::{CommandSpec, ObjectName};
 
 use super::send::Command;
-use super::stored;
+use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::services::key;

@@ -14,10 +14,10 @@ use appliance_resources::command::ObjectName;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, Unknown};
 
-use super::stored;
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path, with_query};
 use crate::commands::past;
+use crate::commands::stored;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::response::decode;

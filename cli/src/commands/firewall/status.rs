@@ -11,10 +11,11 @@ use appliance_resources::yaml;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{address_status, stored};
+use super::address_status;
 use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
+use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;

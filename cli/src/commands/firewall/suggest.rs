@@ -19,11 +19,12 @@ use appliance_resources::{
 use serde_json::json;
 
 use super::flows::warn_of_unknown;
+use super::older_node;
 use super::random_ports::{self, HostPort};
 use super::remote_source::RemoteSource;
-use super::{older_node, stored};
 use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
+use crate::commands::stored;
 use crate::commands::trial::start;
 use crate::duration::age;
 use crate::environment::Environment;

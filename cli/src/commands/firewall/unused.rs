@@ -7,9 +7,9 @@ use appliance_resources::yaml;
 use serde_json::{Value, json};
 
 use super::flows::warn_of_unknown;
-use super::stored;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
+use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};

@@ -20,8 +20,8 @@ const MODULES: &str = "tcp udp sctp icmp icmp6 icmpv6 ipv6-icmp multiport iprang
     addrtype pkttype";
 
 /// The options that are no match, or that are read together with another one.
-const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --to-port --to-ports --limit --limit-burst --name \
-    --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
+const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --to-port --to-ports --to-source --limit --limit-burst \
+    --name --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
     --hashlimit-htable-size --hashlimit-htable-max --invert --loose --validmark --random --persistent --rt-type";
 
 const MODIFYING: &str =

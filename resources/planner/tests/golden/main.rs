@@ -37,8 +37,15 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
     const OF_SERVER: [&str; 2] = ["now", "showObjects"];
 
     /// Both commands for NAT have the same fields, and refuse these.
-    const REFUSED: [&str; 4] =
-        ["portForward.outOn", "masquerade.ports", "masquerade.to", "masquerade.masquerade"];
+    const REFUSED: [&str; 7] = [
+        "portForward.outOn",
+        "portForward.source",
+        "portForward.except",
+        "masquerade.address",
+        "masquerade.ports",
+        "masquerade.to",
+        "masquerade.masquerade",
+    ];
 
     let mut missing = Vec::new();
     for (command, schema) in command_line::spec_schema().as_object().unwrap() {
@@ -47,7 +54,9 @@ fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
         missing.extend(options.map(|(option, _)| format!("{command}.{option}")));
     }
     // `allow` and `deny` share their fields, but each refuses the option of the other.
-    missing.retain(|field| !["allow.reject", "deny.limit", "deny.pastDocker"].contains(&field.as_str()));
+    missing.retain(|field| {
+        !["allow.reject", "allow.except", "deny.limit", "deny.pastDocker"].contains(&field.as_str())
+    });
     missing.retain(|field| {
         ![&OF_SERVER[..], &REFUSED].concat().contains(&field.as_str()) && !planned_fields.contains(field)
     });

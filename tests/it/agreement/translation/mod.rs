@@ -57,16 +57,22 @@ fn connections_arrive_as_the_manual_says() {
 
 impl<'a> Judge<'a> {
     fn each_masquerade(&mut self) {
+        let host = self.gateway.host;
+        let plain = |clients, out_on| Masquerade { clients, out_on, source: None, except: None };
         let mut forms = [
-            (Clients::On("br-lan,dmz"), "eth0"),
-            (Clients::From(self.gateway.host.neighbour("desktop").address), "dmz,eth0"),
+            plain(Clients::On("br-lan,dmz"), "eth0"),
+            plain(Clients::From(host.neighbour("desktop").address), "dmz,eth0"),
             // These clients have public IPv6 addresses.
-            (Clients::On("eth0"), "any"),
+            plain(Clients::On("eth0"), "any"),
+            Masquerade { source: Some(host.main_address()), ..plain(Clients::On("br-lan"), "dmz,eth0") },
+            Masquerade {
+                except: Some(host.neighbour("web").address),
+                ..plain(Clients::On("br-lan"), "dmz,eth0")
+            },
         ];
         self.script.shuffle(&mut forms);
 
-        for (clients, out_on) in forms {
-            let masquerade = Masquerade { clients, out_on };
+        for masquerade in forms {
             self.gateway.masquerade = Some(masquerade);
             self.run(&masquerade.to_string());
 
@@ -100,7 +106,12 @@ impl<'a> Judge<'a> {
         let [one, other] = targets;
         let client = self.gateway.host.neighbour("internet").address;
 
+        let public = self.gateway.host.main_address();
+        let inner = self.gateway.host.interface("dmz").addresses[0];
+
         let mut forwards = [
+            Forward { address: Some(public), ..self.forward_to(one, &[(5308..=5308, "")]) },
+            Forward { address: Some(inner), ..self.forward_to(other, &[(5308..=5308, "")]) },
             self.forward_to(one, &[(5300..=5300, "/tcp"), (5301..=5301, "/udp")]),
             Forward { masquerades: true, ..self.forward_to(one, &[(5302..=5303, "")]) },
             Forward { target_ports: DNS - 1..=DNS, ..self.forward_to(one, &[(5304..=5305, "")]) },
@@ -122,7 +133,8 @@ impl<'a> Judge<'a> {
     }
 
     fn each_setting(&mut self) {
-        let masquerade = Masquerade { clients: Clients::On("br-lan"), out_on: "eth0" };
+        let masquerade =
+            Masquerade { clients: Clients::On("br-lan"), out_on: "eth0", source: None, except: None };
         self.gateway.masquerade = Some(masquerade);
         self.run(&masquerade.to_string());
 
@@ -149,6 +161,7 @@ impl<'a> Judge<'a> {
         Forward {
             ports: ports.to_vec(),
             clients: Clients::All,
+            address: None,
             target: Some(self.gateway.host.neighbour(target)),
             families: Family::ALL.to_vec(),
             target_ports: DNS..=DNS,

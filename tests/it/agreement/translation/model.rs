@@ -35,6 +35,8 @@ pub(super) enum Protection {
 pub(super) struct Forward<'a> {
     pub(super) ports: Vec<Ports>,
     pub(super) clients: Clients,
+    /// The only address of the gateway at which it applies, and the counterpart in IPv6.
+    pub(super) address: Option<Ipv4Addr>,
     /// `None` for the gateway itself, which always has both IP versions.
     pub(super) target: Option<&'a Neighbour>,
     pub(super) families: Vec<Family>,
@@ -51,6 +53,10 @@ pub(super) type Ports = (RangeInclusive<u16>, &'static str);
 pub(super) struct Masquerade {
     pub(super) clients: Clients,
     pub(super) out_on: &'static str,
+    /// The address that the clients get. Like the next field, it stands for its counterpart in IPv6 too.
+    pub(super) source: Option<Ipv4Addr>,
+    /// A server that sees the real clients.
+    pub(super) except: Option<Ipv4Addr>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -98,8 +104,12 @@ impl<'a> Gateway<'a> {
         if hop.arriving == hop.leaving {
             return (is_allowed || !self.filters_bridges).then_some(hop.source);
         }
-        if self.masquerade.is_some_and(|masquerade| masquerade.matches(probe)) {
-            return Some(self.address_at(hop.leaving?, probe.family));
+        if let Some(masquerade) = self.masquerade.filter(|masquerade| masquerade.matches(probe)) {
+            let in_family = |address: Option<Ipv4Addr>| address.map(|address| probe.family.address(address));
+            if in_family(masquerade.except) == Some(probe.destination) {
+                return Some(hop.source);
+            }
+            return in_family(masquerade.source).or(Some(self.address_at(hop.leaving?, probe.family)));
         }
 
         (is_allowed && (self.forwards_ipv4 || probe.family == Family::V6)).then_some(hop.source)
@@ -128,14 +138,14 @@ impl<'a> Gateway<'a> {
 
 impl Forward<'_> {
     fn has_identity_of(&self, other: &Forward<'_>) -> bool {
-        self.ports == other.ports && self.clients == other.clients
+        self.ports == other.ports && self.clients == other.clients && self.address == other.address
     }
 
     /// The command without its target and its options.
     pub(super) fn identity(&self) -> String {
         let ports = Vec::from_iter(self.ports.iter().map(|(range, protocol)| range_text(range) + protocol));
 
-        format!("port-forward {}{}", ports.join(","), self.clients)
+        format!("port-forward {}{}{}", ports.join(","), self.clients, flag("--address", self.address))
     }
 
     fn target_service(&self, probe: &Probe) -> Option<Service> {
@@ -144,7 +154,8 @@ impl Forward<'_> {
             range.contains(&port) && probe.service.to_string().ends_with(protocol)
         };
         let (range, _) = self.ports.iter().find(has_service)?;
-        if !self.families.contains(&probe.family) || !self.clients.contain(probe) {
+        let is_at_address = self.address.is_none_or(|own| probe.family.address(own) == probe.destination);
+        if !self.families.contains(&probe.family) || !self.clients.contain(probe) || !is_at_address {
             return None;
         }
 
@@ -193,7 +204,9 @@ impl fmt::Display for Forward<'_> {
 
 impl fmt::Display for Masquerade {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "masquerade{} --out-on {}", self.clients, self.out_on)
+        let options = flag("--source", self.source) + &flag("--except", self.except);
+
+        write!(formatter, "masquerade{} --out-on {}{options}", self.clients, self.out_on)
     }
 }
 
@@ -202,9 +215,14 @@ impl fmt::Display for Clients {
         match *self {
             Clients::All => Ok(()),
             Clients::On(interfaces) => write!(formatter, " --on {interfaces}"),
-            Clients::From(address) => write!(formatter, " --from {address},{}", Family::V6.address(address)),
+            Clients::From(address) => formatter.write_str(&flag("--from", Some(address))),
         }
     }
+}
+
+/// A flag with an address and its counterpart in IPv6.
+fn flag(name: &str, address: Option<Ipv4Addr>) -> String {
+    address.map(|address| format!(" {name} {address},{}", Family::V6.address(address))).unwrap_or_default()
 }
 
 fn has_interface(names: &str, interface: Option<&str>) -> bool {

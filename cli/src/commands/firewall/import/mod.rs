@@ -21,10 +21,11 @@ use serde_json::json;
 
 use self::system::ThisHost;
 use super::send::Command;
-use super::{protect, status, stored};
+use super::{protect, status};
 use crate::args::firewall::Import;
 use crate::client::Client;
 use crate::commands::gate::WriteKind;
+use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::import::{Item, Section};

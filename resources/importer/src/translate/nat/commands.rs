@@ -201,9 +201,9 @@ pub(super) fn keeps_order(
         BTreeSet::from_iter(nets.map(|net| net.prefix_len()))
     };
 
-    // Another rule would not get the packets that this one leaves untranslated.
-    let others =
-        || rules.iter().enumerate().filter(|(position, _)| *position != index).map(|(_, other)| other);
+    // Another rule would not get the packets that this one leaves untranslated. An earlier rule with another source still comes first.
+    let earlier = || rules[..index].iter().filter(|other| other.source == rule.source);
+    let others = || earlier().chain(&rules[index + 1..]);
     let hides_other = |part: &Part| {
         part.excepted_packets()
             .is_some_and(|packets| others().any(|other| other.overlaps(part.family, &packets)))
