@@ -33,7 +33,7 @@ const BEHIND: [(&str, &str, Ipv4Addr); 4] = [
 ];
 
 /// Commands that only read. They are repeated, because a node reports a change a moment after it.
-const READS: [&str; 14] = [
+const READS: [&str; 16] = [
     "appliance status",
     "appliance report",
     "appliance suggest",
@@ -48,6 +48,8 @@ const READS: [&str; 14] = [
     "appliance ca status",
     "kubectl get",
     "curl ",
+    "hostname -I",
+    "corosync-quorumtool",
 ];
 
 /// If the output in a page ends with this line, the command waits in the background while the next ones run.
@@ -101,6 +103,8 @@ page_tests! {
     recipes_device_behind_nat: "docs/recipes/device-behind-nat.md",
     recipes_file_server: "docs/recipes/file-server.md",
     recipes_hypervisor: "docs/recipes/hypervisor.md",
+    recipes_load_balancers: "docs/recipes/load-balancers.md",
+    recipes_peers: "docs/recipes/peers.md",
     recipes_ssh_through_vpn: "docs/recipes/ssh-through-vpn.md",
     recipes_web_server: "docs/recipes/web-server.md",
     recipes_wireguard_server: "docs/recipes/wireguard-server.md",

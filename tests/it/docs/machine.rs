@@ -85,9 +85,9 @@ impl Machine {
              mount --bind /run/hosts /etc/hosts
              mkdir /run/bin
              ln -s {} /run/bin/appliance
-             ln -s {} /run/bin/kubectl
+             ln -s {} {} {} {} /run/bin
              ln -s appliance /run/bin/calicoctl
-             export PATH=/run/bin:$PATH:/usr/sbin:/sbin HOME=$PWD/home
+             export PATH=/run/bin:{}:$PATH:/usr/sbin:/sbin HOME=$PWD/home
              ssh() {{ dbclient -y -y \"$@\" 2>&1 | grep -v '^dbclient:\\|^$'; return $PIPESTATUS; }}
              echo 'It works!' >web/index.html
              mkfifo serving
@@ -98,6 +98,10 @@ impl Machine {
             self.directory.path().display(),
             prerequisites::appliance().display(),
             prerequisites::tool("usr/bin/kubectl").display(),
+            prerequisites::tool("usr/sbin/keepalived").display(),
+            prerequisites::tool("usr/sbin/corosync").display(),
+            prerequisites::tool("usr/sbin/corosync-quorumtool").display(),
+            root().join("tests/it/docs/bin").display(),
         ));
         assert_eq!(printed.code, 0, "cannot prepare a machine: {printed:?}");
     }
