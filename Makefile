@@ -149,7 +149,7 @@ check:
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py tests/demo/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy tests/schedule/__main__.py
 	shellcheck -x .ci/run .ci/cache tests/setup tests/firewalls tests/platforms tests/schedule/isolate tests/scriptlets tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
-	shellcheck -x tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
+	shellcheck -x tests/it/docs/bin/* tests/demo/run tests/demo/*.sh tests/demo/bin/on tests/demo/bin/connect
 	perl -c tests/demo/bin/serve
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl tests/docker/*
 	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*

@@ -82,6 +82,14 @@ pub fn is_link_local_v6(address: &IpAddr) -> bool {
 /// The addresses of a host with their prefix lengths, each with the name of its interface.
 pub type Links = Vec<(String, IpNet)>;
 
+/// The interfaces whose network has a neighbour. If networks overlap, the narrowest one counts, as it does for a route.
+fn interfaces_towards(neighbour: IpAddr, links: &Links) -> impl Iterator<Item = &str> {
+    let candidates = links.iter().filter(move |(_, own)| own.contains(&neighbour) && own.addr() != neighbour);
+    let longest = candidates.clone().map(|(_, own)| own.prefix_len()).max();
+
+    candidates.filter(move |(_, own)| Some(own.prefix_len()) == longest).map(|(name, _)| name.as_str())
+}
+
 /// What all hosts of a cluster report, by node name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -135,13 +143,9 @@ impl ReportedAddresses {
 
         let mut found = BTreeSet::new();
         for addresses in reported.iter().flat_map(|interfaces| interfaces.0.values()) {
-            let shares_link = |own: &IpNet| {
-                let is_neighbour = |address: &IpAddr| own.contains(address) && *address != own.addr();
-                is_visible_to_others(&own.addr()) && addresses.iter().any(is_neighbour)
-            };
-            for link_local in addresses.iter().copied().filter(is_link_local_v6) {
-                let shared = links.iter().filter(|(_, own)| shares_link(own));
-                found.extend(shared.map(|(interface, _)| (link_local, interface.as_str())));
+            let shared = addresses.iter().copied().filter(is_visible_to_others);
+            for interface in shared.flat_map(|address| interfaces_towards(address, links)) {
+                found.extend(addresses.iter().copied().filter(is_link_local_v6).map(|own| (own, interface)));
             }
         }
         found
@@ -206,7 +210,7 @@ mod tests {
         peer.spec.node = "n1".to_owned();
         peer.spec.interface_name = ANY_INTERFACE.to_owned();
         let links =
-            [("lan", "10.0.0.2/24"), ("lan", "fd00::2/64"), ("wan", "10.1.0.2/24"), ("wan", "fe80::2/64")];
+            [("lan", "10.0.0.2/24"), ("lan", "fd00::2/64"), ("wan", "10.1.0.2/8"), ("wan", "fe80::2/64")];
         let links = Vec::from(links.map(|(name, net)| (name.to_owned(), net.parse().expect("a network"))));
         assert!(reported().on_links(&peer, &links).is_empty(), "the host is not protected");
 

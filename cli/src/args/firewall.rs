@@ -254,7 +254,7 @@ pub(crate) struct Deny {
     /// Leave these clients out, or with --out these servers
     ///
     /// It takes the values of --from. An exception opens nothing by itself, so its connections still need an `allow`. With --forward,
-    /// it names servers if its addresses are within those of --to and not within those of --from
+    /// an exception is a client. To except a server, give a --to that contains its address
     #[arg(long, value_name = "WHO")]
     pub(crate) except: Vec<String>,
     /// Answer with an error, so that clients need not wait

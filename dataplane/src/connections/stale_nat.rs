@@ -3,7 +3,9 @@
 //! An entry keeps its translation, and a flow that never pauses keeps its entry. An open TCP connection continues with its old
 //! translation, as it does after the removal of an `allow`. All other entries are deleted, so that their next packets start anew.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 
 use appliance_resources::nat::{self, Nat, NewSource, PortForward};
 use appliance_resources::network::HostNetwork;
@@ -19,6 +21,8 @@ const DELETED_MAX: usize = super::CONNECTIONS_MAX;
 pub(crate) struct NatChange<'a> {
     pub(crate) earlier: &'a [Nat],
     pub(crate) now: &'a [Nat],
+    /// The protocols and sockets of the targets of redirects that are bound to a single address.
+    pub(crate) bound: &'a BTreeSet<(u8, SocketAddr)>,
 }
 
 impl NatChange<'_> {
@@ -44,11 +48,7 @@ impl NatChange<'_> {
 
         let mut is_found = false;
         Conntrack::open()?.list(|flow, Progress { is_open, .. }| {
-            is_found = is_found
-                || (flow.is_tcp()
-                    && is_open
-                    && self.was_ours(&flow, &network)
-                    && self.is_stale(&flow, &network));
+            is_found = is_found || (flow.is_tcp() && is_open && self.has_lost_its_rule(&flow, &network));
         })?;
         Ok(is_found)
     }
@@ -59,28 +59,56 @@ impl NatChange<'_> {
         }
 
         let way = Way::of(flow, network);
-        let forward = way.forward(self.now, flow);
-        if forward.is_some_and(|forward| !has_target(flow, forward, network)) {
-            return true;
+        let has_wrong_target =
+            way.forward(self.now, flow).is_some_and(|forward| !self.has_target(flow, forward, network));
+
+        has_wrong_target
+            || self.has_lost_its_rule(flow, network)
+            || self.has_wrong_source(flow, &way, network)
+    }
+
+    /// Whether one of our rules has admitted the flow, and none would give it the same server now.
+    fn has_lost_its_rule(self, flow: &Connection, network: &HostNetwork) -> bool {
+        if flow.server.ip().is_loopback() || !self.was_ours(flow, network) {
+            return false;
         }
 
-        let new_source = way.new_source(self.now, forward, flow);
+        let way = Way::of(flow, network);
+        match way.forward(self.now, flow) {
+            Some(forward) => !self.has_target(flow, forward, network),
+            None => way.is_to_host || way.new_source(self.now, flow).is_none(),
+        }
+    }
+
+    /// A source can also come from an SNAT rule of the user, or stay because of IPsec. So only a change of our rules makes it wrong.
+    fn has_wrong_source(self, flow: &Connection, way: &Way<'_>, network: &HostNetwork) -> bool {
+        let new_source = way.new_source(self.now, flow);
+        if new_source == way.new_source(self.earlier, flow) && !self.earlier.is_empty() {
+            return false;
+        }
+
         let source = flow.final_client.ip();
-        let is_masqueraded = source != flow.client.ip();
-
-        // A source that differs can also come from an SNAT rule of the user.
-        let is_wrong = match new_source {
-            Some(NewSource::OfInterface | NewSource::Fixed(_)) if !is_masqueraded => return true,
+        let expected = match new_source {
             Some(NewSource::OfInterface) => {
-                way.leaving.and_then(|name| network.masquerading_address(name, source)) != Some(source)
+                way.leaving.and_then(|name| network.masquerading_address(name, flow.final_server.ip()))
             }
-            Some(NewSource::Fixed(address)) => address != source,
-            None if forward.is_none() => true,
-            Some(NewSource::Unchanged) | None => is_masqueraded,
+            Some(NewSource::Fixed(address)) => Some(address),
+            Some(NewSource::Unchanged) | None => Some(flow.client.ip()),
         };
-        let has_lost_forward = forward.is_none() && way.is_to_host && flow.final_server != flow.server;
 
-        (is_wrong || has_lost_forward) && self.was_ours(flow, network)
+        expected != Some(source) && (source == flow.client.ip() || self.was_ours(flow, network))
+    }
+
+    fn has_target(self, flow: &Connection, forward: &PortForward, network: &HostNetwork) -> bool {
+        let target = flow.final_server;
+        let port = forward.port.unwrap_or(flow.server.port());
+        let at_dialled_address = SocketAddr::new(flow.server.ip(), port);
+
+        match forward.address {
+            Some(address) => target == SocketAddr::new(address, port),
+            None if self.bound.contains(&(flow.protocol, at_dialled_address)) => target == at_dialled_address,
+            None => network.is_own(target.ip()) && target.port() == port,
+        }
     }
 
     /// An entry lacks the label if version 0.5.0 has made it, or if the kernel has no labels.
@@ -93,7 +121,7 @@ impl NatChange<'_> {
         }
 
         let way = Way::of(flow, network);
-        way.forward(self.earlier, flow).is_some() || way.new_source(self.earlier, None, flow).is_some()
+        way.forward(self.earlier, flow).is_some() || way.new_source(self.earlier, flow).is_some()
     }
 }
 
@@ -131,19 +159,12 @@ impl<'a> Way<'a> {
             .filter(|_| self.is_to_host)
     }
 
-    fn new_source(&self, all: &[Nat], forward: Option<&PortForward>, flow: &Connection) -> Option<NewSource> {
+    fn new_source(&self, all: &[Nat], flow: &Connection) -> Option<NewSource> {
         let leaving = self.leaving?;
-        if forward.is_some_and(|forward| forward.hides_client(self.arriving, leaving)) {
+        if self.forward(all, flow).is_some_and(|forward| forward.hides_client(self.arriving, leaving)) {
             return Some(NewSource::OfInterface);
         }
 
         nat::new_source(all, self.arriving?, leaving, flow.client.ip(), flow.final_server.ip())
     }
-}
-
-fn has_target(flow: &Connection, forward: &PortForward, network: &HostNetwork) -> bool {
-    let target = flow.final_server;
-    let has_address = forward.address.map_or(network.is_own(target.ip()), |address| address == target.ip());
-
-    has_address && target.port() == forward.port.unwrap_or(flow.server.port())
 }

@@ -38,8 +38,11 @@ pub(super) struct NatHost {
     has_no_tag: bool,
     /// The NAT that the conntrack entries were last compared with. `None` if an earlier process may have left entries.
     compared: Option<Vec<Nat>>,
-    /// The NAT of the last [`NatHost::options`].
+    /// The value of `bound` at that time.
+    compared_bound: BTreeSet<(u8, SocketAddr)>,
+    /// The NAT of the last [`NatHost::update`], and the sockets of its redirects that are bound to a single address.
     rendered: Vec<Nat>,
+    bound: BTreeSet<(u8, SocketAddr)>,
     draining: Option<Draining>,
 }
 
@@ -56,7 +59,9 @@ impl NatHost {
             interfaces: Interfaces::default(),
             has_no_tag: false,
             compared: Some(Vec::new()),
+            compared_bound: BTreeSet::new(),
             rendered: Vec::new(),
+            bound: BTreeSet::new(),
             draining: None,
         }
     }
@@ -71,20 +76,19 @@ impl NatHost {
         self.interfaces.clone_from(interfaces);
     }
 
-    /// What the table needs for this NAT, which includes that of a trial. `bound` is the last result, unless that is outdated.
-    pub(super) fn options(&mut self, all: &[&Nat], bound: Option<BTreeSet<(u8, SocketAddr)>>) -> NatOptions {
+    /// Follows a change of the NAT, which includes that of a trial, and returns what the table needs for it.
+    pub(super) fn update(&mut self, all: &[&Nat], are_listeners_outdated: bool) -> NatOptions {
         let is_changed = !all.iter().copied().eq(&self.rendered);
         if is_changed {
             let earlier = std::mem::replace(&mut self.rendered, all.iter().copied().cloned().collect());
             self.start_draining(earlier);
         }
+        if is_changed || are_listeners_outdated {
+            self.bound = bound_targets(all);
+        }
         self.check_draining();
 
-        NatOptions {
-            guard: self.guard(all),
-            is_draining: self.draining.is_some(),
-            bound: bound.filter(|_| !is_changed).unwrap_or_else(|| bound_targets(all)),
-        }
+        NatOptions { guard: self.guard(all), is_draining: self.draining.is_some(), bound: self.bound.clone() }
     }
 
     fn start_draining(&mut self, mut earlier: Vec<Nat>) {
@@ -105,7 +109,8 @@ impl NatHost {
         };
         draining.check_at = Instant::now() + DRAIN_INTERVAL;
 
-        match (NatChange { earlier: &draining.ended, now: &self.rendered }).leaves_connections() {
+        let change = NatChange { earlier: &draining.ended, now: &self.rendered, bound: &self.bound };
+        match change.leaves_connections() {
             Ok(true) => {}
             Ok(false) => self.draining = None,
             Err(error) => {
@@ -165,13 +170,15 @@ impl NatHost {
     /// Deletes the conntrack entries that the NAT in force would translate differently.
     pub(super) fn forget_old_translations(&mut self, all: &[Nat], now: Time) {
         let in_force = || all.iter().filter(|nat| nat.is_in_force(now));
-        if self.compared.as_ref().is_some_and(|compared| in_force().eq(compared)) {
+        let has_same_rules = self.compared.as_ref().is_some_and(|compared| in_force().eq(compared));
+        if has_same_rules && self.compared_bound == self.bound {
             return;
         }
 
+        self.compared_bound.clone_from(&self.bound);
         let earlier = self.compared.take().unwrap_or_default();
         let now = self.compared.insert(in_force().cloned().collect());
-        if let Err(error) = (NatChange { earlier: &earlier, now }).delete_stale_flows() {
+        if let Err(error) = (NatChange { earlier: &earlier, now, bound: &self.bound }).delete_stale_flows() {
             warn!(
                 "running flows keep their old translation until they pause, because conntrack cannot be changed: {error}"
             );

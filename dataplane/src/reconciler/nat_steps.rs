@@ -23,15 +23,10 @@ impl<N: Nft> ControlLoop<N> {
     /// runs each second too.
     pub(super) async fn update_host_options(&mut self) -> bool {
         let (Some(host), Some(wanted)) = (&mut self.nat_host, &self.wanted) else { return false };
-        let are_listeners_known = !std::mem::take(&mut self.are_listeners_outdated);
+        let are_listeners_outdated = std::mem::take(&mut self.are_listeners_outdated);
 
-        let bound = are_listeners_known.then(|| self.render.nat.bound.clone());
-        let nat = host.options(&all_nat(wanted, &self.trials), bound);
-        let ipvs = if are_listeners_known {
-            None
-        } else {
-            Some(Ipvs::read()).filter(|ipvs| *ipvs != self.render.ipvs)
-        };
+        let nat = host.update(&all_nat(wanted, &self.trials), are_listeners_outdated);
+        let ipvs = are_listeners_outdated.then(Ipvs::read).filter(|ipvs| *ipvs != self.render.ipvs);
         if nat == self.render.nat && ipvs.is_none() {
             return false;
         }

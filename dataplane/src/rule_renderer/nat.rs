@@ -30,7 +30,7 @@ use crate::rule_renderer::alternatives::{self, Conditions};
 use crate::rule_renderer::failsafe_groups::Group;
 use crate::rule_renderer::names::NAT_PREFIX;
 use crate::rule_renderer::rule_matches::in_nets;
-use crate::rule_renderer::{Table, purposes, samples};
+use crate::rule_renderer::{Table, ipvs, purposes, samples};
 
 const PREROUTING: &str = "nat-prerouting";
 const POSTROUTING: &str = "nat-postrouting";
@@ -342,7 +342,9 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
         rules.push(with("severed", &[Expr::Severed], Expr::drop()));
 
         let accept = |label: &str, matches: &[Expr]| with(label, matches, Expr::accept());
-        rules.extend(known_connections(table).iter().map(|matches| accept("known connections", matches)));
+        rules.extend(
+            known_connections(table, guard).iter().map(|matches| accept("known connections", matches)),
+        );
         rules.push(accept("the node has switched on only IPv4", &[Expr::NfProto(Family::V6)]));
         rules.extend(to_targets.iter().map(|matches| accept("forwarded port", matches)));
 
@@ -366,18 +368,23 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
             rules.push(rule);
         }
     }
-    add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, FORWARD_PRIORITY)), rules);
+
+    let priority = FORWARD_PRIORITY + ipvs::delay(table, HookPoint::Forward);
+    add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, priority)), rules);
 }
 
 /// The matches for the later packets of connections that the guard has admitted. It must not accept every reply: if only one
 /// interface had forwarded before, the replies would complete a path that no rule names.
-fn known_connections(table: &Table<'_>) -> Vec<Vec<Expr>> {
+fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
     let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
     if !table.options.labels {
         return vec![vec![known]];
     }
 
-    vec![vec![known.clone(), Expr::Translated], vec![known, Expr::HasLabel(OF_NAT)]]
+    // The connections that version 0.5.0 has admitted lack the label. Beside such an interface, those of another table's NAT look the same.
+    let unlabelled = guard.forwarding.is_empty().then(|| vec![known.clone(), Expr::Translated]);
+
+    unlabelled.into_iter().chain([vec![known, Expr::HasLabel(OF_NAT)]]).collect()
 }
 
 /// Labels the connection if the kernel can do that, and then runs the action.

@@ -135,6 +135,14 @@ impl Peers {
         *self == Peers { nets: self.nets.clone(), ..Peers::default() } && self.nets.iter().all(is_within)
     }
 
+    /// Whether both are only addresses, and have none in common.
+    pub(crate) fn are_addresses_outside(&self, other: &Peers) -> bool {
+        let has_only_nets = |peers: &Peers| !peers.nets.is_empty() && peers.are_addresses_within(peers);
+        let overlaps = |own: &IpNet| other.nets.iter().any(|net| net.contains(own) || own.contains(net));
+
+        has_only_nets(self) && has_only_nets(other) && !self.nets.iter().any(overlaps)
+    }
+
     /// Adds the entries of other peers.
     pub(crate) fn add(&mut self, other: Peers) {
         let Peers { nets, names, sites, labels, all } = other;

@@ -75,16 +75,18 @@ impl HostNetwork {
 
         match new_source {
             NewSource::Unchanged => None,
-            NewSource::OfInterface => self.masquerading_address(leaving, client),
+            NewSource::OfInterface => self.masquerading_address(leaving, packet.final_destination().ip()),
             NewSource::Fixed(address) => Some(address),
         }
     }
 
-    /// The address that the kernel gives to a masqueraded client at this interface.
-    pub fn masquerading_address(&self, leaving: &str, client: IpAddr) -> Option<IpAddr> {
-        let mut addresses = self.links().filter(|(name, _)| *name == leaving).map(|(_, net)| net.addr());
+    /// The address that the kernel gives to the masqueraded clients of a server: the one in its network, or else the first one.
+    pub fn masquerading_address(&self, leaving: &str, server: IpAddr) -> Option<IpAddr> {
+        let nets = self.links().filter(|(name, _)| *name == leaving).map(|(_, net)| net);
+        let usable =
+            nets.filter(|own| own.addr().is_ipv4() == server.is_ipv4() && can_be_gateway(&own.addr()));
 
-        addresses.find(|own| own.is_ipv4() == client.is_ipv4() && can_be_gateway(own))
+        usable.min_by_key(|own| !own.contains(&server)).map(|own| own.addr())
     }
 
     /// Whether this NAT cannot work for IPv6, because the host does not forward it. Masquerading for all clients of an interface needs

@@ -310,7 +310,12 @@ impl Generator {
             rule.servers = &[];
         }
         if !allows && self.rng.percent(40) {
-            rule.except = self.several(|generator| generator.exception());
+            let except = self.several(|generator| generator.exception());
+            let leaves_peers = rule.other.is_empty() || rule.other.iter().any(|who| !except.contains(who));
+
+            // For forwarded connections, the command refuses addresses that are none of the clients.
+            let is_sure_to_match = way != Way::Forwarded || rule.other.is_empty();
+            rule.except = if leaves_peers && is_sure_to_match { except } else { &[] };
         }
 
         self.rules.push(rule);

@@ -78,6 +78,9 @@ fn forward_completes_no_path_that_was_open_in_one_direction() {
 
     gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
     assert!(tcp(&gateway.p0.namespace, gateway.outside(), 8080) && !reaches_server());
+
+    gateway.shell("iptables-nft -t nat -A POSTROUTING -o eth1 -j MASQUERADE");
+    assert!(!reaches_server(), "with the NAT of another table");
 }
 
 #[test]

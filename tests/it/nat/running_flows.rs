@@ -107,3 +107,29 @@ fn udp_forward_that_ends_while_the_node_is_stopped_ends_its_flow() {
     routed.node.run();
     eventually_true("the flow to end", || flow.seen_as().is_none());
 }
+
+#[test]
+fn sever_ends_the_connections_of_a_removed_rule() {
+    let gateway = Gateway::protected();
+    gateway.change(&format!("port-forward 8080/tcp --to {INNER}:443"));
+    let mut stream = packets::open(&gateway.p0.namespace, gateway.outside(), 8080).expect("a connection");
+
+    gateway.change("port-forward 8080/tcp --remove");
+    let _ = gateway.ctl("sever").success();
+    assert!(!carries_data(&mut stream));
+}
+
+#[test]
+fn udp_client_reaches_a_service_that_binds_a_second_address_later() {
+    let gateway = Gateway::new();
+    gateway.shell("ip address add 172.17.0.77/16 dev eth0");
+    gateway.change("port-forward 6000/udp --to :6001");
+
+    let client = gateway.p0.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+    let send = || until_delivered(&gateway.p0.namespace, || client.send_to(b"request", "172.17.0.77:6000"));
+    send().expect("a sent packet");
+
+    let server = gateway.r1.namespace.inside(|| UdpSocket::bind("172.17.0.77:6001")).expect("a port");
+    server.set_nonblocking(true).expect("a socket");
+    eventually_true("the request to arrive", || send().is_ok() && server.recv(&mut [0; 16]).is_ok());
+}

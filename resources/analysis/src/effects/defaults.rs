@@ -105,7 +105,15 @@ impl Guests<'_> {
         let bridges = first_names(&clients.interfaces, NAMED_MAX);
         let hosts = first_names(&self.hosts, NAMED_MAX);
 
-        let RuleCommand::Deny(mut rule) = self.rule.to_command() else { return None };
+        let text =
+            format!("the rule does not cover the containers and guests at {bridges} of {hosts}; for them");
+        let Some(outgoing) = self.rule.with_servers_around_exception() else {
+            return Some(
+                format!("{text}, write a `deny --forward` whose --to and --except are addresses").into(),
+            );
+        };
+
+        let RuleCommand::Deny(mut rule) = outgoing.to_command() else { return None };
         rule.out = false;
         rule.forward = true;
         rule.from = clients.peers();
@@ -116,9 +124,7 @@ impl Guests<'_> {
         rule.ports = Vec::from_iter(self.ports.clone());
         rule.ports.sort_by_key(|ports| !ports.contains('/'));
 
-        let text =
-            format!("the rule does not cover the containers and guests at {bridges} of {hosts}; for them: ");
-        Some(Message::from(text).ctl(RuleCommand::Deny(rule).to_string()))
+        Some(Message::from(text + ": ").ctl(RuleCommand::Deny(rule).to_string()))
     }
 }
 

@@ -482,9 +482,9 @@ impl Entity {
         let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
         let has_host = |of_end: fn(&Peers) -> &Option<Selector>| {
-            hosts.iter().any(|labels| {
-                selectors.iter().flat_map(|peers| of_end(peers)).any(|one| one.matches(*labels))
-            })
+            hosts
+                .iter()
+                .any(|labels| selectors.iter().flat_map(|peers| of_end(peers)).any(|one| one.matches(labels)))
         };
 
         if nets.as_ref().is_some_and(|nets| !within(nets)) {

@@ -88,7 +88,10 @@ impl<'a> PeerGroups<'a> {
                 let has_ends = [Some(host), peer]
                     .into_iter()
                     .all(|end| end.is_some_and(|end| group.contains(end) && listens(end, flow)));
-                has_ends && 2 * group.iter().filter(|member| listens(member, flow)).count() > group.len()
+                let listeners = group.iter().filter(|member| listens(member, flow)).count();
+                let is_majority = 2 * listeners > group.len();
+
+                has_ends && is_majority
             };
             if let Some(group) = self.groups.iter().find(is_mesh).filter(|_| flow.answered > 0) {
                 meshes.insert((flow.protocol, flow.port, group), flow.last);

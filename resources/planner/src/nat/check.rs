@@ -119,8 +119,9 @@ pub(super) fn refuse_lock_out(
     facts: &Facts,
 ) -> Result<(), PlanError> {
     let refuse = |port: u16, owner: String| {
+        let reason = if forward.public.is_some() { ", which uses it at all addresses" } else { "" };
         let why = format!(
-            "the forward of {} would take the port {port} from {owner}. Forward other ports, such as 2222/tcp \
+            "the forward of {} would take the port {port} from {owner}{reason}. Forward other ports, such as 2222/tcp \
              for the SSH server of a guest",
             ports_text(forward)
         );

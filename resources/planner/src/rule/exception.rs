@@ -10,6 +10,8 @@ use ipnet::IpNet;
 
 use crate::peers::{Resolved, SELECTORS_MAX};
 
+pub(super) const DENIES_NOTHING: &str = "--except has all addresses of the rule, so it would deny nothing";
+
 /// Refuses an exception that one rule cannot express.
 pub(super) fn check(except: &Resolved) -> Result<(), String> {
     if let Some(name) = except.domains.first() {

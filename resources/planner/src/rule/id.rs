@@ -11,10 +11,12 @@ use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::{domain, interface};
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use super::exception;
 use super::periods::Periods;
@@ -226,15 +228,45 @@ impl RuleId {
 
     fn with_exception(&self, rules: &[Rule], except: &Resolved) -> Result<Vec<Rule>, String> {
         exception::check(except)?;
+        self.check_end_of_exception()?;
+
         let end: fn(&mut Rule) -> &mut EntityRule =
             if self.excepts_servers() { |rule| &mut rule.destination } else { |rule| &mut rule.source };
 
         let exclude = |rule: &Rule| exception::exclude(rule, families(rule).first().copied(), except, end);
         let narrower = Vec::from_iter(rules.iter().flat_map(exclude));
         if narrower.is_empty() {
-            return Err("--except has all addresses of the rule, so it would deny nothing".to_owned());
+            return Err(exception::DENIES_NOTHING.to_owned());
         }
         Ok(narrower)
+    }
+
+    /// Refuses an exception that has all or none of its end, and one that seems to name both clients and servers.
+    fn check_end_of_exception(&self) -> Result<(), String> {
+        let Some(except) = &self.except else { return Ok(()) };
+        let servers = self.forward.as_ref().map(|forward| &forward.to);
+
+        let end = servers.filter(|_| self.excepts_servers()).unwrap_or(&self.other);
+        if !end.is_anywhere() && end.are_addresses_within(except) {
+            return Err(exception::DENIES_NOTHING.to_owned());
+        }
+
+        if servers.is_some() && !self.excepts_servers() && except.are_addresses_outside(&self.other) {
+            return Err("--except has none of the clients in --from. To except servers, add a --to that contains them, such as \
+                        --to 0.0.0.0/0,::/0"
+                .to_owned());
+        }
+
+        let has = |peers: &Peers, net: &IpNet| peers.nets.iter().any(|own| own.contains(net));
+        let is_server =
+            |net: &&IpNet| servers.is_some_and(|servers| has(servers, net)) && !has(&self.other, net);
+        match except.nets.iter().find(is_server) {
+            Some(server) if !self.excepts_servers() => Err(format!(
+                "--except {} is one of the servers in --to, but its other values would be clients; write only servers or only clients",
+                net_text(server)
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Whether the exception names servers. Both ends of a forwarded connection are other machines, so there it names clients, unless
@@ -246,6 +278,17 @@ impl RuleId {
             }
             _ => self.direction == PolicyType::Egress,
         }
+    }
+
+    /// The same outgoing rule in a form whose exception still names servers with `--forward`. `None` if it has no such form.
+    pub fn with_servers_around_exception(&self) -> Option<RuleId> {
+        let mut rule = self.clone();
+        let Some(except) = &self.except else { return Some(rule) };
+
+        if rule.other.is_anywhere() {
+            rule.other.nets.extend([IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())]);
+        }
+        except.are_addresses_within(&rule.other).then_some(rule)
     }
 
     /// The same `deny` with an exception for the peers of an `allow`. `None` if no exception can name them.

@@ -525,7 +525,10 @@ fn forwarded(id: &RuleId, machines: Peers, host: &str) -> RuleId {
             own,
             other: machines,
             on: Vec::new(),
-            forward: Some(Forward { to: id.other.clone(), out_on: id.on.clone() }),
+            forward: Some(Forward {
+                to: id.with_servers_around_exception().as_ref().unwrap_or(id).other.clone(),
+                out_on: id.on.clone(),
+            }),
             ..id.clone()
         },
     }
