@@ -41,10 +41,14 @@ impl Observed {
     ) -> [FirstPacket; COUNT] {
         let servers = servers.map(|server| server.parse::<SocketAddr>().unwrap());
         let mut found = [const { None }; COUNT];
+        let mut order = servers;
 
         eventually(async || {
             noise();
-            servers.into_iter().for_each(|server| send("[::]:0", server));
+
+            // One client has a share of the traces, which the first packets of each round would use up.
+            order.rotate_left(1);
+            order.into_iter().for_each(|server| send("[::]:0", server));
             while let Ok(packet) = self.packets.try_recv() {
                 if let Some(position) = servers.iter().position(|server| *server == packet.flow.destination) {
                     found[position] = Some(packet);

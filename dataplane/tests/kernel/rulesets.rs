@@ -254,7 +254,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 51;
+pub(crate) const VARIANTS: usize = 57;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

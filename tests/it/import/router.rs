@@ -58,7 +58,8 @@ impl Router {
         self.prober.send(&self.hosts).0
     }
 
-    /// The import announces that a port forward applies at all addresses of the host. These are the probes that may pass because of that.
+    /// The import announces that a port forward applies at all addresses of the host, and for the network of its target. These are the
+    /// probes that may pass because of that.
     fn at_other_address(&self, passing: &BTreeSet<Probe>, output: &str) -> BTreeSet<Probe> {
         let is_forwarded = |(_, destination, service): &&Probe| {
             let Service::Tcp(port) = service else { return false };
@@ -67,7 +68,15 @@ impl Router {
         let is_outside = |(client, ..): &&Probe| *client != self.hosts.p1.ipv4;
 
         let forwarded = passing.iter().filter(is_forwarded).filter(is_outside);
-        forwarded.map(|(client, _, service)| (*client, [198, 51, 100, 1].into(), *service)).collect()
+        let has_hairpin =
+            output.contains("with --address also works for clients in the network of its target");
+
+        let mut announced = BTreeSet::new();
+        for (client, destination, service) in forwarded {
+            announced.insert((*client, [198, 51, 100, 1].into(), *service));
+            announced.extend(has_hairpin.then_some((self.hosts.p1.ipv4.into(), *destination, *service)));
+        }
+        announced
     }
 
     /// Imports with these arguments, and runs the printed steps while packets flow. Returns the output of the import.

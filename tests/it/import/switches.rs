@@ -24,7 +24,7 @@ COMMIT
 -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
 -A DOCKER ! -i eth1 -p tcp --dport 7003 -j DNAT --to-destination 198.51.100.2:7001
 -A POSTROUTING -s 198.51.100.2 -o eth0 -j MASQUERADE
--A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 172.17.0.1
+-A POSTROUTING -s 10.7.0.0/24 -j SNAT --to-source 172.17.0.1 --random
 COMMIT
 END
 ";

@@ -21,9 +21,15 @@ fn check(mut internet: Internet, address: &str, mut cache: Command) {
             .spawn()
             .expect("start the cache"),
     );
-    let lookup = || internet.lookup("warm.pay.example.com");
-    let mut cached = eventually("the cache to answer", lookup, |addresses| addresses.len() == 2);
-    cached.sort_unstable();
+    let lookup = || {
+        let mut addresses = internet.lookup("warm.pay.example.com");
+        addresses.sort_unstable();
+        addresses
+    };
+
+    // While it starts, a cache can have several queries for the name open, and keep another answer than the one that it passes on.
+    let is_cached = |[first, second]: &[Vec<_>; 2]| first.len() == 2 && first == second;
+    let [cached, _] = eventually("the cache to answer", || [lookup(), lookup()], is_cached);
 
     internet.start_closed();
     internet.change(ALLOW);

@@ -345,13 +345,13 @@ mod tests {
 
         endpoint("b", json!({"node": "n1", "interfaceName": "eth0"})).await;
         let (found, revision) = reported(&before).await;
-        assert_eq!(found, json!({"n1": {"eth0": ["10.0.0.1"]}}));
+        assert_eq!(found, json!({"n1": {"eth0": ["10.0.0.1", "fe80::1"]}}));
         assert_eq!(reported(&before).await, (found, revision), "nothing changed");
         let after = interfaces("10.0.0.2");
-        assert_eq!(reported(&after).await.0, json!({"n1": {"eth0": ["10.0.0.2"]}}));
+        assert_eq!(reported(&after).await.0, json!({"n1": {"eth0": ["10.0.0.2", "fe80::1"]}}));
 
         endpoint("b", json!({"node": "n1", "interfaceName": "*"})).await;
-        let all = json!({"n1": {"eth0": ["10.0.0.2"], "eth1": ["10.1.0.1"]}});
+        let all = json!({"n1": {"eth0": ["10.0.0.2", "fe80::1"], "eth1": ["10.1.0.1", "fe80::1"]}});
         assert_eq!(reported(&after).await.0, all, "not workloads and excluded interfaces");
         endpoint("b", json!({"node": "n2", "interfaceName": "*"})).await;
         assert_eq!(reported(&after).await.0, json!({}));

@@ -136,7 +136,9 @@ pub(crate) fn masquerade(spec: &NatSpec, at: &Peers, end: Option<Time>) -> Resul
 
     let except = networks("--except", spec.except.as_deref())?;
     if spec.except.is_some() && except.is_empty() {
-        return Err("with --except any, nothing would be masqueraded; to forward without NAT, use `allow any --forward`".to_owned());
+        let why =
+            "with --except any, nothing would be masqueraded; `allow any --forward` forwards without NAT";
+        return Err(why.to_owned());
     }
 
     let past_docker = spec.past_docker == Some(true);

@@ -90,6 +90,10 @@ pub(super) fn of_forward(
              for clients in the network of its target."
                 .to_owned(),
         );
+    } else if !parts.is_empty() {
+        notes.insert(
+            "A port forward with --address also works for clients in the network of its target.".to_owned(),
+        );
     }
     parts.iter().all(has_few_sources).then_some(parts)
 }
