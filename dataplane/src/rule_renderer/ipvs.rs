@@ -105,11 +105,12 @@ pub(super) fn accept_outgoing(table: &Table<'_>) -> Vec<Rule> {
     rules
 }
 
-/// For a protected host: accepts the forwarded replies that IPVS has translated. It leaves them untracked.
+/// For a protected host: accepts the forwarded replies that IPVS has translated. It discards the conntrack entry of a reply, and a
+/// reply that never had one, such as a SYN-ACK, stays invalid.
 pub(super) fn accept_replies(table: &Table<'_>) -> Vec<Rule> {
     let accept = |family| {
-        let untracked = Expr::CtState(vec![CtState::Untracked]);
-        rule(family, [untracked, address(VIRTUAL, Side::Source, family), Expr::accept()])
+        let without_entry = Expr::CtState(vec![CtState::Invalid, CtState::Untracked]);
+        rule(family, [without_entry, address(VIRTUAL, Side::Source, family), Expr::accept()])
     };
 
     families(table).into_iter().map(accept).collect()
