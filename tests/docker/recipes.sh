@@ -3,7 +3,8 @@
 
 # recipe_command RECIPE PATTERN: prints the first command that begins with the pattern, from a block or from the text of the page.
 recipe_command() {
-	sed '/^<!--.*-->$/d; /^<!--/,/^-->/d' "docs/recipes/$1.md" | grep -oE -m 1 -- "$2[^\`]*" && return
+	# Each step reads all of its input, because the one before it would otherwise fail for a long page.
+	sed '/^<!--.*-->$/d; /^<!--/,/^-->/d' "docs/recipes/$1.md" | grep -oE -- "$2[^\`]*" | sed -n 1p | grep . && return
 	echo "docs/recipes/$1.md has no command that begins with: $2" >&2
 	return 1
 }
