@@ -180,3 +180,17 @@ shop2:
 # Its name has the form of a name in DNS.
 mail.example.org:
   ssh: [22]
+
+# The default route of its second uplink is in a table of its own.
+uplinks1:
+  ssh: [22]
+  network:
+    interfaces:
+      eth0: {addresses: [192.0.2.71/24]}
+      eth1: {addresses: [10.0.0.1/24]}
+      eth2: {addresses: [198.51.100.71/24]}
+    routing:
+      routes:
+        - {table: 254, to: 10.0.0.0/24, interfaces: [eth1]}
+        - {table: 254, to: 0.0.0.0/0, interfaces: [eth0]}
+        - {table: 100, to: 0.0.0.0/0, interfaces: [eth2]}

@@ -328,3 +328,13 @@ fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
     assert!(two.testbed.reaches(8055));
     two.testbed.node.run();
 }
+
+#[test]
+fn gateway_that_leaves_open_is_told_that_its_nat_ends() {
+    let two = TwoClusters::joined();
+    let _ = two.other.ctl(&["port-forward", "81/tcp", "--to", ":8055", "--at", "h1", "--wait"]).success();
+
+    let left = two.testbed.node.ctl_on_host(&["leave", "--open"]);
+    assert!(left.code == 0 && left.err.contains("the masquerading of this host have ended"), "{left:?}");
+    eventually_true("the forward to end", || !two.testbed.reaches(81));
+}

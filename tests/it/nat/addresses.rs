@@ -113,3 +113,22 @@ fn redirect_to_a_service_on_loopback_says_why_it_cannot_work() {
     assert_has(&gateway.change("port-forward 81/tcp --to :9443"), &["loopback"]);
     assert!(!gateway.change("port-forward 82/tcp --to :443").contains("loopback"));
 }
+
+#[test]
+fn trial_and_undo_bring_the_earlier_source_back() {
+    let gateway = with_second_address();
+    let seen = || seen_as(&gateway.p1, gateway.p0.ipv4.into(), 80, &gateway.p0);
+    let first = gateway.outside().to_string();
+    gateway.change("masquerade --on eth1 --out-on eth0");
+    let with_source = format!("masquerade --on eth1 --out-on eth0 --source {SECOND}");
+
+    let _ = gateway.ctl(&format!("{with_source} --confirm 10m --detach --at-console")).success();
+    assert_eq!(seen().as_deref(), Some(SECOND));
+    let _ = gateway.ctl("trial abort").success();
+    eventually_true("the trial to end", || seen().as_ref() == Some(&first));
+
+    gateway.change(&with_source);
+    assert_eq!(seen().as_deref(), Some(SECOND));
+    gateway.change("undo --now");
+    assert_eq!(seen(), Some(first));
+}

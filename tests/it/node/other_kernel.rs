@@ -114,8 +114,7 @@ fn kernel_ipsec_traffic_is_not_masqueraded() {
 
     eventually_true("other traffic to leave", || packets::ping(&p1.namespace, [10, 3, 0, 7].into()));
     assert!(!tcp(&p1.namespace, [10, 2, 0, 7].into(), 8055));
-    assert!(
-        !r1.namespace.shell("ip -s xfrm state").contains(" 0(packets)\n\t  add"),
-        "nothing was encrypted"
-    );
+
+    let encrypted = r1.namespace.shell("ip -s xfrm state | sed -n '/lifetime current/{n;p}'");
+    assert!(encrypted.contains("(packets)") && !encrypted.contains(" 0(packets)"), "{encrypted}");
 }
