@@ -5,18 +5,16 @@
 use serde_json::{Map, Value};
 
 use crate::command_result::{DifferenceLine, ResultLine};
+pub use crate::command_warning::{CommandWarning, WarningReason};
 use crate::name_list::{NAMED_MAX, first_names};
 use crate::schema::empty_lists::EmptyLists;
-use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
-use crate::{Labels, Message, ResourceKey, Rule, TrialDeletion};
+use crate::schema::{self, FieldType, Shape, Spelling, object};
+use crate::{Labels, ResourceKey, Rule, TrialDeletion};
 
 /// The name of the kind.
 pub const KIND: &str = "Command";
 /// Where a client posts a command.
 pub const PATH: &str = "/apis/appliance/v1/commands";
-
-/// Upper limit for the warnings with one reason. More would hide those with another.
-const WARNINGS_MAX: usize = 16;
 
 object! {
     /// A command and its result.
@@ -390,63 +388,6 @@ object! {
         /// The name of the Trial that has started.
         "trial" => trial: Option<String>,
     }
-
-    /// A warning.
-    pub struct CommandWarning {
-        /// The cause, for programs. Later versions can have more.
-        "reason" => reason: WarningReason,
-        /// The cause and the remedy, for people.
-        "message" => message: String,
-        /// The same text, with its commands and hints as separate parts.
-        "parts" => parts: Message,
-        /// True if the plan of the change has the same facts, so that a client can omit the warning beside it.
-        "inPlan" => is_in_plan: bool,
-        /// True if the same command with pastDocker would remove the cause.
-        "needsPastDocker" => needs_past_docker: bool,
-    }
-}
-
-string_enum! {
-    /// The cause of a warning.
-    #[derive(Default)]
-    pub enum WarningReason {
-        /// A host is not protected, is observed or disarmed, or has an interface or an IP version that the command does not cover.
-        NotEnforced,
-        /// No host has the labels of a rule.
-        NoMatch,
-        /// Another rule or a block decides first.
-        Overridden,
-        /// Another rule has the effect of a removed one.
-        OtherRuleRemains,
-        /// Another block has an address of an unblock.
-        StillBlocked,
-        /// No rule closes SSH, another failsafe port or a port of the cluster.
-        AlwaysOpen,
-        /// The command opens more than its author may expect.
-        OpensMore,
-        /// The command can keep users or other hosts from connecting.
-        ClosesMore,
-        /// Something stays that its author may expect to change.
-        Kept,
-        /// A client that can reach SSH now cannot reach it afterwards.
-        NarrowsSsh,
-        /// The change closes SSH for its author, or the tunnel that carries the SSH session.
-        CutsOffOperator,
-        /// Something that a user has set is lost.
-        Replaced,
-        /// A list omits some of its addresses.
-        LeftOut,
-        /// Another firewall of the host can drop what the rule allows.
-        OtherFirewall,
-        /// The change was too large for the comparison of the verdicts before and after it.
-        NotChecked,
-        /// A PolicyTest fails.
-        TestFails,
-        /// Any other cause.
-        #[default]
-        #[serde(other)]
-        Other,
-    } or Default
 }
 
 impl Command {
@@ -496,37 +437,6 @@ impl CommandStatus {
     /// Adds the warnings that are new.
     pub fn warn(&mut self, warnings: impl IntoIterator<Item = CommandWarning>) {
         warnings.into_iter().for_each(|warning| warning.add_to(&mut self.warnings));
-    }
-}
-
-impl CommandWarning {
-    /// A warning for clients of all versions.
-    pub fn new(reason: WarningReason, message: impl Into<Message>) -> CommandWarning {
-        let parts = message.into();
-        CommandWarning { reason, message: parts.to_string(), parts, ..CommandWarning::default() }
-    }
-
-    /// Adds the warning to a list, unless the list has it already, or has too many with its reason.
-    pub fn add_to(mut self, warnings: &mut Vec<CommandWarning>) {
-        let count = warnings.iter().filter(|known| known.reason == self.reason).count();
-        if count > WARNINGS_MAX
-            || warnings.iter().any(|known| known.reason == self.reason && known.message == self.message)
-        {
-            return;
-        }
-
-        if count == WARNINGS_MAX {
-            self = CommandWarning::new(
-                self.reason,
-                self.text().then(" (further warnings of this kind are left out)"),
-            );
-        }
-        warnings.push(self);
-    }
-
-    /// What a printer shows.
-    pub fn text(&self) -> Message {
-        Message::received(&self.parts, &self.message)
     }
 }
 

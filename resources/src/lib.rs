@@ -35,6 +35,7 @@ mod as_number;
 pub mod blocks;
 pub mod command;
 pub mod command_result;
+mod command_warning;
 pub mod decode;
 mod duration;
 pub mod empty_conditions;
@@ -76,6 +77,7 @@ pub use self::managed_fields::ManagedFields;
 pub use self::object_meta::{OBJECT_BYTES_MAX, ObjectMeta, OwnerReference};
 pub use self::schema::shared_list::SharedList;
 pub use self::schema::unknown_fields::UnknownFields;
+pub use crate::address::is_link_local_v6;
 pub use crate::decode::{DecodeError, Unknown};
 pub use crate::duration::parse_duration;
 pub use crate::field_error::{Cause, FieldError, FieldErrors, FieldWarning};
@@ -114,8 +116,7 @@ pub use crate::meta::resource::AnyResource;
 pub use crate::openapi::{definition, field_definition};
 pub use crate::patch::PatchError;
 pub use crate::reported_addresses::{
-    InterfaceAddresses, Links, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_link_local_v6,
-    is_visible_to_others,
+    InterfaceAddresses, Links, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_visible_to_others,
 };
 pub use crate::rule::cidr::{parse_cidr, parse_net};
 pub use crate::rule::port::Port;

@@ -14,6 +14,7 @@ use std::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::address::is_link_local_v6;
 use crate::{AnyResource, HostEndpoint, kinds::host_endpoint::ANY_INTERFACE};
 
 /// The addresses of one host that count. Without a limit, one wrong host could fill the sets of all others.
@@ -72,11 +73,6 @@ pub fn is_visible_to_others(address: &IpAddr) -> bool {
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     !is_link_local && !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
-}
-
-/// Whether the address is in `fe80::/10`, of which each interface has one.
-pub fn is_link_local_v6(address: &IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
 /// The addresses of a host with their prefix lengths, each with the name of its interface.

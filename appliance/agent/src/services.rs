@@ -62,7 +62,7 @@ pub struct Reply {
     pub inventory: Option<Inventory>,
     /// The objects that only this host enforces.
     pub local_rules: Vec<serde_json::Value>,
-    /// Beside the SSH ports: the protocols and ports on which the host listens only at loopback addresses.
+    /// The protocols and ports on which the host listens only at loopback addresses. Empty unless the request asks for the SSH ports.
     pub loopback_ports: BTreeSet<(u8, u16)>,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct PortForward {
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is a help text")]
     #[arg(long, value_name = "TARGET")]
     pub(crate) to: Vec<String>,
-    /// Only at this address of the host; without it, at all
+    /// Forward only at this address of the host
     ///
     /// It can be a floating address. The forward then applies while the host has it
     #[arg(long, value_name = "PUBLIC")]
@@ -60,7 +60,7 @@ pub(crate) struct Masquerade {
     pub(crate) out_on: Vec<String>,
     /// The address that the clients get; without it, that of the interface
     ///
-    /// It takes one address for each IP version. If two rules have a client, the one with the narrower --from or --on applies
+    /// It takes one address for each IP version. If two rules match a client, the one with the narrower --from or --on applies
     #[arg(long, value_name = "PUBLIC")]
     pub(crate) source: Vec<String>,
     /// Forward the connections to these networks without a translation

@@ -13,7 +13,7 @@ use crate::error::ClientError;
 use crate::exit::CommandError;
 
 /// `None` if the object does not exist.
-pub(crate) async fn find(client: &Client, key: &ResourceKey) -> Result<Option<AnyResource>, CommandError> {
+pub(super) async fn find(client: &Client, key: &ResourceKey) -> Result<Option<AnyResource>, CommandError> {
     match client.get(&object_path(key)).await {
         Err(error) if error.is_not_found(key) => Ok(None),
         found => decode(key.kind, found?).map(Some),
@@ -21,23 +21,23 @@ pub(crate) async fn find(client: &Client, key: &ResourceKey) -> Result<Option<An
 }
 
 /// All objects of a kind.
-pub(crate) async fn list(client: &Client, kind: Kind) -> Result<Vec<AnyResource>, CommandError> {
+pub(super) async fn list(client: &Client, kind: Kind) -> Result<Vec<AnyResource>, CommandError> {
     items(kind, client.get(&collection_path(kind, None)).await?)
 }
 
 /// The objects in the response to a list.
-pub(crate) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, CommandError> {
+pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, CommandError> {
     let items = list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
     items.into_iter().map(|item| decode(kind, item)).collect()
 }
 
 /// Creates an object of a kind that is not stored, and returns its status.
-pub(crate) async fn query(client: &Client, plural: &str, spec: Value) -> Result<Value, CommandError> {
+pub(super) async fn query(client: &Client, plural: &str, spec: Value) -> Result<Value, CommandError> {
     query_as(client, plural, spec).await
 }
 
 /// The same with the type of the status.
-pub(crate) async fn query_as<T: DeserializeOwned>(
+pub(super) async fn query_as<T: DeserializeOwned>(
     client: &Client,
     plural: &str,
     spec: Value,
@@ -59,7 +59,7 @@ pub(crate) async fn query_as<T: DeserializeOwned>(
 }
 
 /// The name of the local node, after any request. With a kubeconfig, the user does not choose which node answers.
-pub(crate) fn this_host(client: &Client, remedy: &str) -> Result<String, CommandError> {
+pub(super) fn this_host(client: &Client, remedy: &str) -> Result<String, CommandError> {
     let name = client.node().filter(|_| client.is_local());
     Ok(name.ok_or_else(|| format!("this command does not use the socket of a host, so {remedy}"))?.to_owned())
 }
@@ -76,7 +76,7 @@ fn decode(kind: Kind, mut object: Value) -> Result<AnyResource, CommandError> {
 }
 
 /// Whether the cluster has a port forward or a masquerading for this host.
-pub(crate) async fn has_nat(client: &Client, host: &str) -> Result<bool, CommandError> {
+pub(super) async fn has_nat(client: &Client, host: &str) -> Result<bool, CommandError> {
     let all = NatPolicies::new(&list(client, Kind::NatPolicy).await?);
     if all.is_empty() {
         return Ok(false);

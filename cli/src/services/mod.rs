@@ -294,8 +294,11 @@ impl Services {
     /// Says so if a profile or `/etc/services` gives the name of some cluster software fewer ports than it has on other machines.
     fn note_on_software(&self, name: &str, command: &[Ports]) -> Option<String> {
         let more = missing(command, &Ports::of_software(name)?);
-        let source = self.source(name).filter(|_| !more.is_empty())?;
+        if more.is_empty() {
+            return None;
+        }
 
+        let source = self.source(name)?;
         Some(format!(
             "{name} has its ports from {source}, but the built-in name also has {}; add these ports if you need them",
             list(&more)

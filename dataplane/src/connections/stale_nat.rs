@@ -42,38 +42,35 @@ impl NatChange<'_> {
         stale.iter().try_for_each(|flow| conntrack.delete(flow))
     }
 
-    /// Whether a TCP connection is open that a rule has admitted which no longer applies to it.
+    /// Whether an open TCP connection has lost the rule that admitted it.
     pub(crate) fn leaves_connections(self) -> io::Result<bool> {
         let network = appliance_host::network::read()?;
 
         let mut is_found = false;
         Conntrack::open()?.list(|flow, Progress { is_open, .. }| {
-            is_found = is_found || (flow.is_tcp() && is_open && self.has_lost_its_rule(&flow, &network));
+            if !is_found && flow.is_tcp() && is_open {
+                is_found =
+                    Way::of(&flow, &network).is_some_and(|way| self.has_lost_its_rule(&flow, &way, &network));
+            }
         })?;
         Ok(is_found)
     }
 
     fn is_stale(self, flow: &Connection, network: &HostNetwork) -> bool {
-        if flow.server.ip().is_loopback() {
-            return false;
-        }
+        let Some(way) = Way::of(flow, network) else { return false };
+        let forward = way.forward(self.now, flow);
 
-        let way = Way::of(flow, network);
-        let has_wrong_target =
-            way.forward(self.now, flow).is_some_and(|forward| !self.has_target(flow, forward, network));
-
-        has_wrong_target
-            || self.has_lost_its_rule(flow, network)
+        forward.is_some_and(|forward| !self.has_target(flow, forward, network))
+            || self.has_lost_its_rule(flow, &way, network)
             || self.has_wrong_source(flow, &way, network)
     }
 
     /// Whether one of our rules has admitted the flow, and none would give it the same server now.
-    fn has_lost_its_rule(self, flow: &Connection, network: &HostNetwork) -> bool {
-        if flow.server.ip().is_loopback() || !self.was_ours(flow, network) {
+    fn has_lost_its_rule(self, flow: &Connection, way: &Way<'_>, network: &HostNetwork) -> bool {
+        if !self.was_ours(flow, way) {
             return false;
         }
 
-        let way = Way::of(flow, network);
         match way.forward(self.now, flow) {
             Some(forward) => !self.has_target(flow, forward, network),
             None => way.is_to_host || way.new_source(self.now, flow).is_none(),
@@ -96,7 +93,7 @@ impl NatChange<'_> {
             Some(NewSource::Unchanged) | None => Some(flow.client.ip()),
         };
 
-        expected != Some(source) && (source == flow.client.ip() || self.was_ours(flow, network))
+        expected != Some(source) && (source == flow.client.ip() || self.was_ours(flow, way))
     }
 
     fn has_target(self, flow: &Connection, forward: &PortForward, network: &HostNetwork) -> bool {
@@ -112,7 +109,7 @@ impl NatChange<'_> {
     }
 
     /// An entry lacks the label if version 0.5.0 has made it, or if the kernel has no labels.
-    fn was_ours(self, flow: &Connection, network: &HostNetwork) -> bool {
+    fn was_ours(self, flow: &Connection, way: &Way<'_>) -> bool {
         if flow.entry.as_ref().is_some_and(|entry| entry.is_of_nat) {
             return true;
         }
@@ -120,7 +117,6 @@ impl NatChange<'_> {
             return false;
         }
 
-        let way = Way::of(flow, network);
         way.forward(self.earlier, flow).is_some() || way.new_source(self.earlier, flow).is_some()
     }
 }
@@ -136,7 +132,12 @@ struct Way<'a> {
 }
 
 impl<'a> Way<'a> {
-    fn of(flow: &Connection, network: &'a HostNetwork) -> Way<'a> {
+    /// `None` for a flow to a loopback address, to which no NAT rule applies.
+    fn of(flow: &Connection, network: &'a HostNetwork) -> Option<Way<'a>> {
+        if flow.server.ip().is_loopback() {
+            return None;
+        }
+
         let client = flow.client.ip();
         let server = flow.final_server.ip();
 
@@ -151,12 +152,14 @@ impl<'a> Way<'a> {
             network.leaving(arriving, client, server).first().copied()
         };
 
-        Way { arriving, leaving, is_to_host: network.is_own(flow.server.ip()) }
+        Some(Way { arriving, leaving, is_to_host: network.is_own(flow.server.ip()) })
     }
 
     fn forward<'n>(&self, all: &'n [Nat], flow: &Connection) -> Option<&'n PortForward> {
+        if !self.is_to_host {
+            return None;
+        }
         nat::forward_for(all, self.arriving, flow.client.ip(), flow.protocol, flow.server)
-            .filter(|_| self.is_to_host)
     }
 
     fn new_source(&self, all: &[Nat], flow: &Connection) -> Option<NewSource> {

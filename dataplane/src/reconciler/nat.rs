@@ -92,8 +92,7 @@ impl NatHost {
     }
 
     fn start_draining(&mut self, mut earlier: Vec<Nat>) {
-        let names = BTreeSet::from_iter(self.rendered.iter().map(|nat| &nat.name));
-        earlier.retain(|nat| !names.contains(&nat.name) || !self.rendered.contains(nat));
+        earlier.retain(|nat| !self.rendered.contains(nat));
         if earlier.is_empty() {
             return;
         }

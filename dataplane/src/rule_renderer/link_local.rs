@@ -10,7 +10,7 @@
 //!                 iifname != "eth0"  ip6 saddr fe80::2      ip6 saddr != @selected
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -36,9 +36,13 @@ pub(super) struct Variant {
 
 /// The variants for one end of a rule. Without link-local addresses, there is one without any condition.
 pub(super) fn variants(table: &Table<'_>, entity: &EntityMatch, family: Option<Family>) -> Vec<Variant> {
+    if family != Some(Family::V6) {
+        return vec![Variant::default()];
+    }
+
     let of_selector = |id: &Option<SetId>| {
         let found = id.as_ref().and_then(|id| table.structure.link_local.get(id));
-        found.filter(|_| family == Some(Family::V6)).cloned().unwrap_or_default()
+        found.cloned().unwrap_or_default()
     };
     let excluded = of_selector(&entity.not_set);
 
@@ -65,7 +69,7 @@ pub(super) fn any_address(side: Side) -> Vec<Expr> {
 
 fn by_interfaces(addresses: LinkLocal) -> BTreeMap<Vec<String>, Vec<IpNet>> {
     let mut groups: BTreeMap<Vec<String>, Vec<IpNet>> = BTreeMap::new();
-    for (address, interfaces) in addresses.into_iter().filter(|(_, names)| !BTreeSet::is_empty(names)) {
+    for (address, interfaces) in addresses.into_iter().filter(|(_, names)| !names.is_empty()) {
         groups.entry(Vec::from_iter(interfaces)).or_default().push(address.into());
     }
     groups

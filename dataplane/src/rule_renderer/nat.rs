@@ -381,7 +381,8 @@ fn known_connections(table: &Table<'_>, guard: &Guard) -> Vec<Vec<Expr>> {
         return vec![vec![known]];
     }
 
-    // The connections that version 0.5.0 has admitted lack the label. Beside such an interface, those of another table's NAT look the same.
+    // The connections that version 0.5.0 has admitted lack the label, so any translated one passes. That is safe only if no interface
+    // forwards by itself, because the NAT of another table could otherwise complete such a path.
     let unlabelled = guard.forwarding.is_empty().then(|| vec![known.clone(), Expr::Translated]);
 
     unlabelled.into_iter().chain([vec![known, Expr::HasLabel(OF_NAT)]]).collect()

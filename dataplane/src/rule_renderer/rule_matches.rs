@@ -176,7 +176,7 @@ fn conditions(
         );
         conditions.interfaces.push(alternatives::interfaces(side, &variant.interfaces));
 
-        let set = set.as_ref().filter(|_| !variant.replaces_set);
+        let set = if variant.replaces_set { None } else { set.as_ref() };
         for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set.as_ref())] {
             let Some(id) = id else { continue };
             let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };

@@ -62,8 +62,7 @@ pub(crate) fn without_time(spec: &CommandSpec) -> Result<CommandSpec, String> {
 
 /// Makes a rule a local one of `host`.
 pub(crate) fn restrict(rule: &mut RuleId, host: Option<&str>) -> Result<(), String> {
-    let only_addresses = Peers { nets: rule.own.nets.clone(), ..Peers::default() };
-    if rule.own != only_addresses && host.is_none_or(|host| rule.own != Peers::host(host.to_owned())) {
+    if !rule.own.has_only_addresses() && host.is_none_or(|host| rule.own != Peers::host(host.to_owned())) {
         return Err(format!("--local changes only this host, so the rule cannot be for {}", rule.own));
     }
     if rule.has_sites() {

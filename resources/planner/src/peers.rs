@@ -128,16 +128,24 @@ impl Peers {
         *self == Peers::default()
     }
 
+    /// Whether there is no host, label, list or DNS name among them.
+    pub(crate) fn has_only_addresses(&self) -> bool {
+        *self == Peers { nets: self.nets.clone(), ..Peers::default() }
+    }
+
+    /// Whether one of the networks contains all of `net`.
+    pub(crate) fn has_net(&self, net: &IpNet) -> bool {
+        self.nets.iter().any(|own| own.contains(net))
+    }
+
     /// Whether these are only addresses, each of which is in a network of the other peers.
     pub(crate) fn are_addresses_within(&self, other: &Peers) -> bool {
-        let is_within = |own: &IpNet| other.nets.iter().any(|net| net.contains(own));
-
-        *self == Peers { nets: self.nets.clone(), ..Peers::default() } && self.nets.iter().all(is_within)
+        self.has_only_addresses() && self.nets.iter().all(|net| other.has_net(net))
     }
 
     /// Whether both are only addresses, and have none in common.
     pub(crate) fn are_addresses_outside(&self, other: &Peers) -> bool {
-        let has_only_nets = |peers: &Peers| !peers.nets.is_empty() && peers.are_addresses_within(peers);
+        let has_only_nets = |peers: &Peers| !peers.nets.is_empty() && peers.has_only_addresses();
         let overlaps = |own: &IpNet| other.nets.iter().any(|net| net.contains(own) || own.contains(net));
 
         has_only_nets(self) && has_only_nets(other) && !self.nets.iter().any(overlaps)

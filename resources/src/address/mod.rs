@@ -8,3 +8,8 @@ mod ranges;
 
 pub use self::family::{ByFamily, Family, number, range_of};
 pub use self::ranges::{Range, Ranges, partition};
+
+/// Whether the address is in `fe80::/10`, of which each interface has one.
+pub fn is_link_local_v6(address: &std::net::IpAddr) -> bool {
+    matches!(address, std::net::IpAddr::V6(address) if address.is_unicast_link_local())
+}

@@ -241,14 +241,13 @@ pub fn check_source(address: IpAddr, addresses: &[IpAddr], clients: &[IpNet]) ->
 }
 
 fn check_unicast(address: IpAddr) -> Result<(), String> {
-    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     let is_broadcast = address == std::net::Ipv4Addr::BROADCAST;
 
     if address.is_unspecified()
         || address.is_loopback()
         || address.is_multicast()
         || is_broadcast
-        || is_link_local
+        || crate::address::is_link_local_v6(&address)
         || address != address.to_canonical()
     {
         return Err("must be the routed address of one machine".to_owned());

@@ -11,7 +11,7 @@ use appliance_resources::host::listener::Listener;
 use appliance_resources::rule::protocol::{SCTP, TCP, UDP};
 
 /// Upper limit for the services and real servers of a host, taken together.
-pub const IPVS_ENTRIES_MAX: usize = 10_000;
+const IPVS_ENTRIES_MAX: usize = 10_000;
 
 /// The configuration of IPVS. A service that selects its packets by a mark or has no port is left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +48,12 @@ impl Ipvs {
             let kind = words.next();
             let address = words.next().and_then(socket_address);
 
-            if kind == Some("->") {
-                ipvs.servers.extend(address.filter(|_| has_service).map(|server| server.ip()));
-            } else {
+            if kind != Some("->") {
                 let service = kind.and_then(protocol).zip(address.filter(|service| service.port() != 0));
                 has_service = service.is_some();
                 ipvs.services.extend(service);
+            } else if has_service {
+                ipvs.servers.extend(address.map(|server| server.ip()));
             }
         }
         ipvs

@@ -233,7 +233,8 @@ impl PeerSearch {
     fn add(&mut self, peers: &[u8]) {
         for (_, peer) in attributes(peers) {
             let key = attribute(peer, PEER_KEY).unwrap_or_default();
-            let earlier = self.last.1.filter(|_| self.last.0 == key);
+            let (last_key, last_endpoint) = &self.last;
+            let earlier = if last_key == key { *last_endpoint } else { None };
             let endpoint = attribute(peer, PEER_ENDPOINT).and_then(socket_address).or(earlier);
             self.last = (key.to_vec(), endpoint);
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::is_link_local_v6;
 use appliance_resources::is_visible_to_others;
 use appliance_resources::network::{HostNetwork, MAIN_TABLE, Route, RouteKind, Routing, RoutingRule};
 use appliance_resources::packet::LOOPBACK;
@@ -158,10 +159,9 @@ impl Entry<'_> {
     /// `None` for a route that follows from the addresses of the interfaces, or that no usual packet takes.
     fn route(&self, network: &HostNetwork, names: &BTreeMap<u32, String>) -> Option<Route> {
         let address = self.to.addr();
-        let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
         if self.flags & UNUSED != 0
             || self.has_tos
-            || is_link_local
+            || is_link_local_v6(&address)
             || address.is_multicast()
             || address.is_loopback()
         {

@@ -57,7 +57,7 @@ fn programs_in(processes: &Path, hierarchy: &Path) -> BTreeMap<u64, String> {
         }
     }
 
-    let only_name = |names: &BTreeSet<String>| names.first().filter(|_| names.len() == 1).cloned();
+    let only_name = |names: &BTreeSet<String>| if names.len() == 1 { names.first().cloned() } else { None };
     let mut named =
         Vec::from_iter(by_group.iter().filter_map(|(group, names)| Some((group.clone(), only_name(names)?))));
 

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use appliance_resources::address::Family;
+use appliance_resources::is_link_local_v6;
 use appliance_resources::rule::domain::{self, AddressNames};
 use ipnet::IpNet;
 
-use super::inventory::is_link_local;
 use super::sides::stranger;
 use crate::evaluator::Addresses;
 
@@ -64,7 +64,7 @@ impl DnsNames {
         known.retain(|name| self.addresses.get(name).is_some_and(|(_, are_real)| *are_real));
 
         let is_group = peer.is_multicast() || peer == Ipv4Addr::BROADCAST;
-        if self.unresolved.is_empty() || is_group || peer.is_unspecified() || is_link_local(peer) {
+        if self.unresolved.is_empty() || is_group || peer.is_unspecified() || is_link_local_v6(&peer) {
             return vec![known];
         }
         vec![[&known[..], &self.unresolved].concat(), known]

@@ -9,12 +9,13 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use appliance_resources::address::{ByFamily, Family, Range};
+use appliance_resources::is_link_local_v6;
 use appliance_resources::packet::{Message, Packet, Path};
 
 use super::cells::Place;
 use super::conditions::Condition;
 use super::focus::Focus;
-use super::inventory::{Inventory, is_link_local};
+use super::inventory::Inventory;
 use super::ports::port_number;
 use super::row::Way;
 use super::sets::Samples;
@@ -220,7 +221,7 @@ impl Excerpt<'_> {
         }
 
         // The kernel forwards nothing from a link-local address.
-        packets.retain(|packet| !is_link_local(peer) || matches!(packet.path, Path::In { .. }));
+        packets.retain(|packet| !is_link_local_v6(&peer) || matches!(packet.path, Path::In { .. }));
         packets.retain(|packet| state.has_route(packet) && state.evaluator.forwards(packet));
         packets
     }

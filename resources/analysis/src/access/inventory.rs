@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use appliance_resources::host::listener::{Groups, Listener};
+use appliance_resources::is_link_local_v6;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::LOOPBACK;
@@ -68,7 +69,7 @@ impl Inventory {
     /// Takes the complete description of a host.
     pub fn new(network: HostNetwork, listeners: BTreeSet<Listener>, groups: Groups) -> Inventory {
         let mut link_local = BTreeMap::new();
-        for (name, net) in network.links().filter(|(_, net)| is_link_local(net.addr())) {
+        for (name, net) in network.links().filter(|(_, net)| is_link_local_v6(&net.addr())) {
             link_local.insert(name.to_owned(), net.addr());
         }
         let listeners = listeners.into_iter().collect();
@@ -177,8 +178,4 @@ pub(crate) fn assumed_network(interfaces: BTreeMap<String, Vec<IpAddr>>) -> Host
 
 fn has_routes(network: &HostNetwork) -> bool {
     network.routing.routes.iter().flat_map(|route| &route.interfaces).any(|name| name != LOOPBACK)
-}
-
-pub(super) fn is_link_local(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use appliance_resources::host::nat::{NatCondition, NatRule};
+use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::network::{HostNetwork, OWN_NAT_TABLE};
 use appliance_resources::packet::stage::InterfaceSide;
@@ -13,7 +14,6 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, Kind, ResourceKey, nat};
 
 use super::decision::{Cause, DecidingRule, Decision, Outcome, Translation};
-use super::inventory::is_link_local;
 use crate::evaluator::{Evaluator, Explanation, OwnTranslation, Reason, RuleResult};
 use crate::tracer::Tracer;
 use crate::words::Author;
@@ -99,7 +99,7 @@ impl<'a> State<'a> {
         let leaving_at =
             |leaving| message.first_packet(Path::between(Some(interface), leaving), client, destination);
         // The description lacks link-local addresses.
-        if is_link_local(server) {
+        if is_link_local_v6(&server) {
             return vec![leaving_at(None)];
         }
 

@@ -124,10 +124,12 @@ impl Wording<'_> {
 
     /// The end of a warning with the command that makes the peers of an `allow` an exception from a `deny`.
     fn exception(&self, deny: &ResourceKey, allow: &ResourceKey) -> Option<Message> {
-        let has_names = self.object(allow)?.rules().any(Rule::has_domains);
-        let command =
-            as_command::with_exception_for(self.object(deny)?, &self.rule(allow).filter(|_| !has_names)?)?;
+        // An exception takes no DNS names.
+        if self.object(allow)?.rules().any(Rule::has_domains) {
+            return None;
+        }
 
+        let command = as_command::with_exception_for(self.object(deny)?, &self.rule(allow)?)?;
         Some(Message::from("; or to keep it for all others: ").ctl(command))
     }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use appliance_resources::is_link_local_v6;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::packet::{ConnectionState, Packet};
@@ -77,11 +78,9 @@ impl<'a> Difference<'a> {
     /// Whether the connection that begins with this packet can have another verdict. Its destination must not be translated.
     pub(crate) fn concerns(&self, first: &Packet) -> bool {
         let Some(rules) = &self.rules else { return true };
+
         // The host behind a link-local address depends on the interface.
-        if [first.source, first.destination]
-            .iter()
-            .any(|end| appliance_resources::is_link_local_v6(&end.ip()))
-        {
+        if is_link_local_v6(&first.source.ip()) || is_link_local_v6(&first.destination.ip()) {
             return true;
         }
 

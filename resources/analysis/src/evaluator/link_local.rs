@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use appliance_resources::{
-    AnyResource, HostEndpoint, Kind, Labels, Links, ReportedAddresses, is_link_local_v6,
-};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, Labels, Links, ReportedAddresses};
 
 use super::objects::Objects;
 
@@ -35,10 +33,12 @@ impl LinkLocalHosts {
 
     /// The labels of the hosts that have this address, as a host with these `links` sees them at an interface.
     pub(super) fn labels(&self, address: IpAddr, interface: Option<&str>, links: &Links) -> Vec<&Labels> {
-        let Some(interface) = interface.filter(|_| is_link_local_v6(&address)) else { return Vec::new() };
-        let hosts = self.by_address.get(&address).into_iter().flatten();
+        let (Some(interface), Some(hosts)) = (interface, self.by_address.get(&address)) else {
+            return Vec::new();
+        };
 
         let on_link = hosts
+            .iter()
             .filter(|(endpoint, _)| self.reported.on_links(endpoint, links).contains(&(address, interface)));
         on_link.map(|(_, labels)| labels).collect()
     }

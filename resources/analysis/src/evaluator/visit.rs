@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::address::Family;
+use appliance_resources::is_link_local_v6;
 use appliance_resources::packet::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
 use appliance_resources::packet::stage::{
     AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo,
@@ -280,8 +281,7 @@ impl<'a: 'p, 'p> Visit<'a, 'p> {
 
 /// Whether any workload may send from this address. An interface needs such addresses before it has another one.
 fn is_unassigned(address: IpAddr) -> bool {
-    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
-    is_link_local || address.is_unspecified()
+    is_link_local_v6(&address) || address.is_unspecified()
 }
 
 /// Whether a packet in this direction belongs to the DHCP client of the host.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use appliance_resources::address::Family;
 use appliance_resources::host::nat::NatCondition;
+use appliance_resources::is_link_local_v6;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, Message, ResourceKey, Rule};
@@ -222,7 +223,7 @@ fn is_neighbour(network: &HostNetwork, address: IpAddr) -> bool {
 
 /// Whether the address of a client says nothing about its link, as that of a DHCP client does.
 pub(super) fn can_be_on_any_link(client: IpAddr) -> bool {
-    client.is_unspecified() || matches!(client, IpAddr::V6(address) if address.is_unicast_link_local())
+    client.is_unspecified() || is_link_local_v6(&client)
 }
 
 /// Whether the packet is a broadcast or multicast, and its client can be on a link of the host.

@@ -107,7 +107,7 @@ pub struct Flow {
     /// For a denied flow: whether a later policy allows it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allowed_now: bool,
-    /// Whether its client tries ports without a listener: any from the internet, or else many. A member never counts.
+    /// Whether its client looks like a scanner, because it tries ports without a listener. A member never counts as one.
     pub is_scan: bool,
     /// Whether it goes to a broadcast or multicast address; see [`Key::is_broadcast`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -93,7 +93,9 @@ impl<'a> PeerGroups<'a> {
 
                 has_ends && is_majority
             };
-            if let Some(group) = self.groups.iter().find(is_mesh).filter(|_| flow.answered > 0) {
+            if flow.answered > 0
+                && let Some(group) = self.groups.iter().find(is_mesh)
+            {
                 meshes.insert((flow.protocol, flow.port, group), flow.last);
             }
         }

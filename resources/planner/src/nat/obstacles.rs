@@ -105,7 +105,11 @@ impl Obstacles<'_> {
         let home = forward.public.and_then(|public| self.network.interface_with(public));
         uplinks.retain(|name| home.is_none_or(|home| home == *name || home == LOOPBACK));
 
-        let leaving = of_replies.first().filter(|_| !uplinks.is_empty())?;
+        if uplinks.is_empty() {
+            return None;
+        }
+
+        let leaving = of_replies.first()?;
         Some(format!(
             "the replies of {target} leave {} at {leaving}, also those to the clients at the uplink {}, and most providers drop such \
              packets. These clients need a routing rule (`ip rule`) for the packets from {target}",

@@ -159,7 +159,7 @@ fn sources(spec: &NatSpec) -> Result<Vec<IpNet>, String> {
 fn networks(flag: &str, values: Option<&[String]>) -> Result<Vec<IpNet>, String> {
     let peers = Peers::parse(flag, values.unwrap_or_default())?;
 
-    if peers != (Peers { nets: peers.nets.clone(), ..Peers::default() }) {
+    if !peers.has_only_addresses() {
         return Err(format!(
             "for NAT, {flag} takes only addresses and networks, and no hosts, labels, lists or DNS names"
         ));

@@ -11,14 +11,11 @@ use appliance_resources::address::Family;
 use appliance_resources::command::RuleSpec;
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
-use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::{domain, interface};
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::exception;
 use super::periods::Periods;
 use crate::interfaces;
 use crate::peers::{Meaning, Meanings, Peers, Resolved, list_name, list_selector, unknown_name};
@@ -220,102 +217,8 @@ impl RuleId {
         for options in periods.options() {
             rules.extend(plain.iter().map(|rule| Rule { metadata: options.metadata(), ..rule.clone() }));
         }
-        if self.except.is_some() {
-            rules.iter_mut().for_each(exception::annotate);
-        }
+        self.annotate_exception(rules);
         Ok(spec)
-    }
-
-    fn with_exception(&self, rules: &[Rule], except: &Resolved) -> Result<Vec<Rule>, String> {
-        exception::check(except)?;
-        self.check_end_of_exception()?;
-
-        let end: fn(&mut Rule) -> &mut EntityRule =
-            if self.excepts_servers() { |rule| &mut rule.destination } else { |rule| &mut rule.source };
-
-        let exclude = |rule: &Rule| exception::exclude(rule, families(rule).first().copied(), except, end);
-        let narrower = Vec::from_iter(rules.iter().flat_map(exclude));
-        if narrower.is_empty() {
-            return Err(exception::DENIES_NOTHING.to_owned());
-        }
-        Ok(narrower)
-    }
-
-    /// Refuses an exception that has all or none of its end, and one that seems to name both clients and servers.
-    fn check_end_of_exception(&self) -> Result<(), String> {
-        let Some(except) = &self.except else { return Ok(()) };
-        let servers = self.forward.as_ref().map(|forward| &forward.to);
-
-        let end = servers.filter(|_| self.excepts_servers()).unwrap_or(&self.other);
-        if !end.is_anywhere() && end.are_addresses_within(except) {
-            return Err(exception::DENIES_NOTHING.to_owned());
-        }
-
-        if servers.is_some() && !self.excepts_servers() && except.are_addresses_outside(&self.other) {
-            return Err("--except has none of the clients in --from. To except servers, add a --to that contains them, such as \
-                        --to 0.0.0.0/0,::/0"
-                .to_owned());
-        }
-
-        let has = |peers: &Peers, net: &IpNet| peers.nets.iter().any(|own| own.contains(net));
-        let is_server =
-            |net: &&IpNet| servers.is_some_and(|servers| has(servers, net)) && !has(&self.other, net);
-        match except.nets.iter().find(is_server) {
-            Some(server) if !self.excepts_servers() => Err(format!(
-                "--except {} is one of the servers in --to, but its other values would be clients; write only servers or only clients",
-                net_text(server)
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the exception names servers. Both ends of a forwarded connection are other machines, so there it names clients, unless
-    /// it is a part of `--to` and no part of `--from`.
-    fn excepts_servers(&self) -> bool {
-        match (&self.forward, &self.except) {
-            (Some(forward), Some(except)) => {
-                except.are_addresses_within(&forward.to) && !except.are_addresses_within(&self.other)
-            }
-            _ => self.direction == PolicyType::Egress,
-        }
-    }
-
-    /// The same outgoing rule in a form whose exception still names servers with `--forward`. `None` if it has no such form.
-    pub fn with_servers_around_exception(&self) -> Option<RuleId> {
-        let mut rule = self.clone();
-        let Some(except) = &self.except else { return Some(rule) };
-
-        if rule.other.is_anywhere() {
-            rule.other.nets.extend([IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())]);
-        }
-        except.are_addresses_within(&rule.other).then_some(rule)
-    }
-
-    /// The same `deny` with an exception for the peers of an `allow`. `None` if no exception can name them.
-    pub fn with_exception_for(&self, allow: &RuleId) -> Option<RuleId> {
-        let is_same_way =
-            self.direction == allow.direction && self.forward.is_some() == allow.forward.is_some();
-        if (self.action, allow.action) != (Action::Deny, Action::Allow) || !is_same_way {
-            return None;
-        }
-
-        // Each end of a forwarded connection can be the exception, if the rule then reads it as meant.
-        let clients = (&allow.other, &self.other, self.direction == PolicyType::Egress);
-        let servers =
-            allow.forward.iter().zip(&self.forward).map(|(allowed, denied)| (&allowed.to, &denied.to, true));
-
-        std::iter::once(clients).chain(servers).find_map(|(allowed, denied, are_servers)| {
-            let mut except = self.except.clone().unwrap_or_default();
-            except.add(allowed.clone());
-
-            let keeps_end = self.except.is_none() || self.excepts_servers() == are_servers;
-            let leaves_peers =
-                denied.is_anywhere() || !(denied == allowed || denied.are_addresses_within(&except));
-            let narrower = RuleId { except: Some(except), ..self.clone() };
-            let is_meant = !allowed.is_anywhere() && keeps_end && narrower.excepts_servers() == are_servers;
-
-            (is_meant && leaves_peers && narrower.except != self.except).then_some(narrower)
-        })
     }
 
     /// Refuses the DNS names that no host could enforce, in the words of the command.
@@ -370,7 +273,7 @@ impl RuleId {
     pub fn shuts_out_addresses(&self) -> bool {
         let has_all_ports =
             matches!(self.ports, Ports::Any | Ports::Range { first: 1, last: u16::MAX, protocol: None });
-        let has_only_addresses = self.other == Peers { nets: self.other.nets.clone(), ..Peers::default() };
+        let has_only_addresses = self.other.has_only_addresses();
         let is_for_some = !self.other.is_anywhere() && self.other.nets.iter().all(|net| net.prefix_len() > 0);
 
         self.action == Action::Deny && !self.is_local && has_all_ports && has_only_addresses && is_for_some
@@ -515,7 +418,7 @@ fn has_one_family(rule: &Rule) -> bool {
 }
 
 /// The IP version of each part of a rule that has one.
-fn families(rule: &Rule) -> Vec<Family> {
+pub(super) fn families(rule: &Rule) -> Vec<Family> {
     let first_nets = [&rule.source, &rule.destination].into_iter().filter_map(|end| end.nets.first());
     let of_nets = first_nets.map(|net| if net.contains(':') { Family::V6 } else { Family::V4 });
     let icmp = rule.protocol.filter(|_| rule.icmp.is_some());
