@@ -31,6 +31,11 @@ pub trait StateMachine: Send + 'static {
     /// raft's own. The result need not be durable, because the log is replayed after a crash.
     fn apply(&mut self, batch: &[(u64, &[u8])]) -> Vec<Vec<u8>>;
 
+    /// Whether a replica may apply this command before its log has it on disk. A power cut then loses it until the next contact.
+    fn is_short_lived(&self, _command: &[u8]) -> bool {
+        false
+    }
+
     /// Makes all applied entries durable. This waits for the disk, so a running member uses `export` instead.
     fn checkpoint(&mut self);
 
@@ -78,6 +83,10 @@ impl StateMachine for Store {
             batch.iter().map(|(index, command)| (*index, decode(*index, command))).collect();
         let outcomes = or_stop("cannot apply committed commands", Store::apply(self, &batch));
         outcomes.iter().map(Outcome::encode).collect()
+    }
+
+    fn is_short_lived(&self, command: &[u8]) -> bool {
+        Command::decode(command).is_ok_and(|command| Store::is_short_lived(self, &command))
     }
 
     fn checkpoint(&mut self) {

@@ -29,6 +29,8 @@ pub struct StoreOptions {
     pub value_cache_bytes: usize,
     /// Whether the value of a key stays in memory after it was written. Many values that are read only once would replace all others.
     pub is_cached: fn(&Key) -> bool,
+    /// Whether a key and its value are a record that ends by itself soon. See [`crate::Store::is_short_lived`].
+    pub is_short_lived: fn(&Key, &[u8]) -> bool,
     /// The number of recent events in memory. A watcher that needs older events reads them from disk.
     pub watch_cache_events: usize,
     /// The number of revisions by which a watcher may lag. Then it is closed, because a new list is cheaper for the client
@@ -47,6 +49,7 @@ impl Default for StoreOptions {
             // Enough for thousands of policies, and small compared with the limit of 40 MB for the whole process.
             value_cache_bytes: 8 * 1024 * 1024,
             is_cached: |_| true,
+            is_short_lived: |_, _| false,
             watch_cache_events: 4_096,
             watch_lag_revisions: 10_000,
             history: HistoryBounds::default(),

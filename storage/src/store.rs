@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::apply::batch::Batch;
-use crate::apply::command::Command;
+use crate::apply::command::{Command, Edit, Op};
 use crate::apply::outcome::Outcome;
 use crate::apply::requests::Requests;
 use crate::compaction::purge_queue::PurgeQueue;
 use crate::database::directory::Directory;
 use crate::database::identity;
 use crate::error::{Fatal, OpenError, SnapshotError};
+use crate::key::Key;
 use crate::mvcc::chains::Chains;
 use crate::mvcc::history::purge_rows;
 use crate::mvcc::state::Counters;
@@ -165,6 +166,29 @@ impl Store {
         core.db.request_flush();
         core.db.rewrite_if_due(|| core.index.bytes + core.sizes.since(Revision::ZERO));
         Ok(self.purge_queue.is_due(compacted, core.pins.purge_limits()))
+    }
+
+    /// Whether a command only writes and deletes short-lived records, as [`StoreOptions::is_short_lived`] defines them.
+    pub fn is_short_lived(&self, command: &Command) -> bool {
+        let (reader, is_short_lived) = (self.reader(), self.options.is_short_lived);
+        let replaces_no_other = |key: &Key| {
+            reader.get(key).is_ok_and(|stored| stored.is_none_or(|stored| is_short_lived(key, &stored.value)))
+        };
+        let has_short_effect = |op: &Op| match op {
+            Op::Put { key, value } => is_short_lived(key, value) && replaces_no_other(key),
+            Op::Delete { key } => reader.contains(key) && replaces_no_other(key),
+            Op::Get { .. } => true,
+        };
+
+        match command {
+            Command::Txn { then, otherwise, .. } => then.iter().chain(otherwise).all(has_short_effect),
+            Command::Bulk { ops, .. } => ops.iter().all(has_short_effect),
+            Command::Write { then, otherwise, .. } => {
+                then.iter().all(|edit| matches!(edit, Edit::Op(op) if has_short_effect(op)))
+                    && otherwise.iter().all(has_short_effect)
+            }
+            Command::Compact { .. } | Command::Activate { .. } => false,
+        }
     }
 
     /// Makes everything that was applied durable. Returns the last durable log entry.

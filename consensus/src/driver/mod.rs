@@ -153,6 +153,7 @@ impl<M: StateMachine> Driver<M> {
             }
         }
         // The next start then replays nothing.
+        self.core.node.log_mut().write_deferred()?;
         self.core.machine.checkpoint();
         match self.export.take() {
             Some(export) => self.finish_export(export),
@@ -172,7 +173,8 @@ impl<M: StateMachine> Driver<M> {
                 self.core.tick()?;
             }
             self.unpurged_ticks += ticks;
-            if self.unpurged_ticks >= PURGE_TICKS {
+            // A purge writes the new rows of the state, which can wait for as long as the deferred entries do.
+            if self.unpurged_ticks >= PURGE_TICKS && !self.core.node.log().has_deferred() {
                 self.unpurged_ticks = 0;
                 self.core.check_files();
                 // A purge can rewrite the database, at a path that may belong to other data.

@@ -1,11 +1,12 @@
 //! The raft log: raft's `Storage` on top of the write-ahead log in [`wal`].
 //!
 //! Raft reads terms and entries very often, so the newest ones are in memory ([`cache`]). [`opening`] checks a log
-//! before raft uses it, because raft panics on an invalid log.
+//! before raft uses it, because raft panics on an invalid log. A replica writes some entries later ([`deferred`]).
 
 mod cache;
 #[cfg(test)]
 mod damage_tests;
+mod deferred;
 mod opening;
 pub(crate) mod wal;
 
@@ -18,6 +19,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::error::WalError;
 use crate::log::cache::Cache;
+use crate::log::deferred::Deferred;
 use crate::log::wal::{Record, Wal};
 
 pub use opening::LogFiles;
@@ -39,7 +41,7 @@ const COMMIT_TICKS: u32 = 5;
 ///
 /// * The entries from `compacted.index + 1` to `last` are complete, and their terms never decrease.
 /// * `conf.index` can be lower than `compacted.index`, but never higher than the commit index.
-/// * Entries, term and vote are the same in memory and on disk. The commit index on disk may be older.
+/// * Term, vote and all entries except deferred ones are the same in memory and on disk. The commit index on disk may be older.
 pub(crate) struct Log {
     wal: Wal,
     hard_state: HardState,
@@ -56,6 +58,8 @@ pub(crate) struct Log {
     last: u64,
     last_term: u64,
     cache: Cache,
+    deferred: Option<Deferred>,
+    deferred_ticks_max: u32,
     /// The snapshot that is offered to followers, without the state.
     snapshot: Option<Snapshot>,
     /// A follower needs a snapshot with at least this index. `raft_core` creates it, because it has the state.
@@ -71,7 +75,7 @@ impl Log {
     /// Records that a snapshot is about to replace the state.
     pub(crate) fn record_restore(&mut self, snapshot: &SnapshotMetadata) -> Result<(), WalError> {
         self.wal.stage(Record::Restoring, snapshot)?;
-        self.wal.commit()
+        self.commit()
     }
 
     /// Removes all entries. The log then begins after the snapshot that has replaced the state.
@@ -85,7 +89,7 @@ impl Log {
         self.cache = Cache::default();
         self.stage_records()?;
         self.wal.stage_removal(Record::Restoring);
-        self.wal.commit()
+        self.commit()
     }
 
     /// Writes entries and hard state, and makes them durable with one fdatasync.
@@ -99,12 +103,8 @@ impl Log {
         }
         self.wal.stage_entries(entries)?;
         self.stage_hard_state()?;
-        self.wal.commit()?;
-        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-            self.cache.remove_from(first.index);
-            (self.last, self.last_term) = (last.index, last.term);
-            entries.iter().for_each(|entry| self.cache.push(entry.clone()));
-        }
+        self.commit()?;
+        self.add_to_cache(entries);
         Ok(())
     }
 
@@ -116,13 +116,17 @@ impl Log {
     /// Writes the commit index if no entries have followed for [`COMMIT_TICKS`]. With it, a member that starts without the others
     /// has the last state, although raft does not know yet which entries are committed.
     pub(crate) fn tick(&mut self) -> Result<(), WalError> {
+        if self.has_deferred() {
+            return self.tick_deferred();
+        }
+
         let is_idle = std::mem::replace(&mut self.last_at_tick, self.last) == self.last;
         self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         if self.idle_ticks < COMMIT_TICKS || self.hard_state.commit == self.written_commit {
             return Ok(());
         }
         self.stage_hard_state()?;
-        self.wal.commit()
+        self.commit()
     }
 
     /// Makes a new configuration durable. This must happen before the state machine gets its entry.
@@ -130,7 +134,7 @@ impl Log {
         self.conf.index = index;
         self.conf.set_conf_state(conf_state);
         self.stage_records()?;
-        self.wal.commit()
+        self.commit()
     }
 
     /// The configuration in force.
@@ -153,7 +157,7 @@ impl Log {
         // deleted.
         self.stage_records()?;
         self.wal.stage_compaction(index + 1);
-        self.wal.commit()?;
+        self.commit()?;
         self.wal.purge()?;
         self.cache.remove_to(index);
         if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.get_metadata().index < index) {
@@ -222,6 +226,20 @@ impl Log {
         &self.hard_state
     }
 
+    fn add_to_cache(&mut self, entries: &[Entry]) {
+        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+            self.cache.remove_from(first.index);
+            (self.last, self.last_term) = (last.index, last.term);
+            entries.iter().for_each(|entry| self.cache.push(entry.clone()));
+        }
+    }
+
+    /// Writes all that is staged, which includes the deferred entries.
+    fn commit(&mut self) -> Result<(), WalError> {
+        self.deferred = None;
+        self.wal.commit()
+    }
+
     fn stage_hard_state(&mut self) -> Result<(), WalError> {
         self.written_commit = self.hard_state.commit;
         self.wal.stage(Record::HardState, &self.hard_state)
@@ -268,6 +286,8 @@ impl Storage for Log {
         }
         let max_size = max_size.into();
         if self.cache.get(low).is_none() {
+            // The caller asks again for the deferred entries, which only the cache has.
+            let high = self.deferred.map_or(high, |deferred| high.min(deferred.after + 1));
             return self.wal.entries(low, high, max_size).map_err(storage_error);
         }
         let mut entries: Vec<Entry> = (low..high).map_while(|index| self.cache.get(index).cloned()).collect();

@@ -1,6 +1,7 @@
 //! Creates and opens a log, and checks it before raft uses it, because raft panics on an invalid log.
 //!
-//! Only two effects of a crash are repaired: a commit index that is older than the state, and an unfinished restore.
+//! Only three effects of a crash are repaired: a commit index that is older than the state, an unfinished restore, and the loss of
+//! deferred entries.
 
 use std::cell::Cell;
 
@@ -10,6 +11,7 @@ use super::{BOOTSTRAP_INDEX, Log, position};
 use crate::config::Config;
 use crate::error::{StartError, WalError};
 use crate::log::cache::Cache;
+use crate::log::deferred::DEFERRED_SECONDS_MAX;
 use crate::log::wal::{Record, Wal};
 
 /// The open files of a log. To open them takes time, because raft-engine reads all of them, so it can run in parallel
@@ -71,6 +73,8 @@ impl Log {
             last_term: 0,
             compacted,
             cache: Cache::default(),
+            deferred: None,
+            deferred_ticks_max: config.ticks_per_second() * DEFERRED_SECONDS_MAX,
             snapshot: None,
             requested_snapshot: Cell::new(None),
             wal,
@@ -82,6 +86,8 @@ impl Log {
     /// Checks that the log matches a state with the entries up to `applied`.
     pub(crate) fn check_against(&mut self, applied: u64) -> Result<(), StartError> {
         self.finish_restore(applied)?;
+        self.skip_lost_deferred(applied)?;
+
         let (dir, first, last, commit) =
             (self.wal.dir.clone(), self.first(), self.last, self.hard_state.commit);
         if applied < self.compacted.index {

@@ -6,10 +6,11 @@
 //! [`snapshots`] handles the snapshots that are sent and received. [`status_report`] reports this member's status to the
 //! other members, and [`divergence`] compares their data. [`leader_check`] notices a leader that has lost entries.
 //! [`replicas`] serves the nodes outside of the raft group, and [`relayed_contact`] tells such a node whether there is a quorum.
-//! [`lost_files`] limits a member whose data directory has disappeared.
+//! [`lost_files`] limits a member whose data directory has disappeared, and [`idle_heartbeats`] saves traffic.
 
 mod checkpoints;
 mod divergence;
+mod idle_heartbeats;
 mod leader_check;
 mod lost_files;
 pub(crate) mod proposals;
@@ -31,6 +32,7 @@ use crate::message::{
 };
 use crate::raft_core::checkpoints::Checkpoints;
 use crate::raft_core::divergence::Divergence;
+use crate::raft_core::idle_heartbeats::IdleHeartbeats;
 use crate::raft_core::leader_check::LeaderCheck;
 use crate::raft_core::proposals::Proposals;
 use crate::raft_core::reads::Reads;
@@ -43,7 +45,7 @@ use crate::status::{PeerStatus, Status};
 
 /// One member.
 ///
-/// * The state has only entries that are durable in the log.
+/// * The state has only entries that are durable in the log. On a replica, it can also have some that only the raft group has stored.
 /// * A caller is answered after its command is durable and applied, never before.
 pub(crate) struct RaftCore<M> {
     pub(crate) node: RaftNode,
@@ -58,6 +60,7 @@ pub(crate) struct RaftCore<M> {
     checkpoints: Checkpoints,
     divergence: Divergence,
     leader_check: LeaderCheck,
+    idle_heartbeats: IdleHeartbeats,
     relayed_contact: Option<RelayedContact>,
     /// Why this member's data is not valid. The driver then stops the member.
     pub(crate) diverged: Option<String>,
@@ -106,6 +109,7 @@ impl<M: StateMachine> RaftCore<M> {
             checkpoints: Checkpoints::new(config, entries, bytes),
             divergence: Divergence::default(),
             leader_check: LeaderCheck::Due,
+            idle_heartbeats: IdleHeartbeats::new(config.election_ticks),
             relayed_contact: None,
             diverged: None,
             outbox: Vec::new(),
@@ -289,6 +293,11 @@ impl<M: StateMachine> RaftCore<M> {
 
     /// Does all the work that raft has, and sends the messages. An error is fatal.
     pub(crate) fn process_ready(&mut self) -> Result<(), WalError> {
+        // A leader relies on each entry that this node acknowledges, including the earlier ones.
+        if !self.node.follows_only_source() {
+            self.node.log_mut().write_deferred()?;
+        }
+
         loop {
             // Before every Ready, because the last one may have answered a request for which other reads waited.
             if let Some(context) = self.reads.next_request(self.node.commit()) {
@@ -381,5 +390,6 @@ impl<M: StateMachine> RaftCore<M> {
     /// Another configuration is in force.
     fn members_changed(&mut self) {
         self.membership.set_members(self.node.log().conf_state());
+        self.idle_heartbeats.clear();
     }
 }

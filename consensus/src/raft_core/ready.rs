@@ -84,6 +84,10 @@ impl<M: StateMachine> RaftCore<M> {
 
     fn outgoing(&mut self, message: Message) -> Option<Outgoing> {
         let message = self.without_false_promise(message)?;
+        if self.idle_heartbeats.skips(&message, self.node.log().last()) {
+            return None;
+        }
+
         let to = message.to;
         if to == INVALID_ID {
             // A response to the source of this replica, which needs none.
@@ -130,6 +134,9 @@ impl<M: StateMachine> RaftCore<M> {
 
     fn append(&mut self, ready: &Ready) -> Result<(), WalError> {
         match ready.hs() {
+            Some(hard_state) if self.can_defer(ready.entries()) => {
+                self.node.log_mut().append_deferred(ready.entries(), hard_state)
+            }
             hard_state if ready.must_sync() => self.node.log_mut().append(ready.entries(), hard_state),
             // Only the commit index has changed. It is written with the next entries.
             Some(hard_state) => {
@@ -138,6 +145,13 @@ impl<M: StateMachine> RaftCore<M> {
             }
             None => Ok(()),
         }
+    }
+
+    /// Whether this is a replica that may lose these entries in a power cut, because it can fetch them again.
+    fn can_defer(&self, entries: &[Entry]) -> bool {
+        let is_short_lived = |entry: &Entry| is_command(entry) && self.machine.is_short_lived(&entry.data);
+
+        self.node.follows_only_source() && !entries.is_empty() && entries.iter().all(is_short_lived)
     }
 
     /// Applies committed entries: successive commands in one transaction, and each conf change alone.

@@ -379,6 +379,11 @@ impl RaftNode {
         !self.left_group && has_member(self.log().conf_state(), self.config.node_id)
     }
 
+    /// Whether this is a replica to which no leader sends entries. A leader does so before the node learns that it has entered the group.
+    pub(crate) fn follows_only_source(&self) -> bool {
+        !self.is_in_group() && self.raw.raft.leader_id == INVALID_ID
+    }
+
     /// Whether this is a leader that has applied all earlier changes of the members. That is certain when it has applied an
     /// entry of its own term.
     fn knows_members(&self) -> bool {

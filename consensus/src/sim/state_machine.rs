@@ -140,6 +140,11 @@ impl StateMachine for TestStateMachine {
         batch.iter().map(|(index, _)| index.to_be_bytes().to_vec()).collect()
     }
 
+    /// Most commands count as bans, so that replicas defer several in a row.
+    fn is_short_lived(&self, command: &[u8]) -> bool {
+        number(command).is_some_and(|number| number % 4 != 0)
+    }
+
     fn checkpoint(&mut self) {
         self.disk.change_state_files(|files| {
             files.durable = self.state.clone();

@@ -143,7 +143,7 @@ pub(crate) async fn connect_entry(
         }
         Ok(Err(error)) if error.is_expected() => return None,
         Ok(Err(error)) => {
-            note_expiry(shared, &error);
+            note_cause(shared, &error);
             error.to_string()
         }
         Err(_) => format!("no answer within {ENTRY_TIMEOUT:?}"),
@@ -195,14 +195,18 @@ pub(crate) async fn reaches_any(shared: &Shared, members: &[u64]) -> bool {
 }
 
 async fn note_failure(shared: &Shared, peer: &Peer, error: &HandshakeError) {
-    note_expiry(shared, error);
+    note_cause(shared, error);
     if let HandshakeError::RejectedByPeer(rejection) = error {
         // The certificate was checked before, so this answer comes from the peer itself.
         shared.rejected(peer.member, rejection).await;
     }
 }
 
-fn note_expiry(shared: &Shared, error: &HandshakeError) {
+fn note_cause(shared: &Shared, error: &HandshakeError) {
+    // A node that has a leader is not rejected by the cluster, but only by one address.
+    if error.is_lasting() && shared.raft.roles.borrow().leader.is_none() {
+        shared.rejection.note();
+    }
     if error.expiry() == Some(Expiry::Here) {
         shared.incidents.add(Incident::ExpiredHere);
     }
@@ -276,6 +280,8 @@ async fn exchange_hellos(
     let incarnation = hello.incarnation;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     shared.received_hello(peer, hello, host).map_err(HandshakeError::Rejected)?;
+
+    shared.rejection.clear();
     Ok(incarnation)
 }
 

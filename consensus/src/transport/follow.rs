@@ -70,8 +70,21 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         } else {
             backoff.next(random_fraction())
         };
+
+        // New keys and new addresses can end a rejection.
+        let mut tls = shared.options.tls.clone();
+        let mut learned = shared.options.learned.subscribe();
+        tls.mark_unchanged();
+        let pause = async {
+            sleep(wait).await;
+            tokio::select! {
+                () = shared.rejection.pause() => {}
+                Ok(()) = tls.changed() => {}
+                Ok(()) = learned.changed() => {}
+            }
+        };
         tokio::select! {
-            () = sleep(wait) => {}
+            () = pause => {}
             () = shared.stopping() => return,
         }
     }

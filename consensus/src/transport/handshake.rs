@@ -47,6 +47,27 @@ impl HandshakeError {
         matches!(self.rejection(), Some(Rejection::NotInGroup | Rejection::Replica | Rejection::Busy))
     }
 
+    /// Whether the other side has answered, but one side refuses the other for a reason that only an operator can remove.
+    ///
+    /// A copy of a member does not count, because its attempts keep the alarm about it raised.
+    pub(crate) fn is_lasting(&self) -> bool {
+        match self {
+            HandshakeError::Tls(error) | HandshakeError::Connection(ConnectionError::Io(error)) => {
+                tls_error(error).is_some()
+            }
+            _ => matches!(
+                self.rejection(),
+                Some(
+                    Rejection::Protocol { .. }
+                        | Rejection::WrongCluster { .. }
+                        | Rejection::WrongMember { .. }
+                        | Rejection::WrongCertificate { .. }
+                        | Rejection::Removed
+                )
+            ),
+        }
+    }
+
     pub(crate) fn rejection(&self) -> Option<&Rejection> {
         match self {
             HandshakeError::Rejected(rejection) | HandshakeError::RejectedByPeer(rejection) => {

@@ -37,6 +37,7 @@ mod pending;
 mod process;
 mod questions;
 mod queue;
+mod rejected;
 mod report_queue;
 mod reports;
 mod restricted;

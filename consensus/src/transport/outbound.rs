@@ -45,6 +45,9 @@ const SUCCESS_MIN: Duration = Duration::from_secs(1);
 /// A connection is replaced at this age, so that no certificate is trusted for long after it has expired.
 const AGE_MAX: Duration = Duration::from_secs(4 * 3_600);
 
+/// A keepalive after other frames is sent this much later than its interval.
+const KEEPALIVE_MARGIN: Duration = Duration::from_millis(250);
+
 /// Time limit for sending the rest of the queue when the transport stops.
 const STOP_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -84,7 +87,9 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
         addresses.mark_unchanged();
         learned.mark_unchanged();
         tls.mark_unchanged();
-        let wait = match attempt(&shared, &peer).await {
+        let attempt = attempt(&shared, &peer).await;
+        let is_rejected = matches!(attempt, Attempt::Rejected);
+        let wait = match attempt {
             Attempt::Succeeded => {
                 backoff.reset();
                 RETRY_MIN
@@ -104,8 +109,15 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
             Attempt::Stopping => return,
         };
         sleep(wait.min(RETRY_MIN)).await;
+
+        let pause = async {
+            sleep(wait.saturating_sub(RETRY_MIN)).await;
+            if is_rejected {
+                shared.rejection.pause().await;
+            }
+        };
         tokio::select! {
-            () = sleep(wait.saturating_sub(RETRY_MIN)) => {}
+            () = pause => {}
             () = peer.peer_connected.notified() => {}
             _ = addresses.changed() => {}
             _ = learned.changed() => {}
@@ -223,6 +235,10 @@ pub(crate) async fn write_queued(shared: &Shared, peer: &Peer, writer: &mut Fram
             tracing::debug!("member {:016x} reads too slowly: appends were dropped", peer.member);
         }
         dropped.report(&shared.raft, peer.member, &Refusal::Busy);
+        if !payloads.is_empty() {
+            // Any frame shows that this node runs. The margin lets the status, which is sent each second, replace the keepalive.
+            keepalive.reset_after(writer.keepalive + KEEPALIVE_MARGIN);
+        }
         if let Err(error) = write(peer, writer, &mut payloads).await {
             return Ended::Connection(error);
         }

@@ -20,6 +20,7 @@ use super::{
     peers::{Peer, Peers},
     process::Admission,
     questions::Questions,
+    rejected::Rejected,
     report_queue::ReportQueue,
     restricted::WriteCharges,
     wire::{
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) log_dedup: LogDedup,
     pub(crate) incidents: Incidents,
+    pub(crate) rejection: Rejected,
     /// Whether a second process may run as this replica. Each new sign of it notifies the receivers.
     pub(crate) suspects_copy: watch::Sender<bool>,
     /// `None` before the first connection that this node has opened.
@@ -113,6 +115,7 @@ impl Shared {
             stop,
             log_dedup: LogDedup::default(),
             incidents: Incidents::default(),
+            rejection: Rejected::default(),
             suspects_copy: watch::Sender::new(false),
             way: Mutex::default(),
             started: Instant::now(),

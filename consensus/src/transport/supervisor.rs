@@ -82,6 +82,14 @@ impl TransportStatus {
         let _ = shared.removal_reported.subscribe().wait_for(|removed| *removed).await;
     }
 
+    /// Waits while the cluster rejects this node, for a time that grows with the duration of the rejection. A task that connects to
+    /// other members calls this between its attempts.
+    pub async fn pause_if_rejected(&self) {
+        if let Some(shared) = &self.shared {
+            shared.rejection.pause().await;
+        }
+    }
+
     /// Whether this node reaches the cluster by its [`super::Entry`], and not at the addresses of the members.
     pub fn uses_entry(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| *lock(&shared.way) == Some(Way::Entry))
@@ -191,6 +199,9 @@ async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>, _running:
         let removed_members = removed.borrow_and_update().clone();
         let members = group_members(&roles.borrow_and_update());
         tasks.update(&shared, &members, &removed_members);
+        if roles.borrow().leader.is_some() {
+            shared.rejection.clear();
+        }
         tokio::select! {
             Ok(()) = removed.changed() => {}
             Ok(()) = roles.changed() => {}

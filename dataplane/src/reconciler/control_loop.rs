@@ -49,6 +49,8 @@ pub(super) const RETRY_FIRST: Duration = Duration::from_millis(100);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(10);
 /// The delay before a changed ruleset is saved, so that many changes cost one write.
 pub(super) const SAVE_DELAY: Duration = Duration::from_secs(2);
+/// The same if only the timed bans of a replica have changed.
+pub(super) const BAN_SAVE_DELAY: Duration = Duration::from_secs(60);
 /// How often the packets are counted that staged policies would have denied.
 pub(super) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 /// Changes and repairs wait for the count, and beside a busy table nft may never finish its listing.
@@ -106,6 +108,8 @@ pub(crate) struct ControlLoop<N> {
     pub(super) writer: Option<RulesetWriter>,
     /// The newest revision that the calculator has received.
     pub(super) revision: u64,
+    /// The same without [`Input::TimedBans`]. After a power cut, the store has at least this revision.
+    durable_revision: u64,
     pub(super) wanted: Option<Wanted>,
     pub(super) trials: Trials,
     pub(super) local_rules: LocalRules,
@@ -121,6 +125,8 @@ pub(crate) struct ControlLoop<N> {
     /// When the next inputs are read at the earliest.
     next_change: Instant,
     save_at: Option<Instant>,
+    /// How long the unsaved changes may wait.
+    save_delay: Duration,
     staged: StagedCounts,
     /// When the packets for staged policies are counted; `None` without such policies.
     count_at: Option<Instant>,
@@ -157,6 +163,7 @@ impl<N: Nft> ControlLoop<N> {
             reporter: Reporter::new(report),
             writer: options.state_dir.as_deref().map(RulesetWriter::new),
             revision: 0,
+            durable_revision: 0,
             wanted: None,
             trials: Trials::default(),
             local_rules: LocalRules::new(options.local_rules),
@@ -168,6 +175,7 @@ impl<N: Nft> ControlLoop<N> {
             state: State::WaitingForSync,
             next_change: Instant::now(),
             save_at: None,
+            save_delay: SAVE_DELAY,
             staged: StagedCounts::default(),
             count_at: None,
             refresh_interval: REFRESH_INTERVAL,
@@ -248,14 +256,18 @@ impl<N: Nft> ControlLoop<N> {
         interfaces: &mut watch::Receiver<Option<Interfaces>>,
     ) {
         self.live_trace.read();
+
+        let mut has_only_bans = false;
         match wake {
             Wake::Input(input) => {
+                has_only_bans = matches!(input, Input::TimedBans { .. });
                 self.on_input(input);
                 if self.next_change > Instant::now() {
                     sleep_until(self.next_change).await;
                 }
                 for _ in 0..INPUTS_MAX {
                     let Ok(input) = inputs.try_recv() else { break };
+                    has_only_bans &= matches!(input, Input::TimedBans { .. });
                     self.on_input(input);
                 }
             }
@@ -284,7 +296,7 @@ impl<N: Nft> ControlLoop<N> {
         }
         // Also every second, because the timer for `Wake::TrialTime` stops while the host is suspended.
         self.trials.check_time();
-        self.apply_changes().await;
+        self.apply_changes(has_only_bans).await;
     }
 
     fn on_input(&mut self, input: Input) {
@@ -293,6 +305,11 @@ impl<N: Nft> ControlLoop<N> {
                 self.on_updates(updates);
                 trials.into_iter().for_each(|change| self.trials.on_change(change));
                 revision
+            }
+            Input::TimedBans { revision, updates } => {
+                self.on_updates(updates);
+                self.revision = self.revision.max(revision);
+                return;
             }
             Input::LiveTrace { id, command, reply } => {
                 let table = matches!(self.state, State::Enforced).then_some(self.render.table.as_str());
@@ -309,6 +326,7 @@ impl<N: Nft> ControlLoop<N> {
             }
         };
         self.revision = self.revision.max(revision);
+        self.durable_revision = self.revision;
     }
 
     fn on_updates(&mut self, updates: Vec<Update>) {
@@ -358,7 +376,7 @@ impl<N: Nft> ControlLoop<N> {
 
         wanted.ruleset = render_again(&desired, &self.render, &mut self.rendered);
         self.trials.render_again(&self.render);
-        self.record_revision().await;
+        self.record_revision(SAVE_DELAY).await;
     }
 
     async fn check_dns(&mut self) {
@@ -371,7 +389,7 @@ impl<N: Nft> ControlLoop<N> {
     }
 
     /// Enforces the new policy, if the last changes led to one.
-    async fn apply_changes(&mut self) {
+    async fn apply_changes(&mut self, has_only_bans: bool) {
         let desired = self.calculator.flush();
         let (stored_changed, mut replaced) = (desired.is_some(), None);
         if let Some(desired) = desired {
@@ -381,9 +399,11 @@ impl<N: Nft> ControlLoop<N> {
         }
         // The bindings and the addresses of followed names are saved with the ruleset.
         let followed_changed = std::mem::take(&mut self.dns.follower.is_changed);
-        let is_unsaved = self.calculator.keep_bindings() || stored_changed || followed_changed;
+        let notes_changed = self.calculator.keep_bindings() || followed_changed;
+        let is_unsaved = notes_changed || stored_changed;
         if is_unsaved {
-            self.record_revision().await;
+            self.record_revision(if has_only_bans && !notes_changed { BAN_SAVE_DELAY } else { SAVE_DELAY })
+                .await;
         }
         self.trials.start(self.wanted.as_ref().map(|_| &self.calculator));
         let Some(wanted) = &self.wanted else { return };
@@ -437,8 +457,9 @@ impl<N: Nft> ControlLoop<N> {
     pub(super) fn on_enforced(&mut self) {
         debug!("revision {} is in force", self.revision);
         self.state = State::Enforced;
-        if self.save_at.is_none() && self.writer.as_ref().is_some_and(RulesetWriter::is_save_needed) {
-            self.save_at = Some(Instant::now() + SAVE_DELAY);
+        if self.writer.as_ref().is_some_and(RulesetWriter::is_save_needed) {
+            let due = Instant::now() + self.save_delay;
+            self.save_at = Some(self.save_at.map_or(due, |earlier| earlier.min(due)));
         }
         self.report_enforced();
         let has_staged = self.wanted.as_ref().is_some_and(|wanted| wanted.rendered.policies.has_staged());
@@ -491,9 +512,14 @@ impl<N: Nft> ControlLoop<N> {
         self.audit().await;
     }
 
-    async fn record_revision(&mut self) {
+    /// Notes a change that the kernel gets next, and that must be saved within `delay`.
+    async fn record_revision(&mut self, delay: Duration) {
+        // An earlier change that is still unsaved keeps its shorter delay.
+        let is_waiting = self.save_at.is_some() || !matches!(self.state, State::Enforced);
+        self.save_delay = if is_waiting { self.save_delay.min(delay) } else { delay };
+
         if let Some(writer) = &mut self.writer {
-            writer.record_revision(self.revision).await;
+            writer.record_revision(self.durable_revision).await;
         }
     }
 

@@ -65,6 +65,13 @@ pub enum Input {
         /// What happened to trials, in order.
         trials: Vec<TrialChange>,
     },
+    /// Changes of timed bans on a replica, whose store writes them to the disk only later. The saved ruleset can wait as well.
+    TimedBans {
+        /// The revision of the store after these changes.
+        revision: u64,
+        /// The changed bans.
+        updates: Vec<Update>,
+    },
     /// Every resource of the store has been sent once.
     InSync {
         /// The revision of the store.

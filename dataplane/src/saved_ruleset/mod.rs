@@ -15,6 +15,8 @@
 //! as the disk answers. If the program ends before that, the file has an older revision than the kernel. Then the
 //! next start may accept a store without the last changes, or load the older ruleset, until it is in sync with the
 //! leader.
+//!
+//! The timed bans of a replica do not raise the revision, because its store can lose them in a power cut.
 
 mod block_changes;
 mod checksum;

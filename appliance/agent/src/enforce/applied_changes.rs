@@ -36,6 +36,12 @@ pub(super) struct AppliedChanges {
     pub(super) protection: Option<KeptProtection>,
     /// Whether the loss was found. Later, the history may be too short to prove it.
     pub(super) is_lost: bool,
+    /// Set if the last changes are timed bans, of which the disk needs no record. It is the last revision before them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deferred_after: Option<u64>,
+    /// Counts the changes of this process that must survive a power cut. The recorder writes to the disk when the number changes.
+    #[serde(skip)]
+    pub(super) durable_changes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,6 +78,12 @@ impl AppliedChanges {
     /// Whether the other record has changes that this one does not have.
     pub(super) fn lacks(&self, other: &AppliedChanges) -> bool {
         self.cluster != other.cluster || self.last_revision() < other.last_revision()
+    }
+
+    /// The same without the last timed bans of the other record.
+    pub(super) fn lacks_durable(&self, other: &AppliedChanges) -> bool {
+        self.cluster != other.cluster
+            || self.last_revision() < other.deferred_after.unwrap_or(other.last_revision())
     }
 
     /// Adds a change, if it concerns the rules and is newer than the last one.

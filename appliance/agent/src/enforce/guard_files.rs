@@ -86,7 +86,7 @@ impl GuardFiles {
     /// Saves the rules in the kernel and their records, if the data directory was emptied or replaced by an older copy.
     pub(super) async fn complete_disk(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
         let is_unsaved =
-            |recent: &AppliedChanges| self.on_disk.changes().is_none_or(|saved| saved.lacks(recent));
+            |recent: &AppliedChanges| self.on_disk.changes().is_none_or(|saved| saved.lacks_durable(recent));
         let unsaved = self.in_memory.changes().filter(is_unsaved);
         let has_ruleset = [RULESET_FILE, PREVIOUS_FILE].iter().any(|name| self.on_disk.0.join(name).exists());
 

@@ -38,11 +38,15 @@ impl GuardRecorder {
     pub(super) async fn run(self, mut changes: watch::Receiver<AppliedChanges>, shutdown: CancellationToken) {
         let recorder = Arc::new(self);
         let mut last = None;
+        let mut on_disk = None;
         let mut was_failing = false;
 
         while changes.changed().await.is_ok() {
             let applied = last.insert(changes.borrow_and_update().clone());
-            let written = recorder.off_runtime(applied.clone(), GuardRecorder::after_change).await;
+            let is_durable = on_disk != Some(applied.durable_changes);
+            let write = if is_durable { GuardRecorder::after_change } else { GuardRecorder::write_to_memory };
+            let written = recorder.off_runtime(applied.clone(), write).await;
+            on_disk = written.is_ok().then_some(applied.durable_changes);
 
             if !was_failing && let Err(error) = &written {
                 tracing::warn!(
@@ -74,10 +78,14 @@ impl GuardRecorder {
     }
 
     fn after_change(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
-        let GuardFiles { on_disk, in_memory, .. } = &self.files;
-
         // The disk comes first, so that a crash does not make it look like an older copy. If it fails, the rest is still written.
-        let saved = on_disk.write_changes(applied);
+        let saved = self.files.on_disk.write_changes(applied);
+        self.write_to_memory(applied)?;
+        Ok(saved?)
+    }
+
+    fn write_to_memory(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
+        let in_memory = &self.files.in_memory;
         in_memory.write_changes(applied)?;
 
         if applied.is_lost {
@@ -85,13 +93,16 @@ impl GuardRecorder {
         } else if self.is_policy_small() {
             self.copy_policy(applied, in_memory)?;
         }
-        Ok(saved?)
+        Ok(())
     }
 
     fn at_stop(&self, applied: &AppliedChanges) -> Result<(), WriteError> {
         if applied.is_lost {
             return Ok(());
         }
+
+        // The disk may lack the last timed bans.
+        self.files.on_disk.write_changes(applied)?;
 
         // The addresses of other hosts can have changed since the last change of policy. They are not worth another large copy.
         if self.is_policy_small() {

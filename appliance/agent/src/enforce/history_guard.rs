@@ -11,7 +11,7 @@ use std::sync::Arc;
 use appliance_analysis::openings::Opening;
 use appliance_cluster::data_dir::{consent, files, layout};
 use appliance_cluster::host;
-use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord};
+use appliance_cluster::records::{self, MEMBERS, MemberId, MemberRecord, RemovedRecord};
 use appliance_dataplane::Update;
 use appliance_registry::handover;
 use appliance_registry::history::Class;
@@ -106,6 +106,13 @@ impl HistoryGuard {
         handover::is_pending(&self.data_dir)
     }
 
+    /// Whether the cluster has deleted the protection of this host while it removed the member. Nobody has asked to open the host then.
+    pub(crate) fn is_purged(&self) -> Result<bool, Fatal> {
+        let tombstone = self.store.read::<RemovedRecord>(&records::removed_key(self.member))?;
+
+        Ok(tombstone.is_some_and(|tombstone| tombstone.purged))
+    }
+
     /// Whether a person has agreed that the store replaces the rules, with a flag of `join` or with `cluster resume`.
     pub(crate) fn has_consent(&self) -> Result<bool, Fatal> {
         let applied = self.applied.borrow().clone();
@@ -129,7 +136,9 @@ impl HistoryGuard {
     fn accept_store(&self) {
         // The recorder is not told yet. After a crash, the files must still describe the rules in the kernel.
         self.applied.send_if_modified(|applied| {
+            let durable_changes = applied.durable_changes;
             *applied = AppliedChanges::new(&self.cluster_id);
+            applied.durable_changes = durable_changes;
             false
         });
     }
@@ -176,17 +185,22 @@ impl HistoryGuard {
         self.follow_protection(updates);
         let changes = self.store.changes_of_list(revision, self.endpoints.keys())?;
 
-        self.record(self.with_changes(changes));
+        self.record(self.with_changes(changes), false);
         Ok(())
     }
 
-    /// These events are passed on as `updates`.
-    pub(crate) fn on_events(&mut self, events: &[Arc<Event>], updates: &[Update]) -> Result<(), Fatal> {
+    /// These events are passed on as `updates`. `can_wait` says that a power cut may lose them, so the disk needs no record of them.
+    pub(crate) fn on_events(
+        &mut self,
+        events: &[Arc<Event>],
+        updates: &[Update],
+        can_wait: bool,
+    ) -> Result<(), Fatal> {
         self.follow_protection(updates);
         let applied = self.with_changes(self.store.changes_of_events(events)?);
 
         if *self.applied.borrow() != applied {
-            self.record(applied);
+            self.record(applied, can_wait);
         }
         Ok(())
     }
@@ -226,7 +240,7 @@ impl HistoryGuard {
                 applied.protection = self.protection_in_kernel().await;
             }
             applied.is_lost = true;
-            self.record(applied.clone());
+            self.record(applied.clone(), false);
         }
 
         // In an unrelated cluster, the labels could give this host access to the ports of other hosts.
@@ -258,7 +272,11 @@ impl HistoryGuard {
         applied
     }
 
-    fn record(&self, applied: AppliedChanges) {
+    fn record(&self, mut applied: AppliedChanges, can_wait: bool) {
+        let earlier = self.applied.borrow().clone();
+        applied.durable_changes = earlier.durable_changes + u64::from(!can_wait);
+        applied.deferred_after = can_wait.then(|| earlier.deferred_after.unwrap_or(earlier.last_revision()));
+
         self.files.announce(&applied);
         self.applied.send_replace(applied);
     }

@@ -5,6 +5,7 @@
 //! what no longer exists. While the [`HistoryGuard`] refuses the store, the syncer passes nothing on.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_cluster::records::feature_level;
@@ -16,7 +17,7 @@ use appliance_registry::parallel::off_runtime;
 use appliance_registry::registry::Registry;
 use appliance_resources::host::state::kept_rules_message;
 use appliance_resources::{Kind, LostChanges, Refusal, ResourceKey};
-use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
+use appliance_storage::{Event, Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -24,7 +25,7 @@ use crate::enforce::history_guard::HistoryGuard;
 use crate::enforce::policy_copy;
 use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
-use crate::keys::{is_needed, is_policy};
+use crate::keys::{is_needed, is_policy, start_of_timed_bans};
 
 /// Pause between two requests for the leader's commit index.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
@@ -221,6 +222,13 @@ impl Syncer {
         let on_ban = |name: &str, ban| bans.push(Update::Ban { name: name.to_owned(), ban });
         let (revision, records) = off_runtime(|| policy_copy::list(&self.reader, &self.bans, on_ban))?;
 
+        if self.guard.is_purged()? {
+            tracing::warn!(
+                "the cluster has removed this host with its protection, so the host keeps its last rules"
+            );
+            self.inputs.closed().await;
+            return Ok(None);
+        }
         if let Some(lost) = self.guard.check_list(&records, &bans, self.is_current, awaits_handover).await? {
             let holding =
                 State::Holding { revision, pause: start.elapsed() * HOLD_PAUSE_FACTOR, awaits_handover };
@@ -251,17 +259,10 @@ impl Syncer {
                 Ok(Some(State::Watching { watcher }))
             }
             Ok(events) => {
-                if self.guard.is_history_replaced()? {
+                if self.guard.is_history_replaced()? || self.guard.is_purged()? {
                     return Ok(Some(State::Empty));
                 }
-                let updates: Vec<_> =
-                    events.iter().filter_map(|event| self.translator.on_event(event)).collect();
-                self.guard.on_events(&events, &updates)?;
-
-                // The objects of a confirmed trial have the same revision as its end.
-                let trials = self.trials.on_events(&events);
-                let revision = watcher.progress().0;
-                let listening = self.pass_on(Input::Updates { revision, updates, trials }).await?;
+                let listening = self.pass_on_events(&events, watcher.progress()).await?;
 
                 if events.iter().any(|event| event.after.is_none() && has_owner(&event.key)) {
                     off_runtime(|| self.bans.refresh(&self.reader))?;
@@ -270,6 +271,40 @@ impl Syncer {
             }
             Err(closed) => state_after(closed),
         }
+    }
+
+    /// Passes on the events up to `revision`. Returns false if the dataplane has stopped.
+    ///
+    /// A replica may not have written the timed bans at their end yet, so the dataplane gets these separately.
+    async fn pass_on_events(&mut self, events: &[Arc<Event>], revision: Revision) -> Result<bool, Fatal> {
+        let is_replica = self.raft.status().is_replica;
+        let (durable, bans) =
+            events.split_at(if is_replica { start_of_timed_bans(events) } else { events.len() });
+
+        if let Some(last) = durable.last() {
+            let updates = self.translate(durable, false)?;
+            let revision = if bans.is_empty() { revision.0 } else { last.revision.0 };
+
+            // The objects of a confirmed trial have the same revision as its end.
+            let trials = self.trials.on_events(durable);
+            if !self.pass_on(Input::Updates { revision, updates, trials }).await? {
+                return Ok(false);
+            }
+        }
+        if bans.is_empty() {
+            return Ok(true);
+        }
+
+        let updates = self.translate(bans, true)?;
+        self.pass_on(Input::TimedBans { revision: revision.0, updates }).await
+    }
+
+    /// Converts events, and tells the guard about them.
+    fn translate(&mut self, events: &[Arc<Event>], can_wait: bool) -> Result<Vec<Update>, Fatal> {
+        let updates = Vec::from_iter(events.iter().filter_map(|event| self.translator.on_event(event)));
+
+        self.guard.on_events(events, &updates, can_wait)?;
+        Ok(updates)
     }
 
     /// Returns false if the dataplane has stopped.

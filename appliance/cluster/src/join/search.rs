@@ -64,7 +64,11 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
                 Answer::None(error) => tracing::debug!("--join: {error}"),
             }
         }
+
         tokio::time::sleep(INTERVAL).await;
+        if !cluster.records.raft().status().has_quorum() {
+            cluster.transport.pause_if_rejected().await;
+        }
     }
 }
 

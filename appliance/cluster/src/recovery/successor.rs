@@ -29,16 +29,18 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity) {
         match timeout(time_limit, leader).await {
             Ok(None) => return,
             Ok(Some(_)) => {}
-            // The cluster may still have a quorum that this node does not reach through the members that it follows.
-            Err(_) if quorum_probe::find_quorum(&cluster.data_dir, &identity).await.is_some() => {}
             Err(_) => {
-                if let Some(member) = quorum_probe::find_successor(&cluster.data_dir, &identity).await {
+                // The cluster may still have a quorum that this node does not reach through the members that it follows.
+                if let Some(member) = quorum_probe::find_successor(&cluster.data_dir, &identity).await
+                    && quorum_probe::find_quorum(&cluster.data_dir, &identity).await.is_none()
+                {
                     let reason = format!("{member} has recovered the cluster, and this node joins it");
                     match reseed::request(&cluster.data_dir, &reason) {
                         Ok(()) => return cluster.restart.request(reason),
                         Err(error) => tracing::error!("cannot join the recovered cluster: {error}"),
                     }
                 }
+                cluster.transport.pause_if_rejected().await;
             }
         }
         sleep(INTERVAL.mul_f64(1.0 + random_fraction())).await;

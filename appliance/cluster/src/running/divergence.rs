@@ -62,6 +62,10 @@ impl StateMachine for DivergingStore {
         StateMachine::apply(&mut self.store, &batch)
     }
 
+    fn is_short_lived(&self, command: &[u8]) -> bool {
+        StateMachine::is_short_lived(&self.store, command)
+    }
+
     fn checkpoint(&mut self) {
         StateMachine::checkpoint(&mut self.store);
     }

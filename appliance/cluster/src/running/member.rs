@@ -123,6 +123,7 @@ impl OpenMember {
                 StoreOptions {
                     cluster,
                     is_cached: |key| !ban_key::has_owner(key.as_bytes()),
+                    is_short_lived: |key, value| ban_key::is_timed_ban(key.as_bytes(), value),
                     ..StoreOptions::default()
                 },
             )?;
@@ -269,6 +270,10 @@ impl Member {
         tasks.spawn("member record", own_record::run(cluster.clone(), addresses, always_open.subscribe()));
         tasks.spawn("incidents", incidents::run(cluster.clone()));
         tasks.spawn("leader cleanup", leader_cleanup::run(cluster.clone()));
+        if !cluster.restricted {
+            let clock = cluster.silence_clock.clone();
+            tasks.spawn("silence clock", clock.run(cluster.records.clone(), cluster.node_name.clone()));
+        }
         tasks.spawn("Raft group", raft_group::run(cluster.clone()));
         tasks.spawn("demoted members", report_demoted(self.raft.clone(), peers.subscribe()));
         tasks.spawn("certificate renewal", renewal_task::run(cluster.clone()));

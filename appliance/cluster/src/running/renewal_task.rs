@@ -60,6 +60,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
             while is_idle && (OffsetDateTime::now_utc() - checked).abs() < REPLICA_INTERVAL {
                 sleep(interval).await;
             }
+            cluster.transport.pause_if_rejected().await;
         };
         tokio::select! {
             () = due => {}

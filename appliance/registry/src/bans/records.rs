@@ -4,40 +4,13 @@ use std::net::IpAddr;
 
 use appliance_resources::blocks::ban::{self, Ban};
 use appliance_resources::meta::ban_key;
-use appliance_resources::{Kind, Labels, ObjectMeta, ResourceKey};
+use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 use ipnet::IpNet;
-use serde::Deserialize;
-
-/// The fields that decide whether a set is a ban. They are faster to decode than the whole object.
-#[derive(Deserialize)]
-struct Set {
-    metadata: Metadata,
-    spec: Spec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Metadata {
-    labels: Labels,
-    annotations: Labels,
-    finalizers: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Spec {
-    nets: Vec<String>,
-}
 
 /// The ban in a record.
 pub fn decode(key: &Key, value: &[u8]) -> Option<Ban> {
-    if !has_owner(key) {
-        return None;
-    }
-    let Set { metadata, spec } = serde_json::from_slice(value).ok()?;
-    let Metadata { labels, annotations, finalizers } = metadata;
-    Ban::new(&ObjectMeta { labels, annotations, finalizers, ..ObjectMeta::named(name(key)?) }, &spec.nets)
+    ban_key::decode(key.as_bytes(), value)
 }
 
 /// The common beginning of the keys of bans, and of other blocks of one network.

@@ -41,6 +41,8 @@ pub(crate) enum Record {
     Conf,
     /// A snapshot that is replacing the state.
     Restoring,
+    /// The entry after which a replica may have deferred others. It counts only while that entry is the last one.
+    Deferring,
 }
 
 impl Record {
@@ -51,6 +53,7 @@ impl Record {
             Record::Compacted => b"c",
             Record::Conf => b"v",
             Record::Restoring => b"r",
+            Record::Deferring => b"d",
         }
     }
 }
