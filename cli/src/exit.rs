@@ -32,6 +32,19 @@ pub(crate) struct CommandError {
 }
 
 impl CommandError {
+    /// Replaces the error about a lost quorum by one that names the flag `--stale` of this command.
+    pub(crate) fn advising_stale(self, command: &str) -> CommandError {
+        if self.cause != FailureCause::NoQuorum {
+            return self;
+        }
+
+        let message =
+            Message::from("this host reaches no quorum, so it cannot confirm that its data is up to date. ")
+                .then("To read its own copy: ")
+                .ctl(format!("{command} --stale"));
+        CommandError { message, ..self }
+    }
+
     /// Puts a text before the message.
     pub(crate) fn context(mut self, start: impl Into<Message>) -> CommandError {
         self.message = start.into().then(self.message);

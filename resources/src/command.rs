@@ -51,12 +51,16 @@ object! {
         "unblock" => unblock: Option<UnblockSpec>,
         /// Names networks that no ban or list blocks.
         "neverBlock" => never_block: Option<NeverBlockSpec>,
+        /// Limits who can reach the ports of the cluster.
+        "clusterAccess" => cluster_access: Option<ClusterPortsSpec>,
         /// Downloads a list again now.
         "refresh" => refresh: Option<RefreshSpec>,
         /// Restores the policy of an earlier revision.
         "rollback" => rollback: Option<RollbackSpec>,
         /// Changes nothing. The messages are the lines of the rules file.
         "export" => export: bool,
+        /// With export: reads the copy of this node, which needs no quorum and may be old.
+        "stale" => stale: bool,
         /// Makes the cluster equal to a rules file.
         "sync" => sync: Option<SyncSpec>,
         /// With allow, deny, portForward or masquerade: a rule that is removed in the same change.
@@ -177,6 +181,14 @@ object! {
         "masquerade" => masquerade: Option<NatSpec>,
         /// A block without an owner.
         "block" => block: Option<BlockSpec>,
+        /// Without such a line, the access to the ports of the cluster stays as it is.
+        "clusterAccess" => cluster_access: Option<ClusterPortsSpec>,
+    }
+
+    /// The clients of the ports of the cluster.
+    pub struct ClusterPortsSpec {
+        /// The addresses and networks that reach the ports besides the members. With members, there are none. With any, the limit ends.
+        "from" => from: Vec<String>,
     }
 
     /// The hosts to open.

@@ -71,6 +71,8 @@ string_enum! {
         Exempt,
         /// Ends that exemption.
         EndExemption,
+        /// Sets who reaches the ports of the cluster.
+        AdmitToCluster,
         /// Takes the exempted networks out of stored blocks.
         TakeOut,
         /// Stores a list for rules.
@@ -129,6 +131,7 @@ impl ResultLine {
             ResultAction::Block => either("Blocked", "Already blocked"),
             ResultAction::BlockList => "Blocked",
             ResultAction::Unblock => either("Unblocked", "Not blocked"),
+            ResultAction::AdmitToCluster => "The cluster's ports are open to",
             ResultAction::Exempt => "Never blocked",
             ResultAction::EndExemption => "Can be blocked",
             ResultAction::TakeOut => "Taken out of",

@@ -104,6 +104,7 @@ impl TestMember {
             records: RecordStore::new(raft.clone(), reader.clone()),
             keyring,
             alarms: Alarms::default(),
+            silence_clock: Default::default(),
             housekeeping_clock: HousekeepingClock::new(reader.clone()),
             transport: appliance_consensus::transport::TransportStatus::default(),
             cluster_id: identity.cluster_id.clone(),

@@ -7,14 +7,18 @@ use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{
     self, ABSENT, MemberId, MemberRecord, OPEN_TRIAL, feature_level, reported_addresses,
 };
-use appliance_planner::facts::Past;
+use appliance_planner::facts::{Facts, Past};
 use appliance_planner::never_block::Remainder;
+use appliance_planner::request::Request;
 use appliance_planner::rollback::Rollback;
 use appliance_planner::sites;
 use appliance_planner::source::{PlanError, Source};
+use appliance_resources::command::CommandStatus;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, Kind, Message, Reason, ReportedAddresses, ResourceKey, Status};
+use appliance_resources::{
+    AnyResource, Kind, Labels, Message, Reason, ReportedAddresses, ResourceKey, Status, protection,
+};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use ipnet::IpNet;
 
@@ -134,6 +138,14 @@ impl Source for StoreSource<'_> {
         Ok(spared::members(self.reader).map_err(unreadable)?.into_keys().collect())
     }
 
+    fn relays(&self) -> Result<Vec<(String, IpAddr)>, PlanError> {
+        let prefixes = [records::MEMBERS, ABSENT].map(Key::from);
+        let (_, stored) = self.reader.list_several(&prefixes).map_err(unreadable)?;
+        let members = stored.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok());
+
+        Ok(members.filter_map(|member| Some((member.name, member.relay?))).collect())
+    }
+
     fn visibility(&self, host: &str) -> Result<Visibility, PlanError> {
         let member = member_by_name(self.reader, host).map_err(unreadable)?;
         let network = self.network(host)?.unwrap_or_default();
@@ -229,4 +241,24 @@ fn decode(record: &Record) -> Result<AnyResource, PlanError> {
 
 fn unreadable(why: impl ToString) -> PlanError {
     PlanError::Unreadable(why.to_string())
+}
+
+/// The labels by which rules name a host: those of its protection, or else those of its Node.
+pub fn labels_of_host(reader: &Reader, host: &str) -> Result<Labels, Fatal> {
+    for key in [protection::endpoint_key(host), ResourceKey::global(Kind::Node, host)] {
+        if let Some(record) = reader.get(&Key::from(key.path()))?
+            && let Ok(object) = stored::decode(&key, &record.value)
+        {
+            return Ok(object.meta().labels.clone());
+        }
+    }
+    Ok(Labels::new())
+}
+
+/// The rules file of this member's own copy, which needs no quorum.
+pub fn export_own_copy(registry: &Registry, facts: &Facts) -> Result<CommandStatus, ApiError> {
+    let source = StoreSource::new(registry)?;
+    let status = Request::Export.plan(&source, facts)?.status(false);
+
+    Ok(CommandStatus { revision: source.revision.0, ..status })
 }

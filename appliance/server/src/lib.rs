@@ -23,9 +23,11 @@ pub(crate) mod auth;
 pub(crate) mod call;
 pub(crate) mod commands;
 pub mod enforcement;
+pub mod ephemeral_hosts;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
 pub(crate) mod health;
+mod host_removal;
 pub(crate) mod host_reports;
 mod host_services;
 pub(crate) mod kubernetes;

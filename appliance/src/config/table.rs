@@ -86,7 +86,7 @@ settings! {
     /// While this host is a replica, an idle connection to its member sends a packet in this interval; a lost connection
     /// is noticed after about three times as long
     "replica-keepalive", value("TIME", "8s") => replica_keepalive: Duration = required(parse_keepalive);
-    /// Interval of the leader's heartbeats; an election starts after ten missed heartbeats; increase it for slow links
+    /// Interval of the leader's heartbeats; an election starts after ten intervals without one; increase it for slow links
     "heartbeat-interval", value("TIME", "100ms") => heartbeat_interval: Duration = required(parse_heartbeat);
     /// How often this node saves a snapshot in DIR/snapshots, if the state has changed
     "snapshot-interval", value("TIME|off", "12h") => snapshot_interval: Option<Duration> = required(parse_time_or_off);

@@ -51,7 +51,8 @@ pub(crate) enum StartModeError {
     OtherName { stored: String, wanted: String },
     #[error(
         "--join {wanted} disagrees with the data directory, which belongs to a member of cluster {cluster}; the host at \
-         this address belongs to another cluster; leave the flag out, or name another --data-dir to join as a new node"
+         this address belongs to another cluster; leave the flag out, or name another --data-dir to join as a new node. To bring \
+         the rules of a single host along, start it without the flag, and run \"appliance join\""
     )]
     OtherCluster { cluster: String, wanted: String },
     #[error(
@@ -79,6 +80,18 @@ pub(crate) enum StartModeError {
     Join(#[from] JoinError),
     #[error(transparent)]
     Reseed(#[from] ReseedError),
+}
+
+impl StartModeError {
+    /// Whether a join has failed after it had reached a server.
+    pub(crate) fn is_refused_join(&self) -> bool {
+        match self {
+            StartModeError::Join(error) | StartModeError::Reseed(ReseedError::Join(error)) => {
+                error.has_reached_server()
+            }
+            _ => matches!(self, StartModeError::OtherCluster { .. }),
+        }
+    }
 }
 
 impl StartMode {

@@ -23,6 +23,7 @@ use appliance_cluster::housekeeping_clock::HousekeepingClock;
 use appliance_cluster::join::client::JoiningNode;
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::silence_clock::SilenceClock;
 use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::peers::peers_file;
@@ -30,7 +31,7 @@ use appliance_cluster::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use appliance_cluster::pki::node_keys::{NodeSubject, Rights};
 use appliance_cluster::records::record_store::{self, RecordStore};
 use appliance_cluster::records::{self, MemberRecord, author};
-use appliance_cluster::recovery::{recover, reseed};
+use appliance_cluster::recovery::{recover, reseed, unused_cluster};
 use appliance_cluster::restart::{self, Restart};
 use appliance_cluster::running::member::{Member, MemberError, MemberOptions, OpenMember};
 use appliance_cluster::running::own_record;
@@ -38,6 +39,8 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_cluster::{VERSION, host};
+use appliance_registry::default_content;
+use appliance_registry::parallel::off_runtime;
 use appliance_registry::registry::Registry;
 use appliance_resources::{AnyResource, Kind};
 use appliance_server::listen::unavailable::UnavailableResponder;
@@ -49,8 +52,8 @@ use crate::config::Config;
 use crate::node::listeners::{Listeners, is_restricted};
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
-use crate::node::start_mode::{self, StartMode};
-use crate::node::{default_objects, logging, systemd, tasks};
+use crate::node::start_mode::{self, StartMode, StartModeError};
+use crate::node::{default_objects, logging, refused_joins, systemd, tasks};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -215,6 +218,8 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
     let data_dir = DataDir::open(&config.data_dir)?;
     switch::finish(&data_dir)?;
     recover::at_start(data_dir.path(), config.force_new_cluster).await?;
+    forget_unused_cluster(config, &data_dir);
+
     let checked = async {
         let mode = StartMode::choose(config, &data_dir)?;
         start_mode::check_join(config, &data_dir, &mode).await?;
@@ -224,13 +229,36 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
         Ok(mode) => mode,
         Err(error) => {
             start_mode::report_refusal(config, &data_dir, &error).await;
-            return Err(error.into());
+            return Err(after_pause(config, error).await);
         }
     };
     if matches!(mode, StartMode::NewCluster(_)) {
         Enforcer::check_not_enforcing(config.enforcer()).await?;
     }
     Ok((data_dir, mode))
+}
+
+/// Lets the settings `join` and `token` apply to a node that has nothing to lose. After an error, the node keeps its cluster.
+fn forget_unused_cluster(config: &Config, data_dir: &DataDir) {
+    let (Some(_), Some(token)) = (&config.join, &config.token) else { return };
+    let has_objects = |identity: &NodeIdentity, reader: &Reader| {
+        let defaults = default_objects::objects(&identity.cluster_id, &identity.node_name, &[]);
+        !default_content::differences(reader, &defaults).is_ok_and(|objects| objects.is_empty())
+    };
+
+    if let Err(error) = off_runtime(|| unused_cluster::forget(data_dir, token, has_objects)) {
+        tracing::warn!(
+            "cannot check whether this node has rules of its own, so it keeps its cluster: {error}"
+        );
+    }
+}
+
+/// Returns the error when the node may exit with it.
+async fn after_pause(config: &Config, error: StartModeError) -> BoxError {
+    if error.is_refused_join() {
+        refused_joins::pause(config, &error.to_string()).await;
+    }
+    error.into()
 }
 
 /// Returns the identity of the node. A new node joins or forms its cluster here.
@@ -260,7 +288,18 @@ async fn enter_mode(
         listener: listeners.peer.as_ref(),
         progress,
     };
-    let identity = unavailable.during(mode.apply(config, &joiner)).await?;
+    let entering = async {
+        match mode.apply(config, &joiner).await {
+            Ok(identity) => Ok(identity),
+            Err(error) => {
+                joiner.progress.send_replace(format!("this host waits to join its cluster: {error}"));
+                Err(after_pause(config, error).await)
+            }
+        }
+    };
+    let identity = unavailable.during(entering).await?;
+
+    refused_joins::clear(config);
     tracing::info!("member {} of cluster {}", identity.member_id, identity.cluster_id);
     Ok(identity)
 }
@@ -365,6 +404,7 @@ fn cluster_handle(
         records: RecordStore::new(member.raft.clone(), member.reader.clone()),
         keyring,
         alarms: Alarms::default(),
+        silence_clock: SilenceClock::default(),
         housekeeping_clock: HousekeepingClock::new(member.reader.clone()),
         reports,
         transport: member.transport_status(),

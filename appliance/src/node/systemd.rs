@@ -11,9 +11,14 @@ pub(crate) const READY: &str = "READY=1";
 /// The node is stopping.
 pub(crate) const STOPPING: &str = "STOPPING=1";
 
+/// Whether systemd has started this process, and will start it again.
+pub(crate) fn supervises() -> bool {
+    socket().is_some()
+}
+
 /// Sends a state. A failure is only logged.
 pub(crate) fn notify(state: &str) {
-    let Some(socket) = env::var("NOTIFY_SOCKET").ok().filter(|socket| !socket.is_empty()) else { return };
+    let Some(socket) = socket() else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!("cannot send {state} to systemd: {error}");
     }
@@ -28,6 +33,10 @@ pub(crate) async fn feed_watchdog() {
         notify("WATCHDOG=1");
         tokio::time::sleep(limit / 4).await;
     }
+}
+
+fn socket() -> Option<String> {
+    env::var("NOTIFY_SOCKET").ok().filter(|socket| !socket.is_empty())
 }
 
 fn send(socket: &str, state: &str) -> io::Result<()> {

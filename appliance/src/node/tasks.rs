@@ -20,6 +20,7 @@ use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
 use appliance_registry::{failing_tests, handover};
 use appliance_server::enforcement::silence_recorder;
+use appliance_server::ephemeral_hosts;
 use appliance_server::listen::unix_listener::SOCKET;
 
 use super::{boot_copy, queued_bans};
@@ -93,6 +94,7 @@ pub(super) fn of_policy(
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("block audit", block_audit::run(registry.clone(), node_name.clone(), cluster.alarms.clone()));
     if !cluster.restricted {
+        tasks.spawn("ephemeral hosts", ephemeral_hosts::run(cluster.clone(), registry.clone()));
         tasks.spawn("list downloads", appliance_lists::task::run(cluster.clone(), registry.clone()));
     }
     tasks.spawn_with("handover", Lifetime::Finite, handover::run(cluster.clone(), registry.clone()));

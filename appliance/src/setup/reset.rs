@@ -104,18 +104,28 @@ fn remove_rules_in_iptables() {
 
 fn describe_result(open: bool) -> Message {
     let deleted = Message::from("The data of the node is deleted. ");
+    let start = Message::default()
+        .either("", "\nAfter the join, or to use this host alone: systemctl start appliance");
     if open {
-        return deleted.then("This host accepts all traffic. To join a cluster: ").ctl("join HOST:6443");
+        return deleted
+            .then("This host accepts all traffic. To join a cluster: ")
+            .ctl("join HOST:6443")
+            .then(start);
     }
 
     deleted
         .either("This host keeps its last policy", "This host keeps its last rules")
-        .then(
-            ", also after a reboot. To join a cluster, create a HostEndpoint for this host there, then run: ",
+        .then(", also after a reboot. To join a cluster, ")
+        .either(
+            "create a HostEndpoint for this host there",
+            "create a token with --label there, so that the host stays protected",
         )
+        .then(", then run: ")
         .ctl("join HOST:6443")
-        .then(". Without the systemd units, run instead: ")
-        .shell("appliance run --join HOST:6443 --token TOKEN")
+        .either(
+            ". Without the systemd units, run instead: appliance run --join HOST:6443 --token TOKEN",
+            "\nAfter the join: systemctl start appliance",
+        )
 }
 
 fn is_used_by_service(path: &Path) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::headings::MORE;
+use super::protect_options::ProtectOptions;
 use crate::duration;
 
 /// The output format of these commands.
@@ -35,14 +36,16 @@ pub(crate) struct OutputFlag {
 pub(crate) enum Token {
     /// Create a token and print the command that joins a host with it
     #[command(after_help = "Examples:\n  \
-        appliance token create\n  \
-        appliance token create --ttl 15m --uses 1 --description 'rack 7'\n\n  \
-        # For an edge device, or any host that could be stolen\n  \
-        appliance token create --restricted --node-name shop-17\n\n\
+        # For most hosts: they are protected from the start, and cannot change the rules\n  \
+        appliance token create --restricted --label role=web --ssh-from 10.0.0.0/8\n\n  \
+        # For a disk image of devices that come and go\n  \
+        appliance token create --restricted --label role=shop --ttl 365d --ephemeral 30d\n\n  \
+        # For one of the one or three hosts that administer the cluster\n  \
+        appliance token create --ttl 15m --uses 1 --description 'rack 7'\n\n\
         Without --restricted, each host that joins is an administrator of the whole cluster.\n\n\
         Run the printed command on the new host. The token\n\
         contains a hash of the cluster's CA, so the host cannot join another cluster by mistake. The token is shown only once.")]
-    Create(TokenCreate),
+    Create(Box<TokenCreate>),
     /// Show the valid tokens, without their secrets
     List(OutputFlag),
     /// Revoke a token
@@ -56,7 +59,7 @@ pub(crate) enum Token {
 /// `token create`.
 #[derive(Debug, Args)]
 pub(crate) struct TokenCreate {
-    /// Lifetime: 30m, 1h, 2d
+    /// Lifetime: 30m, 1h, 2d; at most 30d, or 3650d with --restricted
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse)]
     pub(crate) ttl: Duration,
     /// Number of hosts that can join with the token [default: unlimited]
@@ -71,6 +74,11 @@ pub(crate) struct TokenCreate {
     /// Give each host this label, and protect it when it joins, as `protect` does; can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = super::label)]
     pub(crate) labels: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) protect: ProtectOptions,
+    /// Remove each host, with its protection and its own rules, when it has been silent for this time
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pub(crate) ephemeral: Option<Duration>,
     /// Description, shown by `token list`
     #[arg(long, value_name = "TEXT")]
     pub(crate) description: Option<String>,
@@ -153,6 +161,9 @@ pub(crate) enum Cluster {
         /// Print nothing if there is no problem
         #[arg(short, long)]
         quiet: bool,
+        /// A risk that you have chosen, and that is no problem: two-voters or one-site
+        #[arg(long, value_name = "RISK", value_delimiter = ',', hide_possible_values = true)]
+        accept: Vec<Risk>,
         #[command(flatten)]
         format: OutputFlag,
     },
@@ -182,6 +193,15 @@ pub(crate) enum Cluster {
         #[arg(long)]
         yes: bool,
     },
+}
+
+/// A warning of `cluster check` that an operator can accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Risk {
+    /// The cluster has exactly two voters.
+    TwoVoters,
+    /// The quorum depends on one site.
+    OneSite,
 }
 
 /// `cluster ping`.
@@ -240,24 +260,56 @@ pub(crate) enum Member {
     },
     /// Trust a restricted member with the whole cluster
     Unrestrict(MemberNamed),
-    /// Remove a member from the cluster permanently
+    /// Remove members from the cluster permanently
     #[command(after_help = "Examples:\n  \
         # A host that is retired or lost\n  appliance member remove node2 --yes\n  \
+        # Devices that are gone, with their protection and their own rules\n  \
+        appliance member remove --label role=shop --silent-for 30d --purge\n  \
         # A host whose disk may be in the wrong hands, also after its removal\n  appliance member remove shop-17 --stolen\n\n\
         The host keeps enforcing its last rules. It can join again with `appliance join`.\n\
         The removal fails if the remaining reachable voters are no quorum. If the other members are lost permanently, use\n\
         `appliance recover`.")]
-    Remove {
-        /// Name or id of the member
-        #[arg(value_name = "NAME|ID")]
-        member: String,
-        /// Also revoke all that was created with its credentials, list its changes, and replace the CA if it has had its key
-        #[arg(long)]
-        stolen: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
+    Remove(MemberRemove),
+    /// Give the name of a member to a host that cannot join with it, such as a reflashed device
+    #[command(after_help = "Examples:\n  \
+        appliance cluster check    # prints this command for each such host\n  \
+        appliance member replace shop-17 --with 4f1c09a2be77d013\n\n\
+        The old member is removed, and only the host with this fingerprint can join with the name. It gets the labels and the\n\
+        rules of the name. The command fails while the old member is connected.")]
+    Replace {
+        /// The node name
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// The fingerprint of the new host, from `cluster check` or from the error of its join
+        #[arg(long = "with", value_name = "FINGERPRINT")]
+        fingerprint: String,
     },
+}
+
+/// `member remove`.
+#[derive(Debug, Args)]
+pub(crate) struct MemberRemove {
+    /// Names or ids of the members
+    #[arg(value_name = "NAME|ID", required_unless_present_any = ["labels", "silent_for"])]
+    pub(crate) members: Vec<String>,
+    /// Only hosts with this label; a voter must also be named
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = super::label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// Only hosts that have been silent for this time, such as 30d; a voter must also be named
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pub(crate) silent_for: Option<Duration>,
+    /// Also delete their labels, their protection and their own rules from the cluster; the hosts stay closed
+    #[arg(long)]
+    pub(crate) purge: bool,
+    /// Also revoke all that was created with its credentials, list its changes, and replace the CA if it has had its key
+    #[arg(long, conflicts_with_all = ["labels", "silent_for", "purge", "dry_run"])]
+    pub(crate) stolen: bool,
+    /// Only show the hosts
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
 }
 
 /// A member by name or id.

@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use super::cluster::OutputFlag;
 use super::headings::{CHECKS, FORWARDING, LISTS, MORE, PROGRAMS, TRIAL};
 use super::label;
+use super::protect_options::ProtectOptions;
 use super::trial::{TRIAL_FLAGS, TrialFlags};
 use super::write::DryRun;
 use crate::duration;
@@ -91,35 +92,8 @@ pub(crate) struct Protect {
     /// It can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
-    /// Open this port for everyone, as `allow` does
-    ///
-    /// It can be repeated
-    #[arg(long, value_name = "PORT")]
-    pub(crate) allow: Vec<String>,
-    /// Keep SSH open only for these networks
-    ///
-    /// `any` opens it for everyone again
-    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
-    pub(crate) ssh_from: Vec<String>,
-    /// Keep SSH open only at these interfaces, such as tailscale0; `any` opens it at all again
-    #[arg(long, value_name = "INTERFACE", help_heading = MORE)]
-    pub(crate) ssh_on: Vec<String>,
-    /// The port of SSH [default: those on which the host's SSH server listens]
-    #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
-    #[arg(help_heading = MORE)]
-    pub(crate) ssh_port: Vec<u16>,
-    /// Outgoing connections: open, observe or closed
-    ///
-    /// With `closed`, all except DNS need `allow --out`. With `observe`, they pass and are recorded
-    #[arg(long, value_name = "STATE", value_parser = ["open", "observe", "closed"], hide_possible_values = true)]
-    pub(crate) outgoing: Option<String>,
-    /// With `closed`, forwarded connections need `allow --forward`, also those of containers and other guests
-    #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
-    #[arg(help_heading = MORE)]
-    pub(crate) forward: Option<String>,
-    /// Bridges of guests besides those of Docker, Podman, libvirt, LXC, LXD and Incus, such as vmbr1, or `none`
-    #[arg(long, value_name = "INTERFACE", help_heading = MORE)]
-    pub(crate) guests: Vec<String>,
+    #[command(flatten)]
+    pub(crate) options: ProtectOptions,
     /// Close nothing yet, but record what would be denied
     ///
     /// `drops` and `suggest` show the records
@@ -466,6 +440,24 @@ pub(crate) struct NeverBlock {
     /// Allow blocks of them again
     #[arg(long)]
     pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    # Hosts that will join and users of a kubeconfig are in this network\n  appliance cluster-access --from 10.0.0.0/8\n\n  \
+    appliance cluster-access --from members\n\n  \
+    # Open the ports to everybody again\n  appliance cluster-access --from any\n\n\
+    The ports are 6443 and 2380 by default. The hosts of the cluster always reach them, but a load balancer or a proxy\n\
+    between them must be in --from. Each command replaces the networks of the last one.")]
+pub(crate) struct ClusterAccess {
+    /// Who reaches the ports besides the hosts of the cluster: addresses and networks, `members` for nobody, or `any`
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',', required = true)]
+    pub(crate) from: Vec<String>,
+    /// Do not ask
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
 }

@@ -28,6 +28,9 @@ pub(crate) struct History {
     /// Number of changes, the newest first [default: 20; with --since, all]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
+    /// Read the local copy of the node, which may be old; works without a quorum
+    #[arg(long, help_heading = MORE)]
+    pub(crate) stale: bool,
     /// ps, wide, yaml, json, name, custom-columns=HEADING,... or go-template=TEXT
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "ps")]
     pub(crate) output: String,

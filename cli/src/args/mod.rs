@@ -9,6 +9,7 @@ pub(crate) mod firewall;
 mod headings;
 mod history;
 pub(crate) mod nat;
+pub(crate) mod protect_options;
 mod read;
 pub(crate) mod rules_file;
 pub(crate) mod traffic;
@@ -158,7 +159,13 @@ pub(crate) enum Command {
     Services(firewall::ListServices),
     /// Print the protection, rules and blocks of all hosts as commands, for git and `sync`
     #[command(after_help = "Examples:\n  appliance export > firewall.rules")]
-    Export,
+    Export {
+        /// Read the local copy of the node, which may be old; works without a quorum
+        #[arg(long)]
+        stale: bool,
+    },
+    /// Limit who can reach the cluster's own ports
+    ClusterAccess(firewall::ClusterAccess),
     /// Make the cluster equal to a file of such commands, in one change
     Sync(rules_file::SyncFile),
     /// List each open port of each host with its clients, comment, author, date and last use
@@ -546,7 +553,7 @@ impl Command {
             Command::PortForward(_) | Command::Masquerade(_) | Command::Sync(_) | Command::Undo(_) => true,
             Command::Import(args) => !args.steps && !args.commands,
             Command::Suggest(args) => args.enforce,
-            Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
+            Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) | Command::ClusterAccess(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),
             // ENDPOINT_ID profile append|remove|set

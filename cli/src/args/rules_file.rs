@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, ValueEnum};
 
-use super::firewall::{Allow, Block, ChangeFlags, Deny, Protect, Unprotect};
+use super::firewall::{Allow, Block, ChangeFlags, ClusterAccess, Deny, Protect, Unprotect};
 use super::nat::{Masquerade, PortForward};
 use super::trial::TRIAL_FLAGS;
 
@@ -47,6 +47,7 @@ pub(crate) enum FileCommand {
     PortForward(PortForward),
     Masquerade(Masquerade),
     Block(Block),
+    ClusterAccess(ClusterAccess),
 }
 
 #[derive(Debug, Args)]

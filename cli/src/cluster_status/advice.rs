@@ -14,6 +14,15 @@ use crate::duration;
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
 pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message> {
+    advice_for_check(status, false, now)
+}
+
+/// The same for an operator who may have accepted the risk of two voters.
+pub(crate) fn advice_for_check(
+    status: &ClusterStatus,
+    accepts_two_voters: bool,
+    now: OffsetDateTime,
+) -> Vec<Message> {
     let mut advice = Vec::new();
     if status.is_removed() {
         return vec![
@@ -37,7 +46,8 @@ pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<Message
         advice.extend(advice_member(member, now));
     }
     if status.quorum {
-        advice.extend(advice_few_voters(status));
+        let has_chosen_two = status.voters().count() == 2 && accepts_two_voters;
+        advice.extend(advice_few_voters(status).filter(|_| !has_chosen_two));
         advice.extend(advice_feature_level(status));
     }
     advice

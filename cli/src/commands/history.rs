@@ -57,8 +57,9 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         && matches!(subject, Subject::Edits)
         && args.author.is_none();
     history.with_commands = args.commands || !is_table || screen.is_some();
+    history.is_stale = args.stale;
     while revisions.len() <= limit
-        && let Some(object) = history.next().await?
+        && let Some(object) = history.next().await.map_err(|error| error.advising_stale("history"))?
     {
         let revision = read_revision(&object);
         match since.as_ref().map(|since| since.compare(&revision, env.now)) {

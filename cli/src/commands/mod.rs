@@ -30,7 +30,8 @@ mod history;
 mod label;
 mod local_node;
 mod login_check;
-pub(crate) mod past;
+pub(crate) mod output_format;
+mod past;
 mod patch;
 mod plan;
 mod prune;
@@ -97,7 +98,8 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Refresh(args) => Box::pin(firewall::list::refresh(&args, env)).await,
         Command::Status(args) => firewall::status::run(&args, env).await,
         Command::Services(args) => firewall::services::run(&args, env),
-        Command::Export => firewall::rules_file::export(env).await,
+        Command::Export { stale } => firewall::rules_file::export(stale, env).await,
+        Command::ClusterAccess(args) => Box::pin(firewall::cluster_access::run(&args, env)).await,
         Command::Sync(args) => Box::pin(firewall::rules_file::sync(&args, env)).await,
         Command::Report(args) => firewall::report::run(&args, env).await,
         Command::Drops(args) => firewall::flows::drops(&args.filter, env).await,
@@ -161,8 +163,8 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Cluster(cluster::args::Cluster::RaiseFeatureLevel(args)) => {
             cluster::feature_level::run(&args, env).await
         }
-        Command::Cluster(cluster::args::Cluster::Check { quiet, format }) => {
-            cluster::status::check(quiet, format.output, env).await
+        Command::Cluster(cluster::args::Cluster::Check { quiet, accept, format }) => {
+            cluster::status::check(quiet, &accept, format.output, env).await
         }
         Command::Join(args) => cluster::join::run(args, env).await,
         Command::Leave(args) => cluster::leave::run(&args, env).await,

@@ -74,6 +74,8 @@ pub(crate) struct Revisions<'a> {
     bans: Option<String>,
     /// Whether each revision has its commands. For these, the node reads its objects.
     pub(crate) with_commands: bool,
+    /// Whether the node reads its own copy, which needs no quorum.
+    pub(crate) is_stale: bool,
     /// The size of the first page, if the caller will probably need only few revisions. A single revision can have
     /// thousands of changes.
     pub(crate) first_page: Option<usize>,
@@ -101,6 +103,7 @@ impl Revisions<'_> {
             field_selector,
             bans,
             with_commands: false,
+            is_stale: false,
             first_page: None,
             page: Vec::new().into_iter(),
             token: Some(String::new()),
@@ -116,6 +119,7 @@ impl Revisions<'_> {
                 ("commands", self.with_commands.then_some("true")),
                 ("continue", Some(token.as_str())),
                 ("fieldSelector", self.field_selector.as_deref()),
+                ("resourceVersion", (self.is_stale && token.is_empty()).then_some("0")),
                 ("bans", self.bans.as_deref()),
                 ("audit", self.field_selector.is_none().then_some("true")),
             ];
@@ -129,7 +133,10 @@ impl Revisions<'_> {
 
 async fn list_revisions(client: &Client, query: &[(&str, Option<&str>)]) -> Result<Value, CommandError> {
     let list = client.get(&with_query(&collection_path(Kind::Revision, None), query)).await;
-    list.map_err(|error| CommandError::from(cause("list", &ResourceKey::global(Kind::Revision, ""), &error)))
+    list.map_err(|error| {
+        let message = cause("list", &ResourceKey::global(Kind::Revision, ""), &error);
+        CommandError { cause: CommandError::from(error).cause, ..CommandError::from(message) }
+    })
 }
 
 /// The list of a kind at a revision. `parameters` selects objects.

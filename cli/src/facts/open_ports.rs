@@ -1,13 +1,16 @@
 //! The two cells that sum up the table of a host in a list of hosts: its ports that are open to anyone, and those open to some.
+//! Also the note about the cluster's own ports, which those cells leave out.
 
 use std::collections::BTreeSet;
 
 use appliance_analysis::access::{AccessRow, Peers, Ports};
-use appliance_analysis::exposure::HostExposure;
+use appliance_analysis::exposure::{Exposure, HostExposure};
+use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::rule::interface;
 
+use super::fact::{Fact, FactKind};
 use super::port_rows::{NOT_KNOWN, PortState, doubts, incoming, is_complete, is_of_cluster, numbers_text};
 
 /// The ports in one cell, unless the view is wide.
@@ -70,6 +73,16 @@ fn place(Peers(clients): &Peers) -> String {
     }
 
     format!(" on {}", first_names(interfaces, NAMED_MAX))
+}
+
+/// The note for a host whose cluster ports anyone can reach.
+pub(crate) fn open_cluster_ports(exposure: &Exposure) -> Option<Fact> {
+    let is_open =
+        !exposure.cluster_ports.is_empty() && !exposure.has_cluster_access && !exposure.endpoints.is_empty();
+    let note = Message::from("anyone can reach the cluster's ports. To limit that: ")
+        .ctl("cluster-access --from NETWORK");
+
+    is_open.then(|| Fact::new(FactKind::Note, note))
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("See the traffic", "drops flows trace suggest unused dashboard"),
     ("Check and undo", "trial history undo rollback report sever"),
     ("Cluster", "cluster token join leave member leader node snapshot recover"),
-    ("Access", "kubeconfig credential ca"),
+    ("Access", "cluster-access kubeconfig credential ca"),
     (
         "Write policy in YAML",
         "apply get describe diff edit delete create replace patch validate explain test blame",

@@ -97,6 +97,9 @@ fn verbs(result: &ResultLine) -> Option<(&'static str, &'static str)> {
         ResultAction::BlockList => ("Blocked", "Would block"),
         ResultAction::Exempt => ("Will never block", "Would never block"),
         ResultAction::EndExemption => ("Allowed blocks of", "Would allow blocks of"),
+        ResultAction::AdmitToCluster => {
+            ("The cluster's ports are open to", "The cluster's ports would be open to")
+        }
         _ if !result.changed => return None,
         ResultAction::Protect => ("Protected", "Would protect"),
         ResultAction::Observe => ("Observing", "Would observe"),

@@ -10,6 +10,7 @@ use super::screen::Tone;
 use super::table::{Cell, plain};
 use super::words::{ago, duration, since};
 use crate::facts::fact::{Fact, FactKind};
+use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, PortState};
 use crate::facts::reason::Reason;
 
@@ -32,6 +33,7 @@ pub(crate) fn add_host(page: &mut Page, host: &HostExposure, table: &AccessTable
     if !texts.is_empty() && !host.state().is_unprotected() {
         page.facts(&[Fact::new(FactKind::AlsoOpen, texts.join(", "))]);
     }
+    page.facts(open_cluster_ports(&host.exposure).as_slice());
     for doubt in port_rows::doubts(table) {
         page.message(INDENT, format!("Unknown: {doubt}"), Tone::Warning);
     }

@@ -19,6 +19,7 @@ use super::table::{Cell, plain};
 use super::words::{countdown, left, many, since};
 use crate::facts::fact::{Fact, FactKind};
 use crate::facts::host;
+use crate::facts::open_ports::open_cluster_ports;
 use crate::facts::port_rows::{self, NOT_KNOWN, PortRow, PortState};
 use crate::facts::reason::{Reason, groups, incoming_rules, is_default, is_forwarded};
 use crate::facts::service_lines::ServiceLines;
@@ -281,12 +282,14 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     }
     if !exposure.cluster_ports.is_empty() {
         let ports = Vec::from_iter(exposure.cluster_ports.iter().map(u16::to_string)).join(" and ");
-        let clients = if exposure.has_cluster_access { " (for its hosts and the ClusterAccess)" } else { "" };
+        let clients = if exposure.has_cluster_access { " (limited by cluster-access)" } else { "" };
         incoming.push(format!("the cluster's ports {ports}{clients}"));
     }
     incoming.extend(exposure.without_rule.iter().flat_map(|exemptions| texts(&exemptions.incoming)));
 
     let mut facts = vec![Fact::new(FactKind::AlsoOpen, incoming.join(", "))];
+    facts.extend(open_cluster_ports(exposure));
+
     let outgoing_rules = || exposure.endpoints.iter().flat_map(|endpoint| &endpoint.outgoing);
     let lacks_default = !outgoing_rules().any(is_default);
     let has_own_rules = !outgoing_rules().all(is_default);

@@ -20,6 +20,7 @@ use appliance_resources::{
 };
 
 use crate::block::{self, single_net};
+use crate::cluster_access::{self, ClusterClients};
 use crate::nat::rule::NatRule;
 use crate::peers::Peers;
 use crate::plan::{Operation, Plan};
@@ -64,6 +65,7 @@ enum Subject {
     BlockedList(String),
     /// No command writes it alone.
     RuleList(String),
+    ClusterAccess,
     /// An object that commands add as they need it.
     Shared,
 }
@@ -126,6 +128,9 @@ impl Line {
                 None if set.metadata.labels.contains_key(SITES) => line(Subject::Shared, Vec::new()),
                 None => line(Subject::Block(block_arguments(object)?), Vec::new()),
             },
+            AnyResource::ClusterAccess(access) => {
+                line(Subject::ClusterAccess, ClusterClients::of(access).arguments().split_off(1))
+            }
             AnyResource::NatPolicy(_) => {
                 let rule = rule_of(object)?;
                 let subject = rule.without_options().to_words();
@@ -180,6 +185,7 @@ impl Subject {
             Subject::Block(arguments) => [words(["block"]), arguments.clone()].concat(),
             Subject::BlockedList(list) => words(["block", "--list", list]),
             Subject::RuleList(list) => words(["allow", "--list", list]),
+            Subject::ClusterAccess => words([cluster_access::VERB]),
             Subject::Shared => Vec::new(),
         }
     }
@@ -191,6 +197,7 @@ impl Subject {
             Subject::Rule(arguments) => Some([arguments.clone(), words(["--remove"])].concat()),
             Subject::Block(arguments) => Some([words(["unblock"]), arguments.clone()].concat()),
             Subject::BlockedList(list) => Some(words(["unblock", "--list", list])),
+            Subject::ClusterAccess => Some(ClusterClients::Anyone.arguments()),
             Subject::RuleList(_) | Subject::Shared => None,
         }
     }
@@ -260,6 +267,7 @@ pub(crate) fn name(object: &AnyResource) -> String {
         Some(subject @ (Subject::Rule(_) | Subject::Block(_))) => {
             format!("`{}`", quoted_words(subject.arguments()))
         }
+        Some(Subject::ClusterAccess) => "the limit of cluster-access".to_owned(),
         Some(Subject::Shared) => "the defaults of protected hosts".to_owned(),
         None => object.key().to_string(),
     }

@@ -17,8 +17,10 @@
 //! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
 //! | `suggest --enforce` ([`suggested_policy`]) | those of `allow`, the observed endpoints, and a policy with the other rules |
 //! | `join --keep-rules` ([`handover`]) | those of a single host, limited to that host |
+//! | [`cluster_access`] | the ClusterAccess |
+//! | `member remove --purge` ([`purge`]) | all that belong to one host |
 //! | [`rollback`] | all kinds of policy |
-//! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny` and `block` |
+//! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny`, `block` and `cluster-access` |
 //!
 //! [`as_command`] goes the other way, from an object to its command.
 //!
@@ -44,6 +46,7 @@
 pub mod as_command;
 mod batch;
 pub mod block;
+pub mod cluster_access;
 pub mod facts;
 mod fleet;
 mod forward_policies;
@@ -61,6 +64,7 @@ pub mod plan;
 pub mod ports;
 pub mod protect;
 mod protect_bridges;
+pub mod purge;
 mod replacement;
 pub mod request;
 pub mod rollback;

@@ -1,4 +1,4 @@
-//! `protect`, and the protection of a host that joins with a labelled token.
+//! `protect`, and the protection of a host that joins with a token that asks for one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use appliance_resources::address::Family;
 use appliance_resources::blocks::BLOCK;
 use appliance_resources::command::WarningReason;
 use appliance_resources::command_result::{ResultAction, ResultLine};
+use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::message::Flag;
@@ -96,14 +97,7 @@ impl Protect {
         self.warn_of_blocked_clients(source, &mut plan)?;
         for (host, search) in &facts.hosts {
             self.plan_member(source, &stored, &mut plan, host, search)?;
-            let ends = Ends { own: Resolved::host(host), ..Ends::default() };
-            for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
-                let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
-                let wanted = Wanted::plain(comment, &self.profiles);
-                write::add_unless_permanent(source, &mut plan, &id, &ends, wanted, facts.now)?;
-                protocols::explain(&id, &self.allow, &mut plan);
-                plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
-            }
+            self.plan_allowed(source, &mut plan, host, facts.now)?;
         }
 
         let fleet = Fleet::read(source, &plan, facts.now)?;
@@ -118,6 +112,26 @@ impl Protect {
             batch.plan(&fleet, &own, &mut plan)?;
         }
         Ok(plan)
+    }
+
+    /// Plans the rules of `--allow` for one host.
+    fn plan_allowed(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        host: &str,
+        now: Time,
+    ) -> Result<(), PlanError> {
+        let ends = Ends { own: Resolved::host(host), ..Ends::default() };
+
+        for id in self.allow.iter().map(|ports| open_to_all(host, *ports)) {
+            let comment = self.port_comments.get(&id.ports.to_string()).map(String::as_str);
+            let wanted = Wanted::plain(comment, &self.profiles);
+            write::add_unless_permanent(source, plan, &id, &ends, wanted, now)?;
+            protocols::explain(&id, &self.allow, plan);
+            plan.stated_rules.push(StatedRule::Added { policy: id.key(), sets_option: false });
+        }
+        Ok(())
     }
 
     /// Gives each omitted setting its default instead of its stored value, as a line of a rules file does.
@@ -349,17 +363,24 @@ impl Protect {
     }
 }
 
-/// Plans the objects of a host that joins with these labels in its token. `node` is used if the cluster has none for the host.
+/// Plans the objects of a host that joins with this protection in its token. `node` is used if the cluster has none for the host.
 ///
 /// A host that joins again keeps its other labels and its restrictions, as with a second `protect`.
 pub fn join(
     source: &dyn Source,
     node: Node,
-    labels: &Labels,
+    mut protect: Protect,
     ssh_ports: &BTreeSet<u16>,
+    now: Time,
 ) -> Result<Plan, PlanError> {
-    let protect = Protect { labels: labels.clone(), ssh_ports: ssh_ports.clone(), ..Protect::default() };
-    plan_unattended(source, node, protect)
+    let host = node.metadata.name.clone();
+
+    // Nobody watches the join, so the ports that the host has found stay open beside those of the token.
+    protect.ssh_ports.extend(ssh_ports);
+
+    let mut plan = plan_unattended(source, node, &mut protect)?;
+    protect.plan_allowed(source, &mut plan, &host, now)?;
+    Ok(plan)
 }
 
 /// Plans what the cluster has lost of the protection that a host has kept.
@@ -386,7 +407,7 @@ pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> 
 
     let ssh = stored.configuration(host).map(Ssh::of).unwrap_or_default();
     let kept_clients = kept.ssh_from.iter().filter_map(|text| text.parse().ok());
-    let protect = Protect {
+    let mut protect = Protect {
         labels,
         ssh_ports: ssh.ports.iter().chain(&kept.ssh_ports).copied().collect(),
         ssh_from: ssh.from.is_empty().then(|| kept_clients.collect()),
@@ -394,11 +415,11 @@ pub fn protect_again(source: &dyn Source, node: Node, kept: &KeptProtection) -> 
         guests: endpoint.is_none().then(|| kept.guests.clone()),
         ..Protect::default()
     };
-    plan_unattended(source, node, protect)
+    plan_unattended(source, node, &mut protect)
 }
 
 /// Plans a protection for which the host is not asked, and which has neither a preview nor a trial.
-fn plan_unattended(source: &dyn Source, node: Node, mut protect: Protect) -> Result<Plan, PlanError> {
+fn plan_unattended(source: &dyn Source, node: Node, protect: &mut Protect) -> Result<Plan, PlanError> {
     let stored = Stored::read(source)?;
     let host = node.metadata.name.clone();
     let old = source.get(&ResourceKey::global(Kind::Node, &host))?;

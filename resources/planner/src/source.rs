@@ -90,6 +90,11 @@ pub trait Source {
     /// The verified addresses of all members.
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError>;
 
+    /// The members that connect through a proxy or a load balancer, each with the address of that relay.
+    fn relays(&self) -> Result<Vec<(String, IpAddr)>, PlanError> {
+        Ok(Vec::new())
+    }
+
     /// How the members see a host.
     fn visibility(&self, _host: &str) -> Result<Visibility, PlanError> {
         Ok(Visibility::default())

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_resources::Message;
+use appliance_resources::command::ProtectSpec;
 use serde::{Deserialize, Serialize};
 
 /// The note for an administrator who lists or revokes credentials.
@@ -41,6 +42,12 @@ pub struct TokenRequest {
     /// The labels of the hosts, which are protected from the start if there are any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The other options of the protection of the hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect: Option<ProtectSpec>,
+    /// The cluster removes a host after this many seconds of silence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ephemeral_seconds: Option<u64>,
 }
 
 /// A join token without its secret.
@@ -71,6 +78,12 @@ pub struct TokenInfo {
     /// The labels of the hosts that join.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The other options of the protection of the hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect: Option<ProtectSpec>,
+    /// The cluster removes a host after this many seconds of silence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ephemeral_seconds: Option<u64>,
 }
 
 /// The response to a [`TokenRequest`].

@@ -78,6 +78,55 @@ pub struct Preview {
     pub dry_run: bool,
 }
 
+/// The request to remove the hosts that meet all of these conditions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Removal {
+    /// Names or ids. A voter is removed only if it is named here.
+    pub hosts: Vec<String>,
+    /// Labels that a host must have.
+    pub labels: BTreeMap<String, String>,
+    /// For how long a host must have been silent.
+    pub silent_for_seconds: Option<u64>,
+    /// Also delete the labels, the protection and the own rules of the hosts.
+    pub purge: bool,
+    /// Only find the hosts.
+    pub dry_run: bool,
+}
+
+/// The response to a [`Removal`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Removed {
+    /// The hosts that are removed, or would be.
+    pub hosts: Vec<RemovedHost>,
+    /// The names of the hosts that meet the conditions, but stay because they vote or have received the request.
+    pub kept: Vec<String>,
+}
+
+/// One host of a [`Removal`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RemovedHost {
+    /// Its member.
+    #[serde(flatten)]
+    pub member: MemberName,
+    /// Whether it votes.
+    pub is_voter: bool,
+    /// For how long it has been silent. `None` if it is connected.
+    pub silent_seconds: Option<u64>,
+    /// With `purge`: the number of its own rules, blocks and lists.
+    pub own_rules: usize,
+}
+
+/// The request to give the name of a member to another host.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Replacement {
+    /// The fingerprint of that host, from the alarm about its join.
+    pub fingerprint: String,
+}
+
 /// The response to a change of a member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -24,6 +24,8 @@ pub const MEMBERS: &str = "/cluster/members";
 pub const LEADER: &str = "/cluster/leader";
 /// `POST`: raises the feature level without the unreachable members.
 pub const FEATURE_LEVEL: &str = "/cluster/feature-level";
+/// `POST`: removes several members.
+pub const REMOVALS: &str = "/cluster/removals";
 /// `POST`: asks every node to respond.
 pub const PING: &str = "/cluster/ping";
 /// `GET`: a snapshot of the store.

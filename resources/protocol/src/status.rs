@@ -44,6 +44,9 @@ pub struct ClusterStatus {
     /// The members of the cluster before a recovery that have not joined again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_returned: Vec<AbsentHost>,
+    /// A site that has so many voters that the hosts at other sites would have no quorum without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_site: Option<String>,
     /// The texts of `alarms`, with their commands as separate parts. Older versions do not report it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alarm_parts: Vec<Message>,

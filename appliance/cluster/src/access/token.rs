@@ -258,6 +258,8 @@ mod tests {
             restricted: false,
             node_name: None,
             labels: Default::default(),
+            protect: None,
+            ephemeral_seconds: None,
             origin: None,
             ca: String::new(),
             id: token.id.clone(),

@@ -4,7 +4,7 @@
 //! concurrent joins cannot use the same token, id or name.
 
 use appliance_consensus::transport::member_uri;
-use appliance_resources::Labels;
+use appliance_resources::command::ProtectSpec;
 use appliance_storage::{Compare, Op};
 use time::OffsetDateTime;
 
@@ -15,7 +15,7 @@ use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
-use crate::join::reserved_names;
+use crate::join::{replacement, reserved_names};
 use crate::peers::own_addresses::only_loopback;
 use crate::pki::node_keys::Rights;
 use crate::records::record_store::{self, RecordStore, Versioned};
@@ -46,8 +46,8 @@ pub(crate) struct AddMember {
     pub(crate) then: Vec<Op>,
     /// For the audit trail.
     pub(crate) action: String,
-    /// The labels of the token. If there are any, the transaction must also protect the host.
-    pub(crate) labels: Labels,
+    /// The protection that the token asks for, which belongs into the same transaction.
+    pub(crate) protection: Option<ProtectSpec>,
 }
 
 /// The proof that a node may join.
@@ -87,6 +87,11 @@ impl JoinAttempt<'_> {
         Ok(Rights { is_restricted: rights.is_restricted || is_restricted, ..rights })
     }
 
+    /// Whether the node has a token whose hosts are removed after a silence.
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        matches!(self.permission(true), Ok(Permission::Token(token)) if token.value.ephemeral_seconds.is_some())
+    }
+
     /// The host with this name that has not returned after a recovery.
     fn absent_namesake(&self) -> Result<Option<Versioned<MemberRecord>>, JoinRefusal> {
         Ok(self.records.absent_local()?.into_iter().find(|host| host.value.name == self.request.name))
@@ -113,7 +118,7 @@ impl JoinAttempt<'_> {
                 name_unchanged,
             ],
             then: vec![record_store::put(name_key, id)?],
-            labels: Labels::new(),
+            protection: None,
             action: format!("joined as {}member {id}", if candidate.restricted { "restricted " } else { "" }),
         };
         let name_owner = name_owner.map(|owner| owner.value);
@@ -193,16 +198,9 @@ impl JoinAttempt<'_> {
         add: &mut AddMember,
     ) -> Result<(), JoinRefusal> {
         let name = &self.request.name;
-        if let Some(member) = name_owner {
-            return Err(JoinRefusal::NameTaken { name: name.clone(), member });
-        }
+        self.claim_name(&token.value, name_owner, candidate, add)?;
+
         let absent = self.absent_namesake()?;
-        if token.value.restricted && token.value.node_name.is_none() {
-            let absent = absent.as_ref().map(|_| "a host that has not returned".to_owned());
-            if let Some(object) = reserved_names::find(self.records, name)?.or(absent) {
-                return Err(JoinRefusal::NameReserved { name: name.clone(), object });
-            }
-        }
         // Nobody connects to a restricted host, so its addresses do not matter.
         if !candidate.restricted {
             let mut members = self.records.members_local()?;
@@ -223,15 +221,47 @@ impl JoinAttempt<'_> {
         }
         let record = MemberRecord {
             token: Some(token.value.id.clone()),
+            ephemeral_seconds: token.value.ephemeral_seconds,
             origin: token.value.origin,
             ..candidate.clone()
         };
         add.action.push_str(&format!(" with token {}", token.value.id));
-        add.labels.clone_from(&token.value.labels);
+        add.protection = token.value.protection();
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
         Ok(())
+    }
+
+    /// Refuses a name that belongs to a member, or whose rights the token may not take.
+    fn claim_name(
+        &self,
+        token: &TokenRecord,
+        name_owner: Option<MemberId>,
+        candidate: &MemberRecord,
+        add: &mut AddMember,
+    ) -> Result<(), JoinRefusal> {
+        let name = self.request.name.clone();
+        let fingerprint = replacement::fingerprint(&candidate.key);
+        if let Some(member) = name_owner {
+            return Err(JoinRefusal::NameTaken { name, member, fingerprint });
+        }
+
+        let has_named_token = token.node_name.is_some();
+        let object = match replacement::approved(self.records, &name)? {
+            Some(approved) if approved.value == fingerprint || has_named_token => {
+                add.compare.push(approved.unchanged());
+                add.then.push(Op::Delete { key: approved.key });
+                None
+            }
+            Some(_) => Some("approved another host".to_owned()),
+            None if token.restricted && !has_named_token => {
+                let absent = self.absent_namesake()?.map(|_| "a host that has not returned".to_owned());
+                reserved_names::find(self.records, &name)?.or(absent)
+            }
+            None => None,
+        };
+        object.map_or(Ok(()), |object| Err(JoinRefusal::NameReserved { name, object, fingerprint }))
     }
 
     /// Replaces the member `old`, unless it was removed: its certificate is valid for longer than it may be used.
@@ -272,6 +302,7 @@ impl JoinAttempt<'_> {
             keyless: member.keyless && candidate.keyless,
             always_restricted: member.always_restricted && candidate.always_restricted,
             token: member.token.clone(),
+            ephemeral_seconds: member.ephemeral_seconds,
             seen: member.seen.clone(),
             ..candidate.clone()
         };
@@ -397,6 +428,8 @@ mod tests {
             restricted: false,
             node_name: None,
             labels: Default::default(),
+            protect: None,
+            ephemeral_seconds: None,
             ca: String::new(),
             origin: None,
             id: "t".to_owned(),

@@ -99,9 +99,14 @@ impl JoinError {
         matches!(self, JoinError::Request(error) if error.is_temporary())
     }
 
-    /// Whether the member has refused this node for good.
+    /// Whether the member has refused this node for good. An operator can still give it a name that is taken.
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, JoinError::Request(RequestError::Refused { .. })) && !self.is_temporary()
+        matches!(self, JoinError::Request(RequestError::Refused { is_name_taken: false, .. }))
+    }
+
+    /// Whether the attempt has reached a server, and so has cost a TLS handshake.
+    pub fn has_reached_server(&self) -> bool {
+        matches!(self, JoinError::Request(error) if !matches!(error, RequestError::Connect { .. } | RequestError::NoAddress))
     }
 }
 

@@ -1,9 +1,10 @@
-//! The protection of a host that joins with a labelled token. It is in the transaction that makes the host a member, so that the
+//! The protection of a host that joins with labels or options of `protect` in its token. It is in the transaction that makes the host a member, so that the
 //! host is never a member without policy.
 
 use std::collections::BTreeSet;
 
-use appliance_resources::{Labels, Node, NodeAddress, NodeSpec, ObjectMeta};
+use appliance_resources::command::ProtectSpec;
+use appliance_resources::{Node, NodeAddress, NodeSpec, ObjectMeta};
 use appliance_storage::{Compare, Op};
 
 use crate::join::refusal::JoinRefusal;
@@ -11,15 +12,14 @@ use crate::records::MemberRecord;
 
 /// Plans a protection, and runs the guards of a write. The registry does this, and is in a crate above this one.
 pub trait Protector: Sync {
-    fn protect(&self, host: &JoiningHost<'_>)
-    -> impl Future<Output = Result<Protection, JoinRefusal>> + Send;
+    fn protect(&self, host: &JoiningHost) -> impl Future<Output = Result<Protection, JoinRefusal>> + Send;
 }
 
-pub struct JoiningHost<'a> {
+pub struct JoiningHost {
     /// Its record, with the address of its request in `seen`.
     pub member: MemberRecord,
-    /// The labels of its token.
-    pub labels: &'a Labels,
+    /// The labels and the options of its token.
+    pub protect: ProtectSpec,
     pub ssh_ports: BTreeSet<u16>,
 }
 
@@ -29,7 +29,7 @@ pub struct Protection {
     pub then: Vec<Op>,
 }
 
-impl JoiningHost<'_> {
+impl JoiningHost {
     /// The Node that the member would create itself.
     pub fn node(&self) -> Node {
         let member = &self.member;

@@ -60,10 +60,10 @@ pub enum JoinRefusal {
     )]
     Removed { old: MemberId },
     #[error(
-        "the node name {name} belongs to member {member}; choose another name with --node-name. If that member \
-         does not exist any more, remove it first: appliance ctl member remove {member}"
+        "the node name {name} belongs to member {member}; choose another name with --node-name. If this host takes the place of \
+         that member, run this on another one: appliance ctl member replace {name} --with {fingerprint}"
     )]
-    NameTaken { name: String, member: MemberId },
+    NameTaken { name: String, member: MemberId, fingerprint: String },
     #[error(
         "address {address} belongs to member {member} ({name}); set an address of the new host with \
          --advertise-address. If that member does not exist any more, remove it first: appliance ctl member remove \
@@ -89,9 +89,10 @@ pub enum JoinRefusal {
     OtherName { name: String, wanted: String },
     #[error(
         "the cluster has {object} for the node name {name}, so a restricted host gets this name only with a token that names it: \
-         appliance ctl token create --restricted --node-name {name}"
+         appliance ctl token create --restricted --node-name {name}. To admit this host with its present token: \
+         appliance ctl member replace {name} --with {fingerprint}"
     )]
-    NameReserved { name: String, object: String },
+    NameReserved { name: String, object: String, fingerprint: String },
     #[error("the token would protect this host, but {0}. A token without labels protects nothing")]
     ProtectionRefused(String),
     #[error("the token would protect this host, which is not possible at the moment: {0}")]
@@ -122,12 +123,13 @@ impl JoinRefusal {
             JoinRefusal::Token(TokenRefusal::UsedUp { .. })
             | JoinRefusal::NoProof { .. }
             | JoinRefusal::OtherName { .. }
-            | JoinRefusal::NameReserved { .. }
             | JoinRefusal::ProtectionRefused(_)
             | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
+            // With this reason, the new node keeps its key, whose fingerprint an operator can approve.
+            JoinRefusal::NameReserved { .. } => (403, Reason::AlreadyExists),
+            JoinRefusal::NameTaken { .. } => (409, Reason::AlreadyExists),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }
-            | JoinRefusal::NameTaken { .. }
             | JoinRefusal::AddressTaken { .. }
             | JoinRefusal::IdRemoved(_)
             | JoinRefusal::IdTaken(_)

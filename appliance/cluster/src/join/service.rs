@@ -24,6 +24,7 @@ use crate::join::protection::{JoiningHost, Protector};
 use crate::join::protocol::{JoinRequest, JoinResponse};
 use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
+use crate::join::replacement::{RefusedHost, RefusedHosts};
 use crate::log_limit::LogLimit;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::membership::MemberRef;
@@ -50,6 +51,7 @@ pub struct JoinService<P> {
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
     refusal_log: LogLimit,
+    refused_hosts: RefusedHosts,
 }
 
 impl<P: Protector> JoinService<P> {
@@ -61,6 +63,7 @@ impl<P: Protector> JoinService<P> {
             running,
             writing,
             refusal_log: LogLimit::default(),
+            refused_hosts: RefusedHosts::default(),
         }
     }
 
@@ -93,13 +96,18 @@ impl<P: Protector> JoinService<P> {
         result
     }
 
-    /// Names the wrong clock in a refusal, and reports a copied disk.
+    /// Names the wrong clock in a refusal, and reports a copied disk or a name that is taken.
     fn find_cause(&self, refusal: &mut JoinRefusal, caller: &Caller) {
         match refusal {
             JoinRefusal::Copy { old } => {
                 self.cluster
                     .transport
                     .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
+            }
+            JoinRefusal::NameTaken { name, fingerprint, .. }
+            | JoinRefusal::NameReserved { name, fingerprint, .. } => {
+                let host = RefusedHost { name: name.clone(), fingerprint: fingerprint.clone() };
+                self.refused_hosts.add(&self.cluster, host, &caller.address);
             }
             JoinRefusal::Displaced { old, .. } => {
                 self.cluster.transport.add_incident(Incident::Displaced(old.0))
@@ -136,6 +144,7 @@ impl<P: Protector> JoinService<P> {
         let is_reachable = level < feature_level::REPLICAS
             || (request.replaces.is_none()
                 && !is_restricted
+                && !attempt.is_ephemeral()
                 && (may_enter || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
         let attempt = JoinAttempt { is_reachable, ..attempt };
@@ -231,11 +240,13 @@ impl<P: Protector> JoinService<P> {
             if attempt.rights()? != subject.rights {
                 continue;
             }
-            let Some(AddMember { mut compare, mut then, action, labels }) = added else { return Ok(issued) };
-            if !labels.is_empty() {
+            let Some(AddMember { mut compare, mut then, action, protection }) = added else {
+                return Ok(issued);
+            };
+            if let Some(protect) = protection {
                 let host = JoiningHost {
                     member: MemberRecord { seen: caller.address.parse().into_iter().collect(), ..candidate },
-                    labels: &labels,
+                    protect,
                     ssh_ports: request.ssh_ports.iter().copied().take(ssh::PORTS_MAX).collect(),
                 };
                 let protection = self.protector.protect(&host).await?;

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::data_dir::node_identity::cluster_number;
 use crate::housekeeping_clock::HousekeepingClock;
+use crate::members::silence_clock::SilenceClock;
 use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::pki::issuer::Issuer;
@@ -33,6 +34,7 @@ pub struct ClusterHandle {
     pub records: RecordStore,
     pub keyring: Arc<Keyring>,
     pub alarms: Alarms,
+    pub silence_clock: SilenceClock,
     pub housekeeping_clock: HousekeepingClock,
     /// What the nodes report to this node while it leads.
     pub reports: NodeReports,

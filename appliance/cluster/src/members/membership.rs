@@ -329,14 +329,26 @@ pub async fn delete_records(
         Some(record) => RemovedRecord::of(&record.value, &author.name, OffsetDateTime::now_utc()),
         None => RemovedRecord::new(&member.name, &author.name, OffsetDateTime::now_utc()),
     };
+    let (compare, then) = deletion(cluster, member, &tombstone)?;
+
+    // After a conflict another member may have the name now. The cleanup of the leader tries again.
+    cluster.records.audited(author, &format!("removed {member}"), compare, then).await.map(drop)
+}
+
+/// The conditions and the writes that replace the records of a member by its tombstone.
+pub fn deletion(
+    cluster: &ClusterHandle,
+    member: &MemberRef,
+    tombstone: &RemovedRecord,
+) -> Result<(Vec<Compare>, Vec<Op>), RecordStoreError> {
     // The leader and the member that got the request may both get here.
     let mut compare = vec![Compare::Absent { key: records::removed_key(member.id) }];
     let mut then = vec![
         Op::Delete { key: records::member_key(member.id) },
-        record_store::put(records::removed_key(member.id), &tombstone)?,
+        record_store::put(records::removed_key(member.id), tombstone)?,
     ];
     let name_key = records::name_key(&member.name);
-    let owner: Option<Versioned<MemberId>> = cluster.records.get(&name_key).await?;
+    let owner: Option<Versioned<MemberId>> = cluster.records.get_local(&name_key)?;
     if let Some(owner) = owner.filter(|owner| owner.value == member.id) {
         let report = ResourceKey::global(Kind::NodeReport, member.name.clone());
         compare.push(owner.unchanged());
@@ -345,6 +357,5 @@ pub async fn delete_records(
         then.push(Op::Delete { key: reported_addresses::key(&member.name) });
         then.push(Op::Delete { key: records::network_key(&member.name) });
     }
-    // After a conflict another member may have the name now. The cleanup of the leader tries again.
-    cluster.records.audited(author, &format!("removed {member}"), compare, then).await.map(drop)
+    Ok((compare, then))
 }

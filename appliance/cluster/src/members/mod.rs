@@ -14,4 +14,5 @@ pub(crate) mod raft_group;
 pub mod raise_feature_level;
 pub mod restriction;
 pub mod rotation;
+pub mod silence_clock;
 pub mod theft;

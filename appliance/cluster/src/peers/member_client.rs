@@ -10,6 +10,7 @@ use std::{fmt, io};
 use appliance_client::{ConnectError, Sender, TlsStream, tls_error, wording};
 use appliance_consensus::transport::{member_cluster, member_uri};
 use appliance_protocol::header::FORWARDED;
+use appliance_resources::{Reason, Status};
 use bytes::Bytes;
 use http::Request;
 use http::header::{CONTENT_TYPE, HOST};
@@ -120,7 +121,7 @@ pub enum RequestError {
     #[error(transparent)]
     Records(#[from] RecordStoreError),
     #[error("{target} refuses this node: {reason}")]
-    Refused { target: String, reason: String },
+    Refused { target: String, reason: String, is_name_taken: bool },
     #[error("{target} cannot serve this node now: {reason}")]
     Unavailable { target: String, reason: String },
     #[error("no connection to {target}: {source}")]
@@ -215,7 +216,11 @@ pub(crate) async fn send<T: DeserializeOwned>(
     let reason = failure_reason(&body, status);
     match status.as_u16() {
         408 | 429 | 500..=599 => Err(unavailable(reason)),
-        _ => Err(RequestError::Refused { target: target.to_owned(), reason }),
+        _ => {
+            let status = serde_json::from_slice::<Status>(&body);
+            let is_name_taken = status.is_ok_and(|status| status.reason == Some(Reason::AlreadyExists));
+            Err(RequestError::Refused { target: target.to_owned(), reason, is_name_taken })
+        }
     }
 }
 

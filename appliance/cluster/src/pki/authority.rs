@@ -17,6 +17,9 @@ use crate::address::Host;
 use crate::clock;
 use crate::pki::certificate::{Certificate, InvalidCertificate};
 
+/// Stands before the generation in the name of each authority but the first one of a cluster.
+const GENERATION_WORD: &str = " authority ";
+
 /// Longer than a host is used. `appliance ctl ca rotate` replaces a CA earlier.
 const AUTHORITY_LIFETIME: Duration = Duration::days(20 * 365);
 
@@ -93,7 +96,7 @@ impl Authority {
     pub fn create(cluster_id: &str, generation: u64, now: OffsetDateTime) -> Result<Authority, IssueError> {
         let name = match generation {
             0 | 1 => format!("appliance cluster {cluster_id}"),
-            _ => format!("appliance cluster {cluster_id} authority {generation}"),
+            _ => format!("appliance cluster {cluster_id}{GENERATION_WORD}{generation}"),
         };
         Authority::self_signed(&name, &KeyPair::generate()?, now)
     }
@@ -270,6 +273,11 @@ fn alternative_name(host: &Host) -> Result<SanType, rcgen::Error> {
         Host::Address(address) => SanType::IpAddress(*address),
         Host::Name(name) => SanType::DnsName(name.as_str().try_into()?),
     })
+}
+
+/// Whether an authority has replaced an earlier one of its cluster.
+pub(crate) fn is_from_rotation(authority: &Certificate) -> bool {
+    authority.common_name.contains(GENERATION_WORD)
 }
 
 #[cfg(test)]

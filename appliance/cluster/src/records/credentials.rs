@@ -1,6 +1,7 @@
 //! The records of join tokens, of credentials for the API, and of the certificate authority.
 
 use appliance_resources::Labels;
+use appliance_resources::command::ProtectSpec;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -42,11 +43,27 @@ pub struct TokenRecord {
     /// The labels of the hosts that join with it. If there are any, the hosts are protected.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
+    /// The other options of their protection. With these, the hosts are protected also without labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protect: Option<ProtectSpec>,
+    /// The leader removes its hosts after this many seconds of silence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ephemeral_seconds: Option<u64>,
     /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<MemberId>,
     #[serde(flatten)]
     pub other: Other,
+}
+
+impl TokenRecord {
+    /// The protection of a host that joins with this token, if it gets one.
+    pub fn protection(&self) -> Option<ProtectSpec> {
+        let options =
+            self.protect.clone().or_else(|| (!self.labels.is_empty()).then(ProtectSpec::default))?;
+
+        Some(ProtectSpec { labels: self.labels.clone(), ..options })
+    }
 }
 
 /// A bearer token or a client certificate for the API.

@@ -74,6 +74,9 @@ const HOST_BLOCKS: u32 = 14;
 /// From this level on, the leader records the hosts without a connection. An older leader would not delete such a record.
 pub const SILENT_HOSTS: u32 = 14;
 
+/// From this level on, a token can have the options of `protect` and can be ephemeral, and a removal can purge its host.
+pub const FLEETS: u32 = 14;
+
 /// From this level on, a protected host recognises bridges by facts.
 pub const FOUND_BRIDGES: u32 = 14;
 

@@ -74,6 +74,9 @@ pub struct MemberRecord {
     /// The id of the token with which its host has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// The leader removes it after this many seconds of silence, unless it votes. It becomes a voter only if an operator promotes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ephemeral_seconds: Option<u64>,
     /// The member with whose credentials its join token was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<MemberId>,
@@ -108,7 +111,7 @@ impl MemberRecord {
 
     /// Whether the leader may add the member to the Raft group by itself.
     pub(crate) fn may_vote(&self) -> bool {
-        !self.demoted && !self.stays_replica() && !self.leaving
+        !self.demoted && !self.stays_replica() && !self.leaving && self.ephemeral_seconds.is_none()
     }
 
     /// Whether the member must not be in the Raft group.
@@ -204,6 +207,7 @@ impl MemberRecord {
             keyless: false,
             always_restricted: false,
             token: None,
+            ephemeral_seconds: None,
             origin: None,
             admin_generation: 0,
             seen: Vec::new(),
@@ -244,6 +248,9 @@ pub struct RemovedRecord {
     /// An administrator has reported it as stolen.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stolen: bool,
+    /// The protection of its host was deleted with it. If the host still receives that change, it keeps its last rules.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purged: bool,
     /// As in the member's record, like the following fields.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub always_restricted: bool,
@@ -269,6 +276,7 @@ impl RemovedRecord {
             successor: None,
             namesake: None,
             stolen: false,
+            purged: false,
             always_restricted: false,
             token: None,
             keyless: false,

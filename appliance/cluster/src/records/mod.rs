@@ -47,6 +47,12 @@ pub const ABSENT: &str = "/appliance/v1/absent/";
 /// [`silent_hosts::SilentRecord`], by member id.
 pub const SILENT: &str = "/appliance/v1/silent/";
 
+/// The seconds of the [silence clock](crate::members::silence_clock).
+pub const SILENCE_CLOCK: &str = "/appliance/v1/silence-clock";
+
+/// The fingerprint of the only host that may join with a name, by node name; see [`crate::join::replacement`].
+pub(crate) const REPLACEMENTS: &str = "/appliance/v1/replacements/";
+
 /// The last administrative action; see [`self::audit`].
 pub const AUDIT: &str = "/appliance/v1/audit";
 

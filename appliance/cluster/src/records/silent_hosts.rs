@@ -20,6 +20,9 @@ pub struct SilentRecord {
     pub up_to_date: Option<u64>,
     /// The end of its connection in milliseconds since 1970, if a leader has seen it.
     pub since_ms: Option<u64>,
+    /// The reading of the [silence clock](crate::members::silence_clock) at that time.
+    #[serde(default)]
+    pub counted_from: Option<u64>,
     #[serde(flatten)]
     pub other: Other,
 }

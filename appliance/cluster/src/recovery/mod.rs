@@ -30,6 +30,7 @@ pub(crate) mod snapshot_ca;
 pub mod snapshot_file;
 pub(crate) mod staging;
 pub mod successor;
+pub mod unused_cluster;
 
 /// An error that is only shown to the operator. No caller distinguishes the reasons.
 pub(crate) type OperatorError = Box<dyn Error + Send + Sync>;

@@ -114,7 +114,9 @@ impl Plan<'_> {
         let identity = match ca {
             SnapshotCa::Kept => identity.with_log(),
             // A founder creates a new CA at its first start.
-            SnapshotCa::KeyMissing | SnapshotCa::RotatedOut => identity.into_founder(),
+            SnapshotCa::KeyMissing | SnapshotCa::RotatedOut | SnapshotCa::OtherCluster => {
+                identity.into_founder()
+            }
         };
         node_identity::save(directory, &identity)?;
         Ok((info, ca))

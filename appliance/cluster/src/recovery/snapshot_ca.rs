@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::data_dir::files;
+use crate::pki::authority::is_from_rotation;
 use crate::pki::ca_record::{Authorities, bundle};
 use crate::pki::certificate::{Certificate, split_bundle};
 use crate::pki::seal::SealKey;
@@ -26,6 +27,8 @@ pub(crate) enum SnapshotCa {
     /// This host does not trust the CA any more, because a rotation replaced it. The cluster gets a new CA: the old
     /// private key may have been stolen.
     RotatedOut,
+    /// The directory belongs to a node of another cluster, which has never had the CA. The cluster gets a new CA.
+    OtherCluster,
 }
 
 impl SnapshotCa {
@@ -38,7 +41,10 @@ impl SnapshotCa {
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
         let rotated_out = record.is_some_and(|record| !trusted.is_superset(&fingerprints(&bundle(record))));
         if is_backup && rotated_out && !trusted.is_empty() {
-            return SnapshotCa::RotatedOut;
+            let own = split_bundle(&text(TRUSTED).unwrap_or_default());
+            let was_rotated =
+                own.iter().filter_map(|pem| Certificate::from_pem(pem).ok()).any(|ca| is_from_rotation(&ca));
+            return if was_rotated { SnapshotCa::RotatedOut } else { SnapshotCa::OtherCluster };
         }
         let has_key = match record {
             Some(record) => {
@@ -57,6 +63,10 @@ impl SnapshotCa {
             SnapshotCa::KeyMissing => {
                 "new, because pki/seal.key of the old cluster is missing: create all kubeconfigs again, beginning with \
                  admin.kubeconfig after the start"
+            }
+            SnapshotCa::OtherCluster => {
+                "new, because this data directory has the keys of another cluster: create all kubeconfigs again, \
+                 beginning with admin.kubeconfig after the start"
             }
             SnapshotCa::RotatedOut => {
                 "new, because the CA of the snapshot was rotated out later: create all kubeconfigs again, \
@@ -109,5 +119,7 @@ mod tests {
         assert_eq!(check(&record), SnapshotCa::RotatedOut);
         assert_eq!(check(&rotating), SnapshotCa::RotatedOut, "it would be trusted again");
         assert_eq!(check(&newer), SnapshotCa::Kept);
+        trust(&[&Authority::create("other", 1, now).expect("an authority")]);
+        assert_eq!(check(&record), SnapshotCa::OtherCluster);
     }
 }

@@ -192,7 +192,9 @@ impl<'a> Guard<'a> {
         let is_in_the_way = match plan.purpose {
             Purpose::StartTrial(_) => true,
             Purpose::EndTrial => false,
-            Purpose::Object | Purpose::Transaction | Purpose::Refresh | Purpose::Join(_) => object.is_some(),
+            Purpose::Object | Purpose::Transaction | Purpose::Refresh | Purpose::Join(_) | Purpose::Purge => {
+                object.is_some()
+            }
         };
         if !is_in_the_way {
             return Ok(());

@@ -8,7 +8,8 @@ use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
 use appliance_planner::handover::merge;
 use appliance_planner::plan::Plan as Planned;
-use appliance_planner::protect;
+use appliance_planner::{protect, request};
+use appliance_resources::command::ProtectSpec;
 use appliance_resources::protection::configuration_key;
 use appliance_resources::{AnyResource, KeptProtection, StatusCause};
 use appliance_storage::{Author, Revision};
@@ -21,10 +22,11 @@ use crate::error::ApiError;
 use crate::options::WriteOptions;
 use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
+use crate::policy_cache::prepared;
 use crate::registry::Registry;
 
 impl Protector for Registry {
-    async fn protect(&self, host: &JoiningHost<'_>) -> Result<Protection, JoinRefusal> {
+    async fn protect(&self, host: &JoiningHost) -> Result<Protection, JoinRefusal> {
         let (name, warnings) = (&host.member.name, Warnings::default());
         let tests = TestCheck::new(false, warnings.clone());
         let write = Write::by_client(
@@ -97,7 +99,11 @@ impl Registry {
         // The host is closed already, so a test that fails must not be the reason why it opens.
         let tests = TestCheck::new(true, Warnings::default());
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
-        let host = JoiningHost { member: member.clone(), labels: &kept.labels, ssh_ports: BTreeSet::new() };
+        let host = JoiningHost {
+            member: member.clone(),
+            protect: ProtectSpec::default(),
+            ssh_ports: BTreeSet::new(),
+        };
         let plan = || {
             let source = StoreSource::new(self)?;
             let planned = protect::protect_again(&source, host.node(), kept).map_err(ApiError::from)?;
@@ -116,11 +122,13 @@ impl Registry {
 }
 
 impl Write<'_> {
-    async fn protect_joining(&self, host: &JoiningHost<'_>) -> Result<Protection, ApiError> {
+    async fn protect_joining(&self, host: &JoiningHost) -> Result<Protection, ApiError> {
         let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, false);
         guard.begin()?;
         let source = StoreSource::new(self.registry)?;
-        let planned = protect::join(&source, host.node(), host.labels, &host.ssh_ports)?;
+        let now = prepared::now(self.registry.reader());
+        let protect = request::token_protection(&host.protect)?;
+        let planned = protect::join(&source, host.node(), protect, &host.ssh_ports, now)?;
         let mut plan = self.plan_join(&host.member, &planned, &source)?;
         guard.check(&mut plan).await?;
         guard.warn();

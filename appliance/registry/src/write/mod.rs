@@ -32,6 +32,7 @@ pub(crate) mod object;
 mod own_blocks;
 pub mod plan;
 pub(crate) mod proposal;
+pub mod purge;
 #[cfg(test)]
 mod race_tests;
 pub mod site_sets;

@@ -53,6 +53,8 @@ pub(super) enum Purpose {
     Refresh,
     /// Protects a host that joins. Nobody could confirm a trial of that.
     Join(Box<MemberRecord>),
+    /// Deletes the objects of a host together with its member.
+    Purge,
 }
 
 /// Why a write was refused.

@@ -1,16 +1,21 @@
-//! `/cluster/members/…` and `/cluster/leader`: promotes, demotes and removes members, and transfers the leadership.
+//! `/cluster/members/…` and `/cluster/leader`: promotes, demotes, removes and replaces members, and transfers the leadership.
 
+use appliance_cluster::address::parse_node_name;
+use appliance_cluster::join::replacement::{self, FINGERPRINT_DIGITS};
 use appliance_cluster::members::membership::{self, MemberRef};
-use appliance_cluster::records::MemberId;
-use appliance_protocol::members::{Demotion, Done, MemberChanged, MemberName, Transfer, Transferred};
-use appliance_resources::Message;
+use appliance_cluster::records::{MemberId, MemberRecord};
+use appliance_protocol::members::{
+    Demotion, Done, MemberChanged, MemberName, Replacement, Transfer, Transferred,
+};
+use appliance_registry::error::{ApiError, unavailable};
+use appliance_resources::{Message, Status};
 use bytes::Bytes;
 use http::StatusCode;
 
-use crate::admin::decode;
+use crate::admin::{conflict, decode};
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::response;
+use crate::{host_reports, response};
 
 pub(crate) async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::find(api.cluster(), member).await?;
@@ -37,6 +42,55 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
          stolen, repeat the command with --stolen"
     );
     changed(&member, message)
+}
+
+/// Removes the member with this name, if there is one, and reserves the name for the host that the request identifies.
+pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes) -> Answer {
+    let Replacement { fingerprint } = decode(body)?;
+    let fingerprint = fingerprint.to_lowercase();
+    if fingerprint.len() != FINGERPRINT_DIGITS || !fingerprint.bytes().all(|digit| digit.is_ascii_hexdigit())
+    {
+        let why = format!(
+            "a fingerprint has {FINGERPRINT_DIGITS} hexadecimal digits; copy the whole command from "
+        );
+        return Err(Status::bad_request(Message::from(why).mention("cluster check")).into());
+    }
+    parse_node_name(name).map_err(|why| Status::bad_request(format!("the node name {name:?} {why}")))?;
+
+    let (cluster, author) = (api.cluster(), call.author()?);
+    cluster.records.catch_up().await?;
+    let old = cluster.records.members_local()?.into_iter().find(|member| member.name == name);
+
+    // A script may repeat the command.
+    if let Some(member) = old.as_ref().filter(|member| member.key.starts_with(&fingerprint)) {
+        return changed(&MemberRef::from(member), format!("That host has joined as {name} already."));
+    }
+    if let Some(old) = &old {
+        check_is_silent(api, old).await?;
+        membership::remove(cluster, &author, &old.id.to_string()).await?;
+    }
+    replacement::approve(&cluster.records, &author, name, &fingerprint).await?;
+
+    let message = Message::from(format!("The new host gets the name {name}, with its labels and rules. "))
+        .then("With the settings join and token, it joins within five minutes. Otherwise repeat ")
+        .mention("join")
+        .then(" there.");
+    Ok(response::json(StatusCode::OK, &Done::new(message)))
+}
+
+/// Two devices from one image can have the same name, and the first one must not lose its place to the second.
+async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(), ApiError> {
+    let reports = host_reports::of_leader(api.cluster()).await?;
+    let reports = reports.ok_or_else(|| unavailable("the leader does not answer; try again"))?;
+    if old.id != api.cluster().member && !reports.get(&old.id).is_some_and(|report| report.connected) {
+        return Ok(());
+    }
+
+    let name = &old.name;
+    let why = Message::from(format!("nothing was changed, because {name} is still connected. "))
+        .then("If the new host is another machine, give it another name. To replace the connected one anyway, first run: ")
+        .ctl(format!("member remove {name}"));
+    Err(conflict(why))
 }
 
 /// Records a change of the Raft group, which has no transaction.

@@ -18,7 +18,9 @@ pub(crate) mod members;
 pub(crate) mod open;
 pub(crate) mod ping;
 pub(crate) mod questions;
+mod quorum_site;
 pub(crate) mod recovery;
+pub(crate) mod removal;
 pub(crate) mod restriction;
 #[cfg(test)]
 mod restriction_tests;
@@ -102,6 +104,8 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::Promote(member) => members::promote(api, call, member).await,
         ClusterTarget::Demote(member) => members::demote(api, call, member, &body).await,
         ClusterTarget::Remove(member) => members::remove(api, call, member).await,
+        ClusterTarget::RemoveSeveral => removal::post(api, call, &body).await,
+        ClusterTarget::Replace(name) => members::replace(api, call, name, &body).await,
         ClusterTarget::Restrict(member) => restriction::restrict(api, call, member, &body).await,
         ClusterTarget::Unrestrict(member) => restriction::unrestrict(api, call, member).await,
         ClusterTarget::RemoveStolen(member) => stolen::remove(api, call, member, &body).await,

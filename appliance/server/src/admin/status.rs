@@ -23,7 +23,7 @@ use appliance_resources::{Kind, Message, NodeReport, NodeReportStatus, ResourceK
 use appliance_storage::Key;
 use http::StatusCode;
 
-use super::rfc3339;
+use super::{quorum_site, rfc3339};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::host_reports::{self, Hosts, settled_policy};
@@ -44,6 +44,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             add_own_state(api, &mut status);
             add_titles_of_rules(api, &mut status);
             add_expired_protections(api, &mut status)?;
+            status.quorum_site = quorum_site::find(api.registry.reader(), &status)?;
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
             let oldest_time = oldest_time.map(rfc3339);

@@ -7,14 +7,17 @@ use appliance_cluster::address::parse_node_name;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::peers::own_addresses::reachable_host;
-use appliance_cluster::records::feature_level::{PROTECTION, RESTRICTIONS};
+use appliance_cluster::records::feature_level::{FLEETS, PROTECTION, RESTRICTIONS};
 use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
+use appliance_planner::request::token_protection;
 use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
 use appliance_registry::error::ApiError;
+use appliance_resources::command::Command;
 use appliance_resources::protection::check_label;
 use appliance_resources::{Message, Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
+use serde_json::{Value, json};
 use time::Duration;
 
 use crate::admin::{conflict, create_record, decode, lifetime, rfc3339};
@@ -25,6 +28,12 @@ use crate::response::{self, warn};
 const TTL_DEFAULT: Duration = Duration::HOUR;
 
 const TTL_MAX: Duration = Duration::days(30);
+
+/// A token for restricted hosts can be part of a disk image, because it gives no rights over the cluster.
+const RESTRICTED_TTL_MAX: Duration = Duration::days(3_650);
+
+/// A shorter silence can be a reboot.
+const EPHEMERAL_SECONDS_MIN: u64 = 60;
 
 /// Upper limit for join tokens.
 const TOKENS_MAX: usize = 1_000;
@@ -49,6 +58,8 @@ pub(crate) fn info(token: TokenRecord) -> TokenInfo {
         restricted,
         node_name,
         labels,
+        protect,
+        ephemeral_seconds,
         ..
     } = token;
     let (created, expires) = (rfc3339(token.created), rfc3339(token.expires));
@@ -64,14 +75,24 @@ pub(crate) fn info(token: TokenRecord) -> TokenInfo {
         restricted,
         node_name,
         labels,
+        protect,
+        ephemeral_seconds,
     }
 }
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: TokenRequest = decode(body)?;
-    let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
+    let lifetime = token_lifetime(&request)?;
     check(&request)?;
+    check_protection(&decode(body)?)?;
+
     let cluster = api.cluster();
+    if (request.protect.is_some() || request.ephemeral_seconds.is_some())
+        && let Some(why) =
+            why_missing(cluster, FLEETS, "a token with --ephemeral or with options of protect").await?
+    {
+        return Err(conflict(why));
+    }
     if (request.restricted || request.node_name.is_some())
         && let Some(why) =
             why_missing(cluster, RESTRICTIONS, "a token that is restricted or has a node name").await?
@@ -109,6 +130,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         restricted: request.restricted,
         node_name: request.node_name,
         labels: request.labels,
+        protect: request.protect,
+        ephemeral_seconds: request.ephemeral_seconds,
         ca: issuer,
         origin: call.caller.provenance.origin,
         other: Other::new(),
@@ -131,6 +154,35 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     Ok(warn(response::json(StatusCode::CREATED, &response), warning.as_slice()))
 }
 
+fn token_lifetime(request: &TokenRequest) -> Result<Duration, ApiError> {
+    let as_restricted = lifetime(request.ttl_seconds, TTL_DEFAULT, RESTRICTED_TTL_MAX);
+    if request.restricted {
+        return as_restricted;
+    }
+
+    lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX).map_err(|error| match as_restricted {
+        Ok(_) => {
+            let why = error.status().why().then("; only a token with --restricted can live longer");
+            Status::bad_field("ttlSeconds", why.to_string()).into()
+        }
+        Err(_) => error,
+    })
+}
+
+/// Checks the options as those of a command, so that a mistake does not show only when a host joins.
+fn check_protection(request: &Value) -> Result<(), ApiError> {
+    let command = json!({"spec": {"protect": request["protect"]}});
+    Command::check_empty_lists(&command).map_err(Status::bad_request)?;
+
+    let Some(spec) = Command::from_value(command).map_err(Status::bad_request)?.spec.protect else {
+        return Ok(());
+    };
+    if !spec.labels.is_empty() {
+        return Err(Status::bad_request("protect.labels: write the labels into the field labels").into());
+    }
+    token_protection(&spec).map(drop).map_err(|error| error.into_status(Status::bad_request).into())
+}
+
 fn check(request: &TokenRequest) -> Result<(), ApiError> {
     let invalid = |message: String| Err(Status::bad_request(message).into());
     request
@@ -148,6 +200,9 @@ fn check(request: &TokenRequest) -> Result<(), ApiError> {
         TokenRequest { uses: Some(0), .. } => {
             invalid("uses: must be at least 1, or null for no limit".to_owned())
         }
+        TokenRequest { ephemeral_seconds: Some(..EPHEMERAL_SECONDS_MIN), .. } => invalid(
+            "--ephemeral must be at least 1m, and should be longer than a reboot or an outage".to_owned(),
+        ),
         TokenRequest { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
             invalid(format!("description: is longer than {DESCRIPTION_BYTES_MAX} bytes"))
         }

@@ -71,6 +71,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             all("GET /cluster/tokens; POST /cluster/tokens; DELETE /cluster/tokens/x; DELETE /cluster/members/x;
                  POST /cluster/members/x/promote; POST /cluster/members/x/demote; POST /cluster/members/x/restrict;
                  POST /cluster/members/x/unrestrict; POST /cluster/members/x/stolen; POST /cluster/leader;
+                 POST /cluster/members/x/replace; POST /cluster/removals;
                  POST /cluster/feature-level; GET /cluster/snapshot; GET /cluster/ca; POST /cluster/ca/rotate;
                  GET /cluster/credentials; POST /cluster/credentials; DELETE /cluster/credentials/x; POST /cluster/revocations;
                  POST /cluster/recover; POST /cluster/resume"),

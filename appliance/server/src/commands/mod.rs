@@ -19,6 +19,8 @@ use appliance_planner::request::{Defaults, Request};
 use appliance_planner::rollback::reason;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{Freshness, WriteOptions};
+use appliance_registry::parallel::off_runtime;
+use appliance_registry::planner_source;
 use appliance_registry::write::block_audit::Audit;
 use appliance_registry::write::command::{Command, NewTrial};
 use appliance_registry::write::local::LocalCommand;
@@ -50,7 +52,12 @@ pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
 
 pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let options = call.write_options("CreateOptions")?;
-    let Parsed { request, sent, trial, shows_objects, is_local, warning } = parse(api, call, body)?;
+    let Parsed { request, sent, trial, shows_objects, is_local, is_stale, warning } = parse(api, call, body)?;
+    if is_stale {
+        let status = off_runtime(|| planner_source::export_own_copy(&api.registry, &sent))?;
+        return queries::created(wire::KIND, &json!({}), &status);
+    }
+
     let author = author(api, call, &request)?;
 
     // The members, the history and the warnings have no condition in the write.
@@ -158,6 +165,7 @@ struct Parsed {
     trial: Option<String>,
     shows_objects: bool,
     is_local: bool,
+    is_stale: bool,
     /// The warning about empty lists in the request.
     warning: Option<CommandWarning>,
 }
@@ -172,6 +180,9 @@ fn read_spec(call: &Call<'_>, body: Bytes) -> Result<(CommandSpec, Option<Comman
 fn parse(api: &Api, call: &Call<'_>, body: Bytes) -> Result<Parsed, ApiError> {
     let (spec, warning) = read_spec(call, body)?;
 
+    if spec.stale && !spec.export {
+        return Err(Status::bad_request("spec.stale is only for export").into());
+    }
     if spec.local {
         local_rules::authorise(call)?;
     }
@@ -188,6 +199,7 @@ fn parse(api: &Api, call: &Call<'_>, body: Bytes) -> Result<Parsed, ApiError> {
         trial: spec.trial,
         shows_objects: spec.show_objects,
         is_local: spec.local,
+        is_stale: spec.stale,
         warning,
     })
 }

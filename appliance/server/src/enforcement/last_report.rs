@@ -53,6 +53,7 @@ pub async fn store_if_leader(cluster: &ClusterHandle, report: watch::Receiver<No
         id: cluster.member,
         up_to_date,
         since_ms: Some(author::now_ms()),
+        counted_from: None,
         other: Other::new(),
     };
     let write = async {

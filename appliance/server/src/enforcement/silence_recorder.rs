@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::member_list::MemberList;
+use appliance_cluster::members::silence_clock::SilenceClock;
 use appliance_cluster::records::feature_level::SILENT_HOSTS;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
 use appliance_cluster::records::{MemberId, MemberRecord, Other, author, record_store};
@@ -171,12 +172,20 @@ impl Recorder {
     }
 
     async fn write(&self, stored: &Records, wanted: &Records) -> Result<(), ApiError> {
+        let now = self.cluster.silence_clock.now(&self.cluster.records)?;
+
         let mut changes = Vec::new();
+        if wanted.values().any(|record| record.counted_from.is_none()) {
+            changes.push(SilenceClock::store_reading(now)?);
+        }
         for id in stored.keys().filter(|id| !wanted.contains_key(id)) {
             changes.push(Op::Delete { key: silent_hosts::key(*id) });
         }
-        for record in wanted.values().filter(|record| stored.get(&record.id) != Some(record)) {
-            changes.push(record_store::put(silent_hosts::key(record.id), record)?);
+        for record in wanted.values() {
+            let record = SilentRecord { counted_from: record.counted_from.or(Some(now)), ..record.clone() };
+            if stored.get(&record.id) != Some(&record) {
+                changes.push(record_store::put(silent_hosts::key(record.id), &record)?);
+            }
         }
 
         for batch in changes.chunks(BATCH_MAX) {
@@ -212,7 +221,7 @@ fn wanted_record(
     let since_ms = report.map(|report| now_ms.saturating_sub(report.age_ms));
     Some(match stored {
         Some(stored) => SilentRecord { up_to_date, ..stored.clone() },
-        None => SilentRecord { id: member.id, up_to_date, since_ms, other: Other::new() },
+        None => SilentRecord { id: member.id, up_to_date, since_ms, counted_from: None, other: Other::new() },
     })
 }
 
@@ -222,7 +231,13 @@ mod tests {
 
     #[test]
     fn host_that_is_lost_in_each_pass_gets_few_records() {
-        let record = SilentRecord { id: MemberId(2), up_to_date: None, since_ms: None, other: Other::new() };
+        let record = SilentRecord {
+            id: MemberId(2),
+            up_to_date: None,
+            since_ms: None,
+            counted_from: None,
+            other: Other::new(),
+        };
         let mut delays = Delays::default();
 
         let mut additions = 0;

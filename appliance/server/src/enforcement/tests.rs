@@ -40,8 +40,13 @@ fn recorder(api: &Harness) -> Recorder {
 
 /// Records that the host has gone with the current revision.
 async fn fall_silent(api: &Harness) {
-    let record =
-        SilentRecord { id: DB, up_to_date: Some(revision(api)), since_ms: None, other: Other::new() };
+    let record = SilentRecord {
+        id: DB,
+        up_to_date: Some(revision(api)),
+        since_ms: None,
+        counted_from: None,
+        other: Other::new(),
+    };
     write(api, record_store::put(silent_hosts::key(DB), &record).unwrap()).await;
 }
 

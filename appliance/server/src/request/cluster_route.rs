@@ -35,6 +35,10 @@ pub(crate) enum ClusterTarget {
     Unrestrict(String),
     /// Remove the member, and revoke what was created with its credentials.
     RemoveStolen(String),
+    /// Remove the members that meet some conditions.
+    RemoveSeveral,
+    /// Give this node name to another host.
+    Replace(String),
     TransferLeadership,
     /// Raise the level without waiting for members that are switched off.
     RaiseFeatureLevel,
@@ -150,6 +154,8 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["members", member, "restrict"] => only("POST", Restrict(segment(member)?)),
         ["members", member, "unrestrict"] => only("POST", Unrestrict(segment(member)?)),
         ["members", member, "stolen"] => only("POST", RemoveStolen(segment(member)?)),
+        ["members", member, "replace"] => only("POST", Replace(segment(member)?)),
+        ["removals"] => only("POST", RemoveSeveral),
         ["revocations"] => only("POST", RevokeCredentials),
         ["leader"] => only("POST", TransferLeadership),
         ["feature-level"] => only("POST", RaiseFeatureLevel),

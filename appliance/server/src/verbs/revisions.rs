@@ -14,6 +14,7 @@ use appliance_registry::bans;
 use appliance_registry::bans::records::net_in_key;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
+use appliance_registry::options::Freshness;
 use appliance_registry::registry::Registry;
 use appliance_registry::stored;
 use appliance_registry::write::admission::creation_time;
@@ -98,7 +99,11 @@ fn not_found(registry: &Registry, key: &ResourceKey) -> Result<Status, ApiError>
 async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let options = list_options(scope.kind, call.query)?;
     let renderer = call.renderer()?;
-    api.registry.wait_until_fresh(options.freshness).await?;
+
+    // A further page belongs to the revision of the first one, so it needs no quorum.
+    let of_page = options.next.as_ref().map(|token| Freshness::NotOlderThan(token.revision));
+    api.registry.wait_until_fresh(of_page.unwrap_or(options.freshness)).await?;
+
     let (metadata, records) = page(&api.registry, &options).await?;
     let body = renderer.list(scope.kind, &metadata, &records)?;
     Ok(response::answer(StatusCode::OK, renderer.representation.format, body))

@@ -48,6 +48,23 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
     findings
 }
 
+/// The warning about a site whose loss would stop all writes. With fewer than three voters, the loss of any voter does that.
+pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
+    let site = status.quorum_site.as_ref().filter(|_| status.voters().count() > 2)?;
+
+    Some(
+        Message::from(format!(
+            "If the site {site} fails, the other sites have no quorum, and nobody can change their rules. "
+        ))
+        .then("Spread the voters over three sites with ")
+        .mention("member promote")
+        .then(" and ")
+        .mention("member demote")
+        .then(". To accept this risk: ")
+        .ctl("cluster check --accept one-site"),
+    )
+}
+
 fn protection(host: &str, state: &HostState) -> Option<Message> {
     match state.protection {
         Protection::Open if state.is_unprotected() => Some(

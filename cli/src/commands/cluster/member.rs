@@ -1,17 +1,15 @@
-//! `member`: lists, promotes, demotes, restricts and removes members.
+//! `member`: lists, promotes, demotes, restricts and replaces members.
 
-use appliance_protocol::members::{Demotion, MemberChanged, MemberName, Preview};
+use appliance_protocol::members::{Demotion, Preview, Replacement};
 use appliance_protocol::path;
-use appliance_resources::Message;
 use serde_json::{Value, json};
 
 use super::args::Member;
-use super::{cluster_error, cluster_path, cluster_status, confirm, get, post, print_message, render};
+use super::{cluster_path, get, post, print_message, removal, render};
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::cluster_status::{members, with_absent_hosts};
-use crate::response::decode;
 
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -40,8 +38,10 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
         Member::Unrestrict(args) => {
             change(&args.member, "unrestrict", json!({}), "is not restricted", env).await
         }
-        Member::Remove { member, stolen: true, yes } => remove_stolen(&member, yes, env).await,
-        Member::Remove { member, stolen: false, yes } => remove(&member, yes, env).await,
+        Member::Remove(args) => removal::run(&args, env).await,
+        Member::Replace { name, fingerprint } => {
+            change(&name, "replace", json!(Replacement { fingerprint }), "is replaced", env).await
+        }
     }
 }
 
@@ -55,46 +55,5 @@ async fn change(
     let path = cluster_path(path::MEMBERS, member, verb);
     let answer = post(&env.client()?, &path, &request).await?;
     print_message(env, &answer, format!("{member} {becomes}."));
-    Ok(ExitStatus::Success)
-}
-
-async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let client = env.client()?;
-    let status = cluster_status(&client).await?;
-    let members = status.members.iter().map(|member| (&member.id, &member.name));
-    let hosts = members.chain(status.not_returned.iter().map(|host| (&host.id, &host.name)));
-    let hosts: Vec<_> = hosts.map(|(id, name)| MemberName { id: id.clone(), name: name.clone() }).collect();
-    let Some(member) = hosts.iter().find(|host| host.id == name || host.name == name) else {
-        let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
-        return Err(format!("there is no member '{name}'; the members are {}", names.join(", ")).into());
-    };
-    let question = Message::from(format!(
-        "{} ({}) will be removed from the cluster permanently. ",
-        member.name, member.id
-    ))
-    .then("Its host keeps enforcing its ")
-    .either("last policy", "last rules")
-    .then(".");
-    confirm(env, yes, &question)?;
-    let path = cluster_path(path::MEMBERS, &member.id, "");
-    let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
-    print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
-    env.console.say(
-        Message::default()
-            .either("Its Node and its host endpoints", "Its labels and its protection")
-            .then(" are still stored. To delete them: ")
-            .ctl(format!("delete node {}", member.name))
-            .then("\n"),
-    );
-    Ok(ExitStatus::Success)
-}
-
-async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
-    if !yes {
-        let preview: MemberChanged = decode(&post(&client, &path, &Preview { dry_run: true }).await?)?;
-        confirm(env, false, preview.done.text())?;
-    }
-    print_message(env, &post(&client, &path, &Preview::default()).await?, format!("{name} is removed."));
     Ok(ExitStatus::Success)
 }

@@ -1,6 +1,6 @@
 //! The commands that manage the cluster itself, one file each. They use the API under `/cluster/…` of any member.
 //!
-//! This file has what they share: confirmation, output formats and error messages.
+//! This file has what they share: confirmation and error messages.
 
 mod atomic_file;
 pub(super) mod ca;
@@ -15,6 +15,7 @@ pub(super) mod member;
 mod older_node;
 pub(super) mod ping;
 pub(super) mod recover;
+mod removal;
 pub(super) mod reseed;
 pub(super) mod resume;
 pub(super) mod snapshot;
@@ -28,19 +29,17 @@ use std::time::{Duration, Instant};
 use appliance_protocol::members::Done;
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::yaml;
 use appliance_resources::{FailureCause, Message, Status};
 use serde::Serialize;
 use serde_json::Value;
 
-use self::args::OutputFormat;
+use super::output_format::render;
 use crate::client::Client;
 use crate::client::api_path::encode_segment;
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::{ClientError, read_status};
 use crate::exit::CommandError;
-use crate::output::json;
 use crate::response::decode;
 
 /// The status of the cluster from the connected member.
@@ -97,16 +96,6 @@ async fn post(client: &Client, path: &str, request: &impl Serialize) -> Result<V
 fn cluster_path(collection: &str, name: &str, verb: &str) -> String {
     let slash = if verb.is_empty() { "" } else { "/" };
     format!("{collection}/{}{slash}{verb}", encode_segment(name))
-}
-
-/// Prints a response in the chosen format. `text` produces the table; its argument is true for the wide one.
-pub(super) fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(bool) -> String) -> String {
-    match output {
-        OutputFormat::Table => text(false),
-        OutputFormat::Wide => text(true),
-        OutputFormat::Json => json::render(answer),
-        OutputFormat::Yaml => yaml::write(answer),
-    }
 }
 
 /// Prints the message of a response, or `otherwise` if it has none.

@@ -12,6 +12,7 @@ use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
 
 use super::args::Recover;
+use super::token::join_command;
 use super::{cluster_status, post, wait_for_status};
 use crate::client::Client;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     let revision = wait_until_recovered(&client).await?;
     env.console
         .out(&format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"));
-    env.console.say(join_commands(&client, &status).await?);
+    advise_joins(env, &client, &status).await?;
     Ok(ExitStatus::Success)
 }
 
@@ -101,7 +102,9 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         "Cluster {}: {} of {} voters are reachable, {} are needed.\n\n{}\
          Try first to start {lost}. With a quorum, nothing is lost.\n{exception}\
          A recovery loses every write that only {lost} had. {here} continues alone with its own data, and the other \
-         hosts join it.\n{on_replica}",
+         hosts join it.\n\
+         The history of changes ends with a recovery. To keep a copy, first save the output of \
+         `appliance history --stale --since 0`.\n{on_replica}",
         status.cluster,
         status.reachable_voters(),
         status.voters().count(),
@@ -193,7 +196,11 @@ async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
 
 /// The commands for another host that does not join by itself. They keep `dataplane/`, from which a host loads its last policy
 /// at boot.
-async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<Message, CommandError> {
+async fn advise_joins(
+    env: &mut Environment,
+    client: &Client,
+    before: &ClusterStatus,
+) -> Result<(), CommandError> {
     let others: Vec<&str> = before
         .members
         .iter()
@@ -201,7 +208,7 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<Messag
         .map(|member| member.name.as_str())
         .collect();
     if others.is_empty() {
-        return Ok(Message::default());
+        return Ok(());
     }
     let wanted = TokenRequest {
         ttl_seconds: Some(TOKEN_SECONDS),
@@ -212,7 +219,11 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<Messag
     };
     let token = post(client, path::TOKENS, &wanted).await?;
     let names = others.join(", ");
-    let IssuedToken { join, .. } = decode(&token)?;
+    let issued: IssuedToken = decode(&token)?;
+
+    // Scripts read the released command, which runs the node in the foreground.
+    let installed = format!("{}\n  systemctl start appliance", join_command(&issued));
+    let join = if env.console.screen().is_some() { &installed } else { &issued.join };
     let advice = match before.answering_member() {
         Some(member) if !member.is_in_group() => {
             format!(
@@ -239,5 +250,12 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<Messag
         text = text.ctl("token create --restricted --node-name NAME").then("\n");
     }
     text += "Remove the hosts that are lost: ";
-    Ok(text.mention("member list").then(" shows those that have not returned.\n"))
+    env.console.say(text.mention("member list").then(" shows those that have not returned.\n"));
+
+    if env.console.screen().is_none() {
+        env.console.err(format!(
+            "On a host with the package, use these instead of the last command:\n  {installed}\n"
+        ));
+    }
+    Ok(())
 }

@@ -8,10 +8,10 @@ use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Message;
 use serde_json::{Value, json};
 
-use super::args::{OutputFlag, OutputFormat};
+use super::args::{OutputFlag, OutputFormat, Risk};
 use super::{cluster_error, findings, render};
 use crate::client::Client;
-use crate::cluster_status::advice::advice;
+use crate::cluster_status::advice::advice_for_check;
 use crate::cluster_status::read;
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::{self, Report, not_enforced, unreported_endpoints};
@@ -53,6 +53,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
 
 pub(crate) async fn check(
     quiet: bool,
+    accepted: &[Risk],
     format: OutputFormat,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
@@ -63,7 +64,11 @@ pub(crate) async fn check(
     let of_reports = limited(findings::of_reports(&status, &reports, env.now));
     let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line)).collect();
     let alarms = Message::all_received(&status.alarm_parts, &status.alarms);
-    let problems = [advice(&status, env.now), alarms, refused, of_reports].concat();
+    let accepts_two_voters = accepted.contains(&Risk::TwoVoters);
+    let of_sites = Vec::from_iter(findings::of_sites(&status).filter(|_| !accepted.contains(&Risk::OneSite)));
+    let problems =
+        [advice_for_check(&status, accepts_two_voters, env.now), of_sites, alarms, refused, of_reports]
+            .concat();
 
     match format {
         OutputFormat::Json | OutputFormat::Yaml => {
@@ -73,6 +78,11 @@ pub(crate) async fn check(
         }
         _ if problems.is_empty() && !quiet => env.console.say("No problems found.\n"),
         _ => env.console.say(cluster_status::list("- ", &problems)),
+    }
+
+    if status.quorum && status.voters().count() == 2 && !accepts_two_voters {
+        let hint = Message::from("If you have chosen two voters: ").ctl("cluster check --accept two-voters");
+        env.console.err(hint.then("\n"));
     }
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }

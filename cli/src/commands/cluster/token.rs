@@ -1,5 +1,6 @@
 //! `token`: creates, lists and revokes join tokens.
 
+use appliance_planner::text;
 use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
 use appliance_protocol::path;
 use appliance_resources::Message;
@@ -7,6 +8,7 @@ use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
 use super::{cluster_error, cluster_path, get, older_node, post, print_revocation, render};
+use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -18,6 +20,11 @@ use crate::views::words::duration;
 const RESTRICTED: &str = "A host that joins with it is restricted: it enforces the rules and reports about itself, and can do nothing else.";
 const UNRESTRICTED: &str = "Root on a host that joins with it can administer the whole cluster, and so can anybody who steals its disk. \
                             For edge devices, use --restricted.";
+
+/// The same in one line of a terminal.
+const RESTRICTED_LINE: &str = "The new host can read and enforce the rules, but cannot change them.";
+const UNRESTRICTED_LINE: &str =
+    "Root on the new host can administer all hosts. To prevent that: --restricted";
 
 pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -46,7 +53,9 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
 fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     let has_limits = wide || tokens.iter().any(|token| token.restricted || token.node_name.is_some());
     let has_labels = tokens.iter().any(|token| !token.labels.is_empty());
+    let has_options = tokens.iter().any(|token| !options(token).is_empty());
     let row = |token: TokenInfo| {
+        let options = has_options.then(|| options(&token));
         let uses = token.uses_left.map_or_else(|| "any".to_string(), |uses| uses.to_string());
         let mut row =
             vec![token.id, token.expires, uses, token.used_by.join(","), token.created_by, token.description];
@@ -59,6 +68,7 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
         row.extend(has_labels.then(|| {
             token.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
         }));
+        row.extend(options);
         row
     };
     let mut headings = vec!["ID", "EXPIRES", "USES LEFT", "USED BY", "CREATED BY", "DESCRIPTION"];
@@ -66,7 +76,26 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
         headings.extend(["RESTRICTED", "NODE"]);
     }
     headings.extend(has_labels.then_some("LABELS"));
+    headings.extend(has_options.then_some("OPTIONS"));
     Table::new(&headings, tokens.into_iter().map(row).collect()).render()
+}
+
+/// The flags of `token create` that no other column shows.
+fn options(token: &TokenInfo) -> String {
+    let protect = token.protect.clone().unwrap_or_default();
+    let flags = [
+        ("--allow", protect.allow),
+        ("--ssh-from", protect.ssh_from.unwrap_or_default()),
+        ("--ssh-on", protect.ssh_on.unwrap_or_default()),
+        ("--ssh-port", protect.ssh_ports.iter().map(u16::to_string).collect()),
+        ("--outgoing", Vec::from_iter(protect.outgoing)),
+        ("--forward", Vec::from_iter(protect.forward)),
+        ("--guests", protect.guests.unwrap_or_default()),
+        ("--ephemeral", Vec::from_iter(token.ephemeral_seconds.map(text::duration))),
+    ];
+
+    let given = flags.iter().filter(|(_, values)| !values.is_empty());
+    Vec::from_iter(given.map(|(flag, values)| format!("{flag} {}", values.join(",")))).join(" ")
 }
 
 async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -78,6 +107,8 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         restricted: args.restricted,
         node_name: args.node_name.clone(),
         labels: args.labels.iter().cloned().collect(),
+        protect: spec_of_token(&args.protect, env)?,
+        ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };
     let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
     let issued: IssuedToken = decode(&answer)?;
@@ -99,9 +130,21 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         page.separate();
         page.message(
             0,
-            format!("The token is valid for {uses}, for {}. {rights}", duration(args.ttl.as_secs())),
+            format!("The token is valid for {uses}, for {}.", duration(args.ttl.as_secs())),
             Tone::Plain,
         );
+        if args.restricted {
+            page.message(0, RESTRICTED_LINE, Tone::Plain);
+        } else {
+            page.message(0, UNRESTRICTED_LINE, Tone::Warning);
+        }
+        if let Some(silence) = wanted.ephemeral_seconds {
+            page.message(
+                0,
+                format!("The cluster removes a host that is silent for {}.", duration(silence)),
+                Tone::Plain,
+            );
+        }
         env.console.show(page);
         return Ok(ExitStatus::Success);
     }
@@ -112,8 +155,6 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
     }));
     if is_text {
         env.console.err(format!("# {rights}\n"));
-    }
-    if env.interactive && is_text {
         env.console.err(
             Message::from("# With the package, its node runs already, so use:\n").shell(command).then("\n"),
         );

@@ -7,6 +7,7 @@
 
 mod address_status;
 pub(super) mod block;
+pub(super) mod cluster_access;
 pub(super) mod flows;
 pub(super) mod import;
 pub(super) mod instead_of;

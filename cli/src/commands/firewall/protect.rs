@@ -9,6 +9,7 @@ use super::post::is_import;
 use super::send::{self, Command, if_given};
 use super::{rule, status};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
+use crate::args::protect_options::ProtectOptions;
 use crate::client::Client;
 use crate::commands::gate::WriteKind;
 use crate::commands::login_check::impact_spec;
@@ -25,6 +26,24 @@ pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
         hosts: if_given(&args.hosts),
         all: args.all,
         labels: args.labels.iter().cloned().collect(),
+        observe: args.observe,
+        ..options_spec(&args.options, allowed)
+    }
+}
+
+/// The options of a token, or `None` if the command line has none.
+pub(crate) fn spec_of_token(
+    args: &ProtectOptions,
+    env: &mut Environment,
+) -> Result<Option<ProtectSpec>, CommandError> {
+    let allowed = Services::of_this_machine().resolve(&args.allow)?;
+    allowed.notes.iter().for_each(|note| env.console.warn(note));
+
+    Ok(Some(options_spec(args, allowed)).filter(|spec| *spec != ProtectSpec::default()))
+}
+
+fn options_spec(args: &ProtectOptions, allowed: Resolved) -> ProtectSpec {
+    ProtectSpec {
         allow: rule::port_texts(&args.allow, &allowed.ports),
         port_comments: allowed.comments,
         profiles: allowed.profiles,
@@ -34,13 +53,12 @@ pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
         ssh_on: if_given(&args.ssh_on),
         forward: args.forward.clone(),
         guests: if_given(&args.guests),
-        observe: args.observe,
-        with: None,
+        ..ProtectSpec::default()
     }
 }
 
 pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let allowed = Services::of_this_machine().resolve(&args.allow)?;
+    let allowed = Services::of_this_machine().resolve(&args.options.allow)?;
     allowed.notes.iter().for_each(|note| env.console.warn(note));
 
     let mut spec = spec(args, allowed);

@@ -37,7 +37,7 @@ pub(super) fn stays_open(default: &OpenByDefault, connections: &Connections, clu
         }
         OpenByDefault::Cluster => Message::from(format!("the ports of the cluster ({ports}) stay open to everybody else too"))
             .then(". To limit who reaches them: ")
-            .ctl("explain clusteraccess"),
+            .ctl("cluster-access --from NETWORK"),
         OpenByDefault::Failsafe => {
             format!("{ports} of {hosts} stays open to everybody else too: the FelixConfiguration has it as a failsafe port").into()
         }
@@ -149,7 +149,7 @@ pub(super) fn always_open(exemption: &Exemption, connections: &Connections) -> M
         }
         Exemption::Cluster => Message::from(format!("no rule closes the ports of the cluster ({ports})"))
             .then(". To limit who reaches them: ")
-            .ctl("explain clusteraccess"),
+            .ctl("cluster-access --from NETWORK"),
         Exemption::OutgoingDns => {
             let no_ports = r#"{"spec":{"failsafeOutboundHostPorts":[]}}"#;
             let settings = configuration_key(connections.first_host()).name;

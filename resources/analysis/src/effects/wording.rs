@@ -82,7 +82,7 @@ impl Wording<'_> {
                     .into()
             }
             Finding::AlwaysClosed(Obstacle::ClusterAccess) => Message::from(format!(
-                "the ClusterAccess comes before all rules, and denies {these}; add the clients to its networks"
+                "the ClusterAccess comes before all rules, and denies {these}; add the clients to its networks with cluster-access"
             )),
             Finding::AlwaysClosed(Obstacle::Unusable(object)) => {
                 let text = format!(

@@ -40,7 +40,7 @@ pub(super) struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Request, Message> {
+    pub(super) fn protect(self, spec: &ProtectSpec) -> Result<Protect, Message> {
         if spec.all && spec.hosts.is_some() {
             return Err("all and hosts exclude each other".into());
         }
@@ -56,7 +56,7 @@ impl Parser<'_> {
                 .ctl("allow ssh --from WHO");
             return Err(message);
         }
-        Ok(Request::Protect(Protect {
+        Ok(Protect {
             named: if spec.all { BTreeSet::new() } else { self.hosts(spec.hosts.as_deref())? },
             labels: spec.labels.clone(),
             allow: ports(&spec.allow)?,
@@ -72,7 +72,7 @@ impl Parser<'_> {
             is_join: false,
             replaces_labels: false,
             batch: spec.with.as_ref().map(|batch| self.batch(batch).map(Box::new)).transpose()?,
-        }))
+        })
     }
 
     fn batch(self, spec: &BatchSpec) -> Result<Batch, String> {
@@ -368,8 +368,17 @@ pub(super) fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, PlanErro
 }
 
 fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), PlanError> {
-    let SyncLine { number: line, protect, unprotect, allow, deny, port_forward, masquerade, block } =
-        spec.clone();
+    let SyncLine {
+        number: line,
+        protect,
+        unprotect,
+        allow,
+        deny,
+        port_forward,
+        masquerade,
+        block,
+        cluster_access,
+    } = spec.clone();
     let spec = CommandSpec {
         protect,
         unprotect,
@@ -378,6 +387,7 @@ fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), Plan
         port_forward,
         masquerade,
         block,
+        cluster_access,
         ..CommandSpec::default()
     };
     let request =
@@ -392,6 +402,7 @@ fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), Plan
         Request::Rules(rules) => file.add_rules(line, *rules)?,
         Request::Nat(rules) => file.add_nat(line, rules)?,
         Request::Block(block) => file.add_block(line, block)?,
+        Request::ClusterAccess(clients) => file.set_cluster_access(line, clients)?,
         _ => return Err("a file has no such command".into()),
     }
     Ok(())

@@ -11,12 +11,13 @@ use std::collections::BTreeSet;
 
 use appliance_resources::Action;
 use appliance_resources::Message;
-use appliance_resources::command::CommandSpec;
+use appliance_resources::command::{CommandSpec, ProtectSpec};
 use appliance_resources::expiry::Time;
 
 use self::fields::{Parser, parse_never_block, parse_refresh, parse_rollback, parse_sync, parse_unblock};
 pub use self::need::Need;
 use crate::block::{Block, Unblock};
+use crate::cluster_access::ClusterClients;
 use crate::facts::Facts;
 use crate::list::List;
 use crate::nat::NatRules;
@@ -57,6 +58,8 @@ pub enum Request {
     Unblock(Unblock),
     /// `never-block`.
     NeverBlock(NeverBlock),
+    /// `cluster-access`.
+    ClusterAccess(ClusterClients),
     /// `refresh`.
     Refresh(List),
     /// `rollback`.
@@ -74,6 +77,19 @@ pub struct Defaults<'a> {
     pub host: Option<&'a str>,
     /// The time.
     pub now: Time,
+}
+
+/// Parses the protection that a token gives to each host that joins with it.
+pub fn token_protection(spec: &ProtectSpec) -> Result<Protect, PlanError> {
+    if spec.hosts.is_some() || spec.all || spec.observe || spec.with.is_some() {
+        return Err(
+            "a token protects the host that joins, so it excludes hosts, all, observe and with".into()
+        );
+    }
+
+    // Only the rules of `with` need the host and the time.
+    let parser = Parser { host: Err("a token names no host"), now: Time::default() };
+    Ok(parser.protect(&ProtectSpec { all: true, ..spec.clone() })?)
 }
 
 impl Request {
@@ -114,6 +130,7 @@ impl Request {
             Request::NeverBlock(_) | Request::Sync(_) | Request::Nat(..) | Request::Replacement { .. } => {
                 true
             }
+            Request::ClusterAccess(_) => true,
             Request::Protect(protect) => protect.batch.is_some(),
             Request::Rules(rules) if rules.common.has_sites() || rules.named.past_docker.is_some() => true,
             _ => self.list_to_download().is_some(),
@@ -131,6 +148,7 @@ impl Request {
             block,
             unblock,
             never_block,
+            cluster_access,
             refresh,
             rollback,
             export,
@@ -146,11 +164,12 @@ impl Request {
             block.as_ref().map(|spec| parser.block(spec)),
             unblock.as_ref().map(parse_unblock),
             never_block.as_ref().map(parse_never_block),
+            cluster_access.as_ref().map(|spec| ClusterClients::parse(spec).map(Request::ClusterAccess)),
             refresh.as_ref().map(parse_refresh),
             export.then_some(Ok(Request::Export)),
         ];
         let with_typed_errors = [
-            protect.as_ref().map(|spec| Ok(parser.protect(spec)?)),
+            protect.as_ref().map(|spec| Ok(Request::Protect(parser.protect(spec)?))),
             rollback.as_ref().map(|spec| Ok(parse_rollback(spec)?)),
             sync.as_ref().map(|spec| parse_sync(spec, parser.now)),
         ];
@@ -163,7 +182,7 @@ impl Request {
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(
-                "spec must have exactly one of protect, unprotect, allow, deny, portForward, masquerade, block, unblock, neverBlock, refresh, rollback, export and sync"
+                "spec must have exactly one of protect, unprotect, allow, deny, portForward, masquerade, block, unblock, neverBlock, clusterAccess, refresh, rollback, export and sync"
                     .into(),
             ),
         }
@@ -178,6 +197,7 @@ impl Request {
             | Request::Nat(..)
             | Request::Replacement { .. }
             | Request::Rollback(_)
+            | Request::ClusterAccess(_)
             | Request::Sync(_) => true,
             Request::Block(_)
             | Request::Unblock(_)
@@ -199,6 +219,7 @@ impl Request {
             | Request::Unblock(_)
             | Request::NeverBlock(_)
             | Request::Refresh(_)
+            | Request::ClusterAccess(_)
             | Request::Rollback(_)
             | Request::Export
             | Request::Sync(_) => None,
@@ -227,6 +248,7 @@ impl Request {
             | Request::Unblock(_)
             | Request::NeverBlock(_)
             | Request::Refresh(_)
+            | Request::ClusterAccess(_)
             | Request::Export => {}
         }
 
@@ -272,6 +294,7 @@ impl Request {
             Request::Block(block) => block.plan(source, facts),
             Request::Unblock(unblock) => unblock.plan(source, facts.now),
             Request::NeverBlock(never) => never.plan(source, facts.is_trial),
+            Request::ClusterAccess(clients) => clients.plan(source),
             Request::Refresh(list) => list.refresh(source, facts),
             Request::Rollback(rollback) => {
                 let mut plan = rollback.plan(source, facts)?;

@@ -6,6 +6,7 @@ use appliance_resources::command::SyncSpec;
 use ipnet::IpNet;
 
 use crate::block::{self, Block};
+use crate::cluster_access::ClusterClients;
 use crate::list::{List, Purpose};
 use crate::list_source::part_prefix;
 use crate::nat::NatRules;
@@ -25,6 +26,8 @@ pub struct RulesFile {
     pub(super) nat: Vec<Numbered<NatRules>>,
     pub(super) blocks: BTreeMap<IpNet, u64>,
     pub(super) lists: BTreeMap<String, Numbered<NewList>>,
+    /// Without this line, the stored limit stays. A file from before the command must not open the ports.
+    pub(super) cluster_access: Option<Numbered<ClusterClients>>,
     pub(super) agreed: Option<BTreeSet<String>>,
     /// Whether the node should look for connections to SSH that the change denies.
     pub checks_ssh: bool,
@@ -88,6 +91,15 @@ impl RulesFile {
 
     pub(crate) fn add_unprotected(&mut self, line: u64, hosts: BTreeSet<String>) {
         self.unprotected.push(Numbered { line, value: hosts });
+    }
+
+    pub(crate) fn set_cluster_access(&mut self, line: u64, clients: ClusterClients) -> Result<(), String> {
+        match self.cluster_access.replace(Numbered { line, value: clients }) {
+            Some(first) => {
+                Err(format!("line {} has cluster-access too; write all networks into one line", first.line))
+            }
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn add_block(&mut self, line: u64, block: Block) -> Result<(), String> {

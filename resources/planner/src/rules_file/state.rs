@@ -11,6 +11,7 @@ use ipnet::IpNet;
 
 use crate::as_command::{self, Settings, is_shared, rule_flags, ssh_flags, url_flags, words};
 use crate::block::{self, single_net};
+use crate::cluster_access::ClusterClients;
 use crate::nat::rule::NatRule;
 use crate::plan::{Operation, Plan};
 use crate::rule::id::{RuleId, uses_list};
@@ -18,7 +19,7 @@ use crate::rule::periods::{Options, Periods};
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::quoted_words;
 
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 10] = [
     Kind::Node,
     Kind::HostEndpoint,
     Kind::FelixConfiguration,
@@ -28,6 +29,7 @@ const KINDS: [Kind; 9] = [
     Kind::GlobalNetworkSet,
     Kind::ListSource,
     Kind::NatPolicy,
+    Kind::ClusterAccess,
 ];
 
 /// The objects of these kinds, without bans.
@@ -44,6 +46,7 @@ pub(super) struct State<'a> {
     /// The permanent blocks without an owner.
     pub(super) blocks: BTreeMap<IpNet, &'a AnyResource>,
     pub(super) lists: BTreeMap<&'a str, StoredList<'a>>,
+    pub(super) cluster_access: Option<ClusterClients>,
     /// The policies, endpoints and blocks that no command has written.
     pub(super) in_yaml: Vec<&'a AnyResource>,
     /// The commands of the rules whose periods all have an end.
@@ -131,6 +134,7 @@ impl<'a> State<'a> {
                 Some(_) => self.nat.push(object),
                 None => self.in_yaml.push(object),
             },
+            AnyResource::ClusterAccess(access) => self.cluster_access = Some(ClusterClients::of(access)),
             AnyResource::Profile(_) => self.other_users.push(object),
             AnyResource::GlobalNetworkSet(_) => self.add_set(object),
             AnyResource::ListSource(source) => {
@@ -195,6 +199,8 @@ impl<'a> State<'a> {
                 .hosts
                 .push(quoted_words([words(["protect", host]), settings.flags(), ssh_flags(ssh)].concat()));
         }
+        lines.hosts.extend(self.cluster_access.iter().map(|clients| quoted_words(clients.arguments())));
+
         let mut rules: Vec<&PermanentRule<'_>> = self.rules.values().collect();
         rules.sort_by_cached_key(|rule| rule.id.place_in_file());
         for PermanentRule { id, options, policy } in rules {

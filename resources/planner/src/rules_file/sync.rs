@@ -77,6 +77,7 @@ impl RulesFile {
         let rules = planner.plan_rules()?;
         let nat = planner.plan_nat()?;
         planner.plan_blocks()?;
+        planner.plan_cluster_access()?;
         planner.remove_lists()?;
         planner.plan.sort_changes_first();
         planner.warn_of_effects(&hosts, &rules, &nat)?;
@@ -324,6 +325,18 @@ impl<'a> Planner<'a> {
         warn_of_ssh_clients(self.source, &added, &mut self.plan)?;
         for (_, set) in self.state.blocks.iter().filter(|(net, _)| !self.file.blocks.contains_key(net)) {
             self.plan.delete(set);
+        }
+        Ok(())
+    }
+
+    fn plan_cluster_access(&mut self) -> Result<(), PlanError> {
+        match &self.file.cluster_access {
+            Some(Numbered { line, value: clients }) => self.plan.append(on_line(*line, clients.plan(self.source))?),
+            None if self.state.cluster_access.is_some() => self.plan.warn(
+                WarningReason::Kept,
+                "the file has no line cluster-access, so the ports of the cluster stay limited. To open them, write `cluster-access --from any`",
+            ),
+            None => {}
         }
         Ok(())
     }

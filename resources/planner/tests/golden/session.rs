@@ -10,11 +10,11 @@ use appliance_planner::nets::NetSet;
 use appliance_planner::never_block::Remainder;
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::{self, SshSearch};
-use appliance_planner::request::{Defaults, Need, Request};
+use appliance_planner::request::{Defaults, Need, Request, token_protection};
 use appliance_planner::rollback::Rollback;
 use appliance_planner::rule::periods;
 use appliance_planner::{list_file, list_source, local, sites};
-use appliance_resources::command::{Command, CommandSpec};
+use appliance_resources::command::{Command, CommandSpec, ProtectSpec};
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, Kind, ListSourceSpec, Node, ObjectMeta, ResourceKey, yaml};
 use serde_json::{Value, json};
@@ -327,10 +327,12 @@ impl Case {
         const PORTS_MAX: usize = 3;
 
         let spec = decode(&command_line::parse("protect", flags))?.protect.unwrap();
-        let ports = spec.ssh_ports.into_iter().collect();
+        let ports = spec.ssh_ports.iter().copied().collect();
         let plan = if verb == "join" {
             let node = self.add_member(host);
-            protect::join(&self.cluster, node, &spec.labels, &ports)
+            let of_token = ProtectSpec { hosts: None, ssh_ports: Vec::new(), ..spec.clone() };
+            token_protection(&of_token)
+                .and_then(|protect| protect::join(&self.cluster, node, protect, &ports, self.now))
         } else {
             protect::add_ssh_ports(&self.cluster, host, &ports, PORTS_MAX)
         };

@@ -18,9 +18,9 @@ use crate::output::printable;
 use crate::views::plan::PlanView;
 use crate::views::{self, page::Page};
 
-pub(crate) async fn export(env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut command = Command::new(env, CommandSpec { export: true, ..CommandSpec::default() })?;
-    let status = command.write(env, true).await?;
+pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let mut command = Command::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
+    let status = command.write(env, true).await.map_err(|error| error.advising_stale("export"))?;
     env.console.out(&text(&status.messages));
     Ok(ExitStatus::Success)
 }

@@ -13,7 +13,7 @@ use super::words::{self, Line};
 use crate::args::firewall::{ChangeFlags, ListFlags};
 use crate::args::rules_file::FileCommand;
 use crate::commands::firewall::send::if_given;
-use crate::commands::firewall::{block, list, nat, protect, rule, stray_ports};
+use crate::commands::firewall::{block, cluster_access, list, nat, protect, rule, stray_ports};
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::services::Services;
@@ -116,7 +116,7 @@ impl Parser<'_> {
         match command.map_err(|error| describe(&error, words))? {
             FileCommand::Protect(args) => {
                 check_flags(&args.change, &[])?;
-                line.protect = Some(protect::spec(&args, self.services.resolve(&args.allow)?));
+                line.protect = Some(protect::spec(&args, self.services.resolve(&args.options.allow)?));
             }
             FileCommand::Unprotect(args) => {
                 check_flags(&args.change, &[])?;
@@ -151,6 +151,10 @@ impl Parser<'_> {
             FileCommand::Masquerade(args) => {
                 check_flags(&args.change, &[("--instead-of", args.rule.instead_of.is_some())])?;
                 line.masquerade = Some(nat::masquerade_spec(&args));
+            }
+            FileCommand::ClusterAccess(args) => {
+                check_flags(&args.change, &[])?;
+                line.cluster_access = Some(cluster_access::spec(&args));
             }
             FileCommand::Block(mut args) => {
                 check_flags(&args.change, &[("--local", args.local), ("--remove", args.remove)])?;
@@ -198,7 +202,7 @@ fn describe(error: &clap::Error, words: &[String]) -> Message {
     match (error.kind(), usage::describe("a rules file", error)) {
         (ErrorKind::InvalidSubcommand, _) | (_, Usage::Help) => format!(
             "{:?} is no command of a rules file; it has protect, unprotect, allow, deny, \
-             port-forward, masquerade and block",
+             port-forward, masquerade, block and cluster-access",
             words[0]
         )
         .into(),

@@ -1,0 +1,125 @@
+//! `POST /cluster/removals`: removes the hosts with some names, with a label, or with a long silence.
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::membership::{self, MembershipError};
+use appliance_cluster::members::raise_feature_level::why_missing;
+use appliance_cluster::records::feature_level::FLEETS;
+use appliance_cluster::records::{self, MemberRecord, silent_hosts};
+use appliance_protocol::members::{MemberName, Removal, Removed, RemovedHost};
+use appliance_registry::error::ApiError;
+use appliance_registry::planner_source::labels_of_host;
+use appliance_resources::{Kind, Message, ResourceKey, Status};
+use bytes::Bytes;
+use http::StatusCode;
+
+use crate::admin::{conflict, decode};
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::host_removal::{HostRemoval, Requester};
+use crate::response;
+
+pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let request: Removal = decode(body)?;
+    let cluster = api.cluster();
+    let author = call.author()?;
+    cluster.records.catch_up().await?;
+    check(cluster, &request).await?;
+
+    let mut removed = Removed::default();
+    for (record, mut host) in select(cluster, &request)? {
+        let is_own = record.id == cluster.member;
+        if request.hosts.is_empty() && (host.is_voter || is_own) {
+            removed.kept.push(record.name);
+            continue;
+        }
+        if is_own && (request.purge || request.hosts.len() > 1) {
+            let why = format!(
+                "{} has received this command, and could not finish it after its own removal. ",
+                record.name
+            );
+            return Err(conflict(
+                Message::from(why).then("Run it on another member, or use ").mention("leave"),
+            ));
+        }
+
+        if request.purge {
+            let removal = HostRemoval {
+                cluster,
+                registry: &api.registry,
+                author: &author,
+                requester: Requester::Operator,
+            };
+            let deleted = if request.dry_run {
+                removal.preview(&record).await?
+            } else {
+                removal.purge(&record).await?
+            };
+            host.own_rules = deleted.iter().filter(|key| is_rule(key)).count();
+        } else if !request.dry_run {
+            membership::remove(cluster, &author, &record.id.to_string()).await?;
+        }
+        removed.hosts.push(host);
+    }
+    Ok(response::json(StatusCode::OK, &removed))
+}
+
+async fn check(cluster: &ClusterHandle, request: &Removal) -> Result<(), ApiError> {
+    if request.hosts.is_empty() && request.labels.is_empty() && request.silent_for_seconds.is_none() {
+        return Err(Status::bad_request("the request needs hosts, labels or silentForSeconds").into());
+    }
+
+    if (request.purge || request.silent_for_seconds.is_some())
+        && let Some(why) = why_missing(cluster, FLEETS, "a removal with --purge or --silent-for").await?
+    {
+        return Err(conflict(why));
+    }
+    Ok(())
+}
+
+/// The hosts that meet all conditions, in the order of their names.
+fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecord, RemovedHost)>, ApiError> {
+    let store = &cluster.records;
+    let mut hosts = store.members_local()?;
+    hosts.extend(store.absent_local()?.into_iter().map(|host| host.value));
+    hosts.sort_by(|one, other| one.name.cmp(&other.name));
+
+    let mut named = Vec::new();
+    for text in &request.hosts {
+        // The id comes first, because a node name may look like an id.
+        let by_id = hosts.iter().find(|record| text.parse() == Ok(record.id));
+        let found = by_id.or_else(|| hosts.iter().find(|record| record.name == *text));
+        named.push(found.ok_or_else(|| MembershipError::Unknown(text.clone()))?.id);
+    }
+    hosts.retain(|record| named.is_empty() || named.contains(&record.id));
+
+    let voters = store.raft().status().voters;
+    let silent = silent_hosts::all(store)?;
+
+    let mut selected = Vec::new();
+    for record in hosts {
+        let silent_seconds = match silent.get(&record.id) {
+            Some(silent) => Some(cluster.silence_clock.silence(store, silent)?),
+            // A host that has not returned after a recovery is silent too, but nobody has counted for how long.
+            None => (!store.reader().contains(&records::member_key(record.id))).then_some(0),
+        };
+        if silent_seconds < request.silent_for_seconds || !has_labels(cluster, &record.name, request)? {
+            continue;
+        }
+
+        let member = MemberName { id: record.id.to_string(), name: record.name.clone() };
+        let host =
+            RemovedHost { member, is_voter: voters.contains(&record.id.0), silent_seconds, own_rules: 0 };
+        selected.push((record, host));
+    }
+    Ok(selected)
+}
+
+fn has_labels(cluster: &ClusterHandle, host: &str, request: &Removal) -> Result<bool, ApiError> {
+    let labels = labels_of_host(cluster.records.reader(), host)?;
+
+    Ok(request.labels.iter().all(|(key, value)| labels.get(key) == Some(value)))
+}
+
+fn is_rule(key: &ResourceKey) -> bool {
+    matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NatPolicy | Kind::GlobalNetworkSet)
+}

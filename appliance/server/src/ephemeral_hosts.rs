@@ -1,0 +1,99 @@
+//! The leader removes each ephemeral host that has been silent for its time, so that its address loses the access of its labels.
+
+use std::time::Duration;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::{self, MemberRecord, author, silent_hosts};
+use appliance_consensus::{LeaderTask, Pace};
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_resources::Message;
+
+use crate::host_removal::{HostRemoval, Requester};
+
+/// Between two passes.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// A new leader removes nothing in so many passes, because a host that has returned meanwhile must first report to it.
+const PASSES_WAITED: u32 = 3;
+
+/// The alarm about a host that cannot be removed.
+const ALARM: &str = "ephemeral hosts";
+
+/// Runs on every member; only the leader does anything.
+pub async fn run(cluster: ClusterHandle, registry: Registry) {
+    let raft = registry.raft().clone();
+
+    raft.repeat_as_leader(Expiry { cluster, registry }).await;
+}
+
+struct Expiry {
+    cluster: ClusterHandle,
+    registry: Registry,
+}
+
+impl LeaderTask for Expiry {
+    /// The passes of this leader.
+    type State = u32;
+
+    const PACE: Pace = Pace::Interval(INTERVAL);
+
+    async fn step(&mut self, passes: &mut u32) {
+        *passes = passes.saturating_add(1);
+        if *passes <= PASSES_WAITED {
+            return;
+        }
+
+        match self.expired() {
+            Ok(hosts) => self.remove(&hosts).await,
+            Err(error) => tracing::debug!("cannot look for silent ephemeral hosts: {error}"),
+        }
+    }
+
+    fn on_standby(&mut self) {
+        self.cluster.alarms.clear(ALARM);
+    }
+}
+
+impl Expiry {
+    fn expired(&self) -> Result<Vec<MemberRecord>, ApiError> {
+        let store = &self.cluster.records;
+        let voters = store.raft().status().voters;
+
+        let mut expired = Vec::new();
+        for (id, silent) in silent_hosts::all(store)?.iter().filter(|(id, _)| !voters.contains(&id.0)) {
+            if let Some(record) = store.get_local::<MemberRecord>(&records::member_key(*id))?
+                && let Some(limit) = record.value.ephemeral_seconds
+                && self.cluster.silence_clock.silence(store, silent)? >= limit
+            {
+                expired.push(record.value);
+            }
+        }
+        Ok(expired)
+    }
+
+    async fn remove(&self, hosts: &[MemberRecord]) {
+        let Expiry { cluster, registry } = self;
+
+        let mut problem = None;
+        for host in hosts {
+            let author = author::node(&cluster.node_name, "the ephemeral host has been silent for too long");
+            let removal = HostRemoval { cluster, registry, author: &author, requester: Requester::Leader };
+
+            match removal.purge(host).await {
+                Ok(_) => tracing::info!(
+                    "removed the ephemeral host {}, which has been silent for too long",
+                    host.name
+                ),
+                Err(error) if error.is_temporary() => {
+                    tracing::debug!("cannot remove {} yet: {error}", host.name)
+                }
+                Err(error) => {
+                    let start = Message::from(format!("cannot remove the ephemeral host {}: ", host.name));
+                    problem = Some(start.then(error.status().text()));
+                }
+            }
+        }
+        cluster.alarms.set(ALARM, Vec::from_iter(problem));
+    }
+}

@@ -1,0 +1,109 @@
+//! Removes a host together with its labels, its protection and its own rules.
+//!
+//! The host must stay closed. So the transaction that deletes its objects also marks its tombstone as purged, and a node that finds that
+//! mark keeps its last rules.
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::membership::{self, MemberRef, MembershipError};
+use appliance_cluster::records::{self, MemberRecord, RemovedRecord, audit, record_store, silent_hosts};
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_registry::write::purge::Purge;
+use appliance_resources::{Message, ResourceKey};
+use appliance_storage::{Author, Compare, Op};
+use time::OffsetDateTime;
+
+type Transaction = (Vec<Compare>, Vec<Op>);
+
+pub(crate) struct HostRemoval<'a> {
+    pub(crate) cluster: &'a ClusterHandle,
+    pub(crate) registry: &'a Registry,
+    pub(crate) author: &'a Author,
+    pub(crate) requester: Requester,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Requester {
+    Operator,
+    /// The host is ephemeral. It is removed only while it is silent, and even if a PolicyTest fails afterwards.
+    Leader,
+}
+
+impl HostRemoval<'_> {
+    /// Returns the objects that [`HostRemoval::purge`] would delete.
+    pub(crate) async fn preview(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
+        self.write(host, &|| Ok(Transaction::default()), true).await
+    }
+
+    /// Returns the deleted objects.
+    pub(crate) async fn purge(&self, host: &MemberRecord) -> Result<Vec<ResourceKey>, ApiError> {
+        let store = &self.cluster.records;
+        let is_replica = store.reader().contains(&records::member_key(host.id))
+            && !store.raft().status().is_in_group(host.id.0);
+        if is_replica {
+            return self.write(host, &|| self.deletion_of_replica(host), false).await;
+        }
+
+        // A change of the Raft group cannot be part of a transaction, so it comes first.
+        self.preview(host).await?;
+        membership::remove(self.cluster, self.author, &host.id.to_string()).await?;
+
+        self.write(host, &|| self.mark_of_tombstone(host), false).await.map_err(|error| {
+            let status = error.into_status();
+            let message =
+                Message::from(format!("{} is removed, but its protection is still stored: ", host.name))
+                    .then(status.text())
+                    .then(". To delete it: ")
+                    .ctl(format!("delete node {}", host.name));
+            status.with_message(message).into()
+        })
+    }
+
+    async fn write(
+        &self,
+        host: &MemberRecord,
+        removal: &(dyn Fn() -> Result<Transaction, ApiError> + Sync),
+        dry_run: bool,
+    ) -> Result<Vec<ResourceKey>, ApiError> {
+        let request =
+            Purge { host: &host.name, removal, skips_tests: self.requester == Requester::Leader, dry_run };
+
+        Box::pin(self.registry.purge(Author { request: None, ..self.author.clone() }, &request)).await
+    }
+
+    fn deletion_of_replica(&self, host: &MemberRecord) -> Result<Transaction, ApiError> {
+        let store = &self.cluster.records;
+        let member = MemberRef::from(host);
+        let record = store.get_local::<MemberRecord>(&records::member_key(host.id))?;
+        let record = record.ok_or_else(|| MembershipError::Unknown(host.name.clone()))?;
+
+        let tombstone = RemovedRecord::of(&record.value, &self.author.name, OffsetDateTime::now_utc());
+        let (mut compare, mut then) =
+            membership::deletion(self.cluster, &member, &RemovedRecord { purged: true, ..tombstone })?;
+        compare.push(record.unchanged());
+        then.push(audit::entry(format!("removed {member}, with its protection and its own rules"))?);
+
+        if self.requester == Requester::Leader {
+            let key = silent_hosts::key(host.id);
+            if !store.reader().contains(&key) {
+                return Err(MembershipError::Conflict.into());
+            }
+            compare.push(Compare::Exists { key });
+        }
+        Ok((compare, then))
+    }
+
+    fn mark_of_tombstone(&self, host: &MemberRecord) -> Result<Transaction, ApiError> {
+        let store = &self.cluster.records;
+        let name_key = records::name_key(&host.name);
+
+        // Another host may have joined with the name since, and the objects are its own then.
+        let tombstone = store.get_local::<RemovedRecord>(&records::removed_key(host.id))?;
+        let tombstone =
+            tombstone.filter(|_| !store.reader().contains(&name_key)).ok_or(MembershipError::Conflict)?;
+
+        let compare = vec![tombstone.unchanged(), Compare::Absent { key: name_key }];
+        let mark = record_store::put(tombstone.key, &RemovedRecord { purged: true, ..tombstone.value })?;
+        Ok((compare, vec![mark]))
+    }
+}

@@ -1,0 +1,148 @@
+//! `member remove`: for one host, for a stolen one, or for all that the node selects.
+
+use appliance_protocol::members::{MemberChanged, MemberName, Preview, Removal, Removed, RemovedHost};
+use appliance_protocol::path;
+use appliance_resources::Message;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
+use serde_json::json;
+
+use super::args::MemberRemove;
+use super::{cluster_error, cluster_path, cluster_status, confirm, post, print_message};
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::table::Table;
+use crate::response::decode;
+use crate::views::words::{duration, many};
+
+pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let is_plain = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
+
+    match &args.members[..] {
+        [name] if args.stolen => remove_stolen(name, args.yes, env).await,
+        _ if args.stolen => Err("--stolen takes one host, because each has its own report".into()),
+        [name] if is_plain => remove(name, args.yes, env).await,
+        _ => remove_several(args, env).await,
+    }
+}
+
+async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let request = Removal {
+        hosts: args.members.clone(),
+        labels: args.labels.iter().cloned().collect(),
+        silent_for_seconds: args.silent_for.map(|silence| silence.as_secs()),
+        purge: args.purge,
+        dry_run: true,
+    };
+    let Removed { hosts, kept } = decode(&post(&client, path::REMOVALS, &request).await?)?;
+
+    if !kept.is_empty() {
+        let names = first_names(&kept, NAMED_MAX);
+        env.console.warn(format!(
+            "a voter, or the host that runs this command, is removed only by its name: {names}"
+        ));
+    }
+    if hosts.is_empty() {
+        env.console.out("No host matches, so nothing is removed.\n");
+        return Ok(ExitStatus::Success);
+    }
+
+    env.console.out(&table(&hosts, args.purge));
+    if args.dry_run {
+        env.console.out(&format!("{} would be removed.\n", many(hosts.len(), "host", "hosts")));
+        return Ok(ExitStatus::Success);
+    }
+    confirm(env, args.yes, question(hosts.len(), args.purge))?;
+
+    // Each request has the conditions again, so a host stays if it has returned since the question.
+    for RemovedHost { member: MemberName { id, name }, .. } in &hosts {
+        let request = Removal { hosts: vec![id.clone()], dry_run: false, ..request.clone() };
+        let response = post(&client, path::REMOVALS, &request).await;
+        let removed: Removed =
+            decode(&response.map_err(|why| why.context(format!("cannot remove {name}: ")))?)?;
+
+        let result =
+            if removed.hosts.is_empty() { "stays, because it does not match any more" } else { "is removed" };
+        env.console.out(&format!("{name} {result}.\n"));
+    }
+
+    if !args.purge {
+        let names = Vec::from_iter(hosts.iter().map(|host| host.member.name.as_str())).join(" ");
+        let note = Message::from("Their labels and their protection are still stored. To delete them: ");
+        env.console.say(note.ctl(format!("delete node {names}")).then("\n"));
+    }
+    Ok(ExitStatus::Success)
+}
+
+fn table(hosts: &[RemovedHost], purges: bool) -> String {
+    let row = |host: &RemovedHost| {
+        let state = match host.silent_seconds {
+            Some(0) => "silent".to_owned(),
+            Some(seconds) => format!("silent for {}", duration(seconds)),
+            None => "connected".to_owned(),
+        };
+        let state = if host.is_voter { format!("voter, {state}") } else { state };
+
+        let mut row = vec![host.member.name.clone(), state];
+        row.extend(purges.then(|| host.own_rules.to_string()));
+        row
+    };
+
+    let mut headings = vec!["NAME", "STATE"];
+    headings.extend(purges.then_some("OWN RULES"));
+    Table::new(&headings, hosts.iter().map(row).collect()).render()
+}
+
+fn question(count: usize, purges: bool) -> String {
+    let hosts = many(count, "host", "hosts");
+    let objects = if purges {
+        " The cluster also deletes the labels, the protection and the own rules of each."
+    } else {
+        ""
+    };
+
+    format!(
+        "{hosts} will be removed from the cluster permanently.{objects} A removed host keeps enforcing its last rules."
+    )
+}
+
+async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let status = cluster_status(&client).await?;
+    let members = status.members.iter().map(|member| (&member.id, &member.name));
+    let hosts = members.chain(status.not_returned.iter().map(|host| (&host.id, &host.name)));
+    let hosts: Vec<_> = hosts.map(|(id, name)| MemberName { id: id.clone(), name: name.clone() }).collect();
+    let Some(member) = hosts.iter().find(|host| host.id == name || host.name == name) else {
+        let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+        return Err(format!("there is no member '{name}'; the members are {}", names.join(", ")).into());
+    };
+    let question = Message::from(format!(
+        "{} ({}) will be removed from the cluster permanently. ",
+        member.name, member.id
+    ))
+    .then("Its host keeps enforcing its ")
+    .either("last policy", "last rules")
+    .then(".");
+    confirm(env, yes, &question)?;
+    let path = cluster_path(path::MEMBERS, &member.id, "");
+    let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
+    print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
+    env.console.say(
+        Message::default()
+            .either("Its Node and its host endpoints", "Its labels and its protection")
+            .then(" are still stored. To delete them: ")
+            .ctl(format!("delete node {}", member.name))
+            .then("\n"),
+    );
+    Ok(ExitStatus::Success)
+}
+
+async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
+    if !yes {
+        let preview: MemberChanged = decode(&post(&client, &path, &Preview { dry_run: true }).await?)?;
+        confirm(env, false, preview.done.text())?;
+    }
+    print_message(env, &post(&client, &path, &Preview::default()).await?, format!("{name} is removed."));
+    Ok(ExitStatus::Success)
+}

@@ -1,0 +1,33 @@
+//! `cluster-access`. At a terminal, it shows the plan and asks.
+
+use appliance_resources::command::{ClusterPortsSpec, CommandSpec};
+
+use super::protect::read_consent;
+use super::send::Command;
+use crate::args::firewall::ClusterAccess;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::views::plan::PlanView;
+
+pub(super) fn spec(args: &ClusterAccess) -> ClusterPortsSpec {
+    ClusterPortsSpec { from: args.from.clone() }
+}
+
+pub(crate) async fn run(args: &ClusterAccess, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let mut command =
+        Command::new(env, CommandSpec { cluster_access: Some(spec(args)), ..CommandSpec::default() })?;
+    let is_change = command.preview().await?.changed == Some(true);
+
+    if args.change.objects().is_none()
+        && let Some(plan) = command.plan(env, args.change.is_wide()).await
+    {
+        plan.show_as_paragraph(env, PlanView::default());
+    }
+    if is_change && env.interactive && !args.yes && !args.change.is_dry_run() {
+        (env.discard_typed)();
+        env.console.err("Continue? [y/N] ");
+        read_consent(env)?;
+    }
+
+    command.run(env, &args.change).await
+}
