@@ -133,8 +133,10 @@ endif
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
+	@tests/setup baseline 1cf198f1
 	$(if $(BASELINE),@tests/setup baseline $(BASELINE))
 	$(BUILD_BENCH)
+	$(ROOT) target/release/bench cost $(COST)
 	$(if $(BASELINE),BENCH_BINARY=$(CURDIR)/target/tools/baselines/$(BASELINE)/appliance $(ROOT) target/release/bench fleet --nodes $(NODES) $(FLEET))
 	$(ROOT) target/release/bench fleet --nodes $(NODES) $(FLEET)
 	$(ROOT) target/release/bench replicas --replicas $(REPLICAS)

@@ -30,7 +30,10 @@ pub struct Node {
     environment: Vec<(String, String)>,
     wrapper: Vec<String>,
     binary: PathBuf,
+    config: PathBuf,
     directory: TempDir,
+    /// Replaces the run directory within `directory`.
+    run_dir_in_memory: Option<TempDir>,
     process: Option<Child>,
 }
 
@@ -71,7 +74,9 @@ impl Node {
             environment: Vec::new(),
             wrapper: Vec::new(),
             binary: prerequisites::appliance(),
+            config: "/dev/null".into(),
             directory: TempDir::with_prefix("appliance-").expect("a temporary directory"),
+            run_dir_in_memory: None,
             process: None,
         };
         if is_test {
@@ -96,6 +101,25 @@ impl Node {
     /// Runs the process under another program, from the next start on.
     pub fn set_wrapper(&mut self, words: &[&str]) {
         self.wrapper = words.iter().map(ToString::to_string).collect();
+    }
+
+    /// Puts the run directory into a tmpfs before the first start, as on a real host. Its files then do not count as writes to the disk.
+    ///
+    /// # Panics
+    /// If this machine has no `/dev/shm`.
+    pub fn keep_run_dir_in_memory(&mut self) {
+        self.run_dir_in_memory =
+            Some(TempDir::with_prefix_in("appliance-", "/dev/shm").expect("a folder in /dev/shm"));
+    }
+
+    /// Sets the file with the settings for the next start.
+    pub fn set_config(&mut self, file: &Path) {
+        file.clone_into(&mut self.config);
+    }
+
+    /// Sets the node name for the next start.
+    pub fn set_name(&mut self, name: &str) {
+        name.clone_into(&mut self.name);
     }
 
     /// Sets the version of `appliance` for the next start.
@@ -161,7 +185,7 @@ impl Node {
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words);
         command.arg("run").arg("--data-dir").arg(data_dir).arg("--run-dir").arg(self.run_dir());
-        command.args(["--config", "/dev/null", "--node-name", &self.name]).args(&self.arguments);
+        command.arg("--config").arg(&self.config).args(["--node-name", &self.name]).args(&self.arguments);
         // The node would warn that the seed of the tests is not a setting.
         command.env_remove("APPLIANCE_SEED");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
@@ -475,7 +499,9 @@ impl Node {
     /// The directory that a reboot empties.
     #[must_use]
     pub fn run_dir(&self) -> PathBuf {
-        self.path().join("run")
+        self.run_dir_in_memory
+            .as_ref()
+            .map_or_else(|| self.path().join("run"), |folder| folder.path().to_owned())
     }
 
     fn log_path(&self) -> PathBuf {

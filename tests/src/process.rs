@@ -56,6 +56,13 @@ pub fn traffic(pid: u32) -> (u64, u64) {
     (counter(0), counter(8))
 }
 
+/// The bytes that a process has sent to a disk. In a tmpfs, this stays 0.
+#[must_use]
+pub fn written(pid: u32) -> u64 {
+    let counters = fs::read_to_string(format!("/proc/{pid}/io")).expect("the counters of the process");
+    counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).expect("write_bytes")
+}
+
 /// The disk space of all files in a directory, in bytes.
 #[must_use]
 pub fn disk(directory: &Path) -> u64 {

@@ -72,6 +72,60 @@ fn ports_are_closed_to_other_networks_also_on_trial() {
 }
 
 #[test]
+fn command_limits_the_ports_and_has_a_line_in_the_rules_file() {
+    let mut cluster = start();
+    add_restricted(&mut cluster);
+    let (office, outsider) = (cluster.network.host(50), cluster.network.host(51));
+    let node = &cluster.nodes[0];
+    let run = |line: &str| node.ctl(&Vec::from_iter(line.split(' '))).success();
+    let sync = |file: &str| node.ctl_with(&["sync", "-f", "-", "--yes", "--wait"], file);
+    let open = || [open_ports(&cluster, &office), open_ports(&cluster, &outsider)];
+    let advice = "cluster-access --from NETWORK";
+
+    run("protect --all --yes --now --ssh-port 22 --wait");
+    let unlimited = run("export");
+    assert!(node.view("status").success().contains(advice) && node.view("report").success().contains(advice));
+
+    let line = format!("cluster-access --from {},{}", office.ipv4, office.ipv6);
+    let planned = node.view(&format!("{line} --dry-run")).success();
+    assert!(planned.contains("6443") && planned.contains("would be open to"), "{planned}");
+    assert_eq!(open(), [4, 4]);
+
+    run(&format!("{line} --wait"));
+    assert_eq!(open(), [4, 0]);
+    assert!(
+        !node.view("status").success().contains(advice) && !node.view("report").success().contains(advice)
+    );
+    assert!(node.view("history").success().contains(&line));
+    let limited = run("export");
+    assert!(limited.contains(&line), "{limited}");
+    assert_eq!(node.ctl_with(&["sync", "-f", "-", "--check"], &limited).code, 0);
+
+    let kept = sync(&unlimited);
+    assert!(kept.code == 0 && kept.err.contains("stay limited"), "{kept:?}");
+    assert_eq!(open(), [4, 0]);
+
+    run("cluster-access --from members --wait");
+    assert_eq!(open(), [0, 0]);
+    run("cluster ping");
+
+    run("undo --now --wait");
+    assert_eq!(open(), [4, 0]);
+    run("cluster-access --from any --confirm 10m --detach");
+    eventually_true("the trial to open the ports", || open() == [4, 4]);
+    run("trial abort");
+    eventually_true("the limit to return", || open() == [4, 0]);
+
+    let _ = sync(&format!("{unlimited}cluster-access --from any\n")).success();
+    assert_eq!(open(), [4, 4]);
+    let _ = sync(&limited).success();
+    assert_eq!(open(), [4, 0]);
+
+    assert!(sync(&format!("{limited}{line}\n")).failure().contains("has cluster-access too"));
+    assert!(node.ctl(&["cluster-access", "--from", "role=web"]).failure().contains("only addresses"));
+}
+
+#[test]
 fn member_whose_address_changes_connects_again() {
     let mut cluster = start();
     let edge = add_restricted(&mut cluster);

@@ -25,6 +25,7 @@ mod members;
 mod names;
 mod network;
 mod partitions;
+mod quorum_risks;
 mod random_failures;
 mod reads;
 mod rejected_joins;

@@ -83,6 +83,7 @@ page_tests! {
     readme: "README.md",
     cluster_clusters: "docs/cluster/clusters.md",
     cluster_edge: "docs/cluster/edge.md",
+    cluster_fleet: "docs/cluster/fleet.md",
     cluster_monitoring: "docs/cluster/monitoring.md",
     everyday_allow_and_block: "docs/everyday/allow-and-block.md",
     everyday_bans: "docs/everyday/bans.md",

@@ -78,6 +78,10 @@ fn replica_returns_after_idle_timeouts_and_the_cluster_access_does_not_admit_its
     );
     assert_follows(&cluster, &site.node, "one");
 
+    let refusal = ctl(&cluster.nodes[0], "cluster-access --from 192.0.2.0/24").failure();
+    let advice = format!("cluster-access --from {},192.0.2.0/24", front.ipv4);
+    assert!(refusal.contains("would cut off shop1") && refusal.contains(&advice), "{refusal}");
+
     let access = "{apiVersion: appliance/v1, kind: ClusterAccess, metadata: {name: default}, spec: {nets: [192.0.2.0/24]}}";
     let applied = cluster.nodes[0].ctl_with(&["apply", "-f", "-"], access);
     assert!(applied.err.contains(&format!("shop1 through {}", front.ipv4)), "{applied:?}");

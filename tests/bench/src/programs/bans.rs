@@ -151,17 +151,17 @@ fn memory_after_use(node: &Node) -> f64 {
 }
 
 /// Addresses that are scattered over 32.0.0.0/8, as those of real clients are.
-fn addresses(numbers: Range<u32>) -> Vec<Ipv4Addr> {
+pub(super) fn addresses(numbers: Range<u32>) -> Vec<Ipv4Addr> {
     numbers
         .map(|number| Ipv4Addr::from_bits(0x2000_0000 | (number.wrapping_mul(2_654_435_761) & 0x00ff_ffff)))
         .collect()
 }
 
-fn send(api: &Api, spec: Value) {
+pub(super) fn send(api: &Api, spec: Value) {
     let response = api.ask("POST", COMMANDS, Some(&json!({"spec": spec}))).expect("a response");
     assert_eq!(response.status, 201, "{}", response.body);
 }
 
-fn ctl(node: &Node, line: &str) -> String {
+pub(super) fn ctl(node: &Node, line: &str) -> String {
     node.ctl(&line.split(' ').collect::<Vec<_>>()).success()
 }

@@ -1,6 +1,5 @@
 //! What a node costs a small device while nothing happens: memory, CPU, writes to the disk, and disk space.
 
-use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -9,7 +8,7 @@ use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::packets;
-use appliance_tests::process::{cpu, disk, own_data, peak_rss, rss};
+use appliance_tests::process::{cpu, disk, own_data, peak_rss, rss, written};
 use appliance_tests::testbed::object;
 
 const POLICIES: usize = 100;
@@ -94,10 +93,4 @@ fn manifest() -> String {
         )
     };
     (0..POLICIES).map(policy).chain((1..=4).map(endpoint)).collect::<Vec<_>>().join("\n---\n")
-}
-
-/// The bytes that a process has sent to a disk. In a tmpfs, this stays 0.
-fn written(pid: u32) -> u64 {
-    let counters = fs::read_to_string(format!("/proc/{pid}/io")).expect("the counters of the process");
-    counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).expect("write_bytes")
 }

@@ -6,6 +6,7 @@ mod bans;
 mod blocks;
 mod cluster;
 mod commands;
+mod cost;
 mod edge;
 mod fleet;
 mod idle;
@@ -50,4 +51,5 @@ pub(crate) const USUAL: &[Program] = &[
 ];
 
 /// What `make bench-fleet` runs.
-pub(crate) const MANY_HOSTS: &[Program] = &[("fleet", fleet::run), ("replicas", replicas::run)];
+pub(crate) const MANY_HOSTS: &[Program] =
+    &[("cost", cost::run), ("fleet", fleet::run), ("replicas", replicas::run)];
