@@ -41,8 +41,8 @@ impl Replayed {
     }
 }
 
-/// Applies all entries of a stopped member's log that `machine` does not have yet. The log is checked as at a start,
-/// and is not changed.
+/// Applies all entries of a stopped member's log that `machine` does not have yet. The log is checked and repaired as at
+/// a start, and is not changed otherwise.
 pub fn replay<M: StateMachine>(config: &Config, machine: &mut M) -> Result<Replayed, StartError> {
     let dir = config.wal_dir();
     if !dir.is_dir() {

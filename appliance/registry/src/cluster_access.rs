@@ -33,6 +33,14 @@ impl Registry {
         }
         Ok(open_trial::read(reader)?.is_some_and(|trial| trial.value.changes(&key)))
     }
+
+    /// Whether the ClusterAccess has no network, so that no host can join.
+    pub fn admits_only_members(&self) -> Result<bool, ApiError> {
+        let stored =
+            self.reader().get(&Key::from(key().path()))?.map(|record| stored::decode(&key(), &record.value));
+
+        Ok(matches!(stored, Some(Ok(AnyResource::ClusterAccess(access))) if access.spec.nets.is_empty()))
+    }
 }
 
 /// Refuses a write that would cut off its own client.

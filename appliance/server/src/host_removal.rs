@@ -45,8 +45,10 @@ impl HostRemoval<'_> {
         }
 
         // A change of the Raft group cannot be part of a transaction, so it comes first.
-        self.preview(host).await?;
-        membership::remove(self.cluster, self.author, &host.id.to_string()).await?;
+        if !store.reader().contains(&records::removed_key(host.id)) {
+            self.preview(host).await?;
+            membership::remove(self.cluster, self.author, &host.id.to_string()).await?;
+        }
 
         self.write(host, &|| self.mark_of_tombstone(host), false).await.map_err(|error| {
             let status = error.into_status();
@@ -54,7 +56,7 @@ impl HostRemoval<'_> {
                 Message::from(format!("{} is removed, but its protection is still stored: ", host.name))
                     .then(status.text())
                     .then(". To delete it: ")
-                    .ctl(format!("delete node {}", host.name));
+                    .ctl(format!("member remove {} --purge", host.name));
             status.with_message(message).into()
         })
     }
@@ -104,6 +106,8 @@ impl HostRemoval<'_> {
 
         let compare = vec![tombstone.unchanged(), Compare::Absent { key: name_key }];
         let mark = record_store::put(tombstone.key, &RemovedRecord { purged: true, ..tombstone.value })?;
-        Ok((compare, vec![mark]))
+        let action =
+            format!("deleted the protection and the own rules of the removed {}", MemberRef::from(host));
+        Ok((compare, vec![mark, audit::entry(action)?]))
     }
 }

@@ -218,7 +218,8 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
     let data_dir = DataDir::open(&config.data_dir)?;
     switch::finish(&data_dir)?;
     recover::at_start(data_dir.path(), config.force_new_cluster).await?;
-    forget_unused_cluster(config, &data_dir);
+    mark_unused_cluster(config, &data_dir);
+    unused_cluster::finish(&data_dir)?;
 
     let checked = async {
         let mode = StartMode::choose(config, &data_dir)?;
@@ -239,14 +240,14 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
 }
 
 /// Lets the settings `join` and `token` apply to a node that has nothing to lose. After an error, the node keeps its cluster.
-fn forget_unused_cluster(config: &Config, data_dir: &DataDir) {
+fn mark_unused_cluster(config: &Config, data_dir: &DataDir) {
     let (Some(_), Some(token)) = (&config.join, &config.token) else { return };
     let has_objects = |identity: &NodeIdentity, reader: &Reader| {
         let defaults = default_objects::objects(&identity.cluster_id, &identity.node_name, &[]);
         !default_content::differences(reader, &defaults).is_ok_and(|objects| objects.is_empty())
     };
 
-    if let Err(error) = off_runtime(|| unused_cluster::forget(data_dir, token, has_objects)) {
+    if let Err(error) = off_runtime(|| unused_cluster::mark(data_dir, token, has_objects)) {
         tracing::warn!(
             "cannot check whether this node has rules of its own, so it keeps its cluster: {error}"
         );

@@ -273,7 +273,7 @@ pub(crate) enum Member {
     /// Give the name of a member to a host that cannot join with it, such as a reflashed device
     #[command(after_help = "Examples:\n  \
         appliance cluster check    # prints this command for each such host\n  \
-        appliance member replace shop-17 --with 4f1c09a2be77d013\n\n\
+        appliance member replace shop-17 --with 4f1c09a2be77d0135c8e\n\n\
         The old member is removed, and only the host with this fingerprint can join with the name. It gets the labels and the\n\
         rules of the name. The command fails while the old member is connected.")]
     Replace {
@@ -308,7 +308,7 @@ pub(crate) struct MemberRemove {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask for confirmation
-    #[arg(long)]
+    #[arg(short = 'y', long)]
     pub(crate) yes: bool,
 }
 

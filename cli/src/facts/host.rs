@@ -76,8 +76,10 @@ pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
         let cause = Message::from("it does not answer, so it may have ");
         problems.push(cause.either("an older policy", "older rules; `appliance cluster status` shows why"));
     } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
-        let cause = Message::from("it has no quorum or lags behind the leader, so ");
-        problems.push(cause.either("its policy may be old", "its rules may be old"));
+        problems.push(Message::default().either(
+            "it has no quorum or lags behind the leader, so its policy may be old",
+            "it has no quorum, lags behind or was removed, so its rules may be old",
+        ));
     }
     problems
 }

@@ -17,7 +17,7 @@ const COMMANDS_MAX: usize = 5;
 
 /// Whether a node has made this revision by itself, for example to delete a rule that has ended. A join is what a person has done.
 pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
-    spec.author.starts_with("system:") && !spec.is_join
+    spec.author.starts_with("system:") && !spec.is_join && !spec.is_purge
 }
 
 pub(crate) fn render(screen: Screen, revisions: &[Revision], now: Time, is_wide: bool) -> Page {

@@ -77,10 +77,16 @@ impl Log {
         if deferred.ticks < self.deferred_ticks_max { Ok(()) } else { self.write_and_allow_deferring() }
     }
 
-    /// Lets the log begin after the state, if the state has entries that a crash has kept from the log.
-    pub(super) fn skip_lost_deferred(&mut self, applied: u64) -> Result<(), WalError> {
+    /// Whether a state with the entry `applied` has entries that a crash has kept from the log.
+    pub(crate) fn has_lost_deferred(&self, applied: u64) -> Result<bool, WalError> {
         let allowed = self.wal.get::<SnapshotMetadata>(Record::Deferring)?;
-        if applied <= self.last || allowed != Some(position(self.last, self.last_term)) {
+
+        Ok(applied > self.last && allowed == Some(position(self.last, self.last_term)))
+    }
+
+    /// Lets the log begin after such a state, which must be durable.
+    pub(super) fn skip_lost_deferred(&mut self, applied: u64) -> Result<(), WalError> {
+        if !self.has_lost_deferred(applied)? {
             return Ok(());
         }
 

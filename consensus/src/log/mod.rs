@@ -234,7 +234,7 @@ impl Log {
         }
     }
 
-    /// Writes all that is staged, which includes the deferred entries.
+    /// Writes all that is staged, which includes the deferred entries. Further ones need a new [`Record::Deferring`].
     fn commit(&mut self) -> Result<(), WalError> {
         self.deferred = None;
         self.wal.commit()

@@ -89,12 +89,23 @@ impl<M: StateMachine> RaftCore<M> {
     pub(crate) fn start_with_log(
         files: LogFiles,
         config: &Config,
-        machine: M,
+        mut machine: M,
         initial_voters: &[u64],
         incarnation: u64,
         send: Sender,
     ) -> Result<RaftCore<M>, StartError> {
         let log = Log::from_files(files, config, initial_voters, machine.applied_index())?;
+        if log.has_lost_deferred(machine.applied_index())? {
+            // The log is about to begin after the state, and cannot repair it then.
+            machine.checkpoint();
+            if let Err(error) = machine.export()() {
+                tracing::warn!(
+                    error,
+                    "cannot export the state; if it is damaged, this node needs a new copy"
+                );
+            }
+        }
+
         let applied = log.raft_applied_index(machine.applied_index());
         let (entries, bytes) = log.size();
         let mut core = RaftCore {

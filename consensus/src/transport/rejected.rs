@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// A rejection can be part of a recovery or a restart, so the usual pace continues for this time.
 const GRACE: Duration = Duration::from_secs(20);
@@ -20,36 +20,50 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A larger step of the wall clock ends a pause, because certificates may be valid at the new time.
 const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
 
-/// The time of the first rejection since the last connection.
+/// A rejection that comes later than this after the end of a pause begins a new series.
+const SERIES_GAP: Duration = Duration::from_secs(2 * 60);
+
+/// The rejections since the last connection. The receivers are the tasks that pause.
 #[derive(Default)]
-pub(crate) struct Rejected(watch::Sender<Option<Instant>>);
+pub(crate) struct Rejected(watch::Sender<Option<Series>>);
+
+#[derive(Clone, Copy)]
+struct Series {
+    first: Instant,
+    /// The end of the pause after the last rejection. Attempts that reach nobody do not move it, so an outage causes no pause.
+    next_attempt: Instant,
+}
 
 impl Rejected {
     /// Notes a rejection that another attempt will not change.
     pub(crate) fn note(&self) {
-        self.0.send_if_modified(|since| {
-            since.get_or_insert_with(Instant::now);
-            false
+        let now = Instant::now();
+
+        self.0.send_modify(|series| {
+            let continued = series.filter(|series| now < series.next_attempt + SERIES_GAP);
+            let first = continued.map_or(now, |series| series.first);
+
+            *series = Some(Series { first, next_attempt: now + pause_after(now - first) });
         });
     }
 
     /// Ends all pauses, because a member has accepted this node.
     pub(crate) fn clear(&self) {
-        self.0.send_if_modified(|since| since.take().is_some());
+        self.0.send_if_modified(|series| series.take().is_some());
     }
 
     /// Waits until the next attempt is due. Returns at once unless this node is rejected.
     pub(crate) async fn pause(&self) {
-        let mut since = self.0.subscribe();
-        let Some(first) = *since.borrow() else { return };
+        let mut series = self.0.subscribe();
+        let Some(Series { next_attempt, .. }) = *series.borrow() else { return };
 
         let ends_early = async {
             tokio::select! {
-                _ = since.wait_for(Option::is_none) => {}
+                _ = series.wait_for(Option::is_none) => {}
                 () = clock_step() => self.clear(),
             }
         };
-        let _ = timeout(pause_after(first.elapsed()), ends_early).await;
+        let _ = timeout_at(next_attempt, ends_early).await;
     }
 }
 
@@ -86,15 +100,30 @@ mod tests {
             rejected.pause().await;
         }
 
-        assert_eq!(minutes[..10], [0, 0, 0, 0, 1, 3, 10, 30, 60, 90][..]);
+        assert_eq!(minutes[..10], [0, 0, 0, 0, 0, 1, 3, 9, 27, 57][..]);
         assert!(minutes.len() < 60, "{minutes:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn outage_after_a_rejection_causes_no_pause() {
+        let rejected = Rejected::default();
+        rejected.note();
+        sleep(PAUSE_MAX).await;
+
+        let start = Instant::now();
+        rejected.pause().await;
+        rejected.note();
+        rejected.pause().await;
+
+        assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn connection_ends_the_pause_of_other_tasks() {
         let rejected = Rejected::default();
         rejected.note();
-        sleep(PAUSE_MAX).await;
+        sleep(SERIES_GAP / 2).await;
+        rejected.note();
 
         let start = Instant::now();
         let connect = async {

@@ -88,6 +88,8 @@ pub struct Removal {
     pub labels: BTreeMap<String, String>,
     /// For how long a host must have been silent.
     pub silent_for_seconds: Option<u64>,
+    /// Keep a voter even if it is named. A client that removes selected hosts one by one sets this.
+    pub keeps_voters: bool,
     /// Also delete the labels, the protection and the own rules of the hosts.
     pub purge: bool,
     /// Only find the hosts.
@@ -113,6 +115,8 @@ pub struct RemovedHost {
     pub member: MemberName,
     /// Whether it votes.
     pub is_voter: bool,
+    /// Whether its member was removed earlier, so that only its objects are left.
+    pub was_removed: bool,
     /// For how long it has been silent. `None` if it is connected.
     pub silent_seconds: Option<u64>,
     /// With `purge`: the number of its own rules, blocks and lists.

@@ -103,6 +103,8 @@ object! {
         "action" => action: String,
         /// Whether the action has added the author to the cluster.
         "isJoin" => is_join: bool,
+        /// Whether the action has deleted the protection of a removed host. That host keeps its last rules.
+        "isPurge" => is_purge: bool,
         /// The reason that the author gave.
         "reason" => reason: String,
         /// The commands that make this change. Lists have them only with the parameter commands=true.

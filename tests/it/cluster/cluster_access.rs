@@ -108,6 +108,7 @@ fn command_limits_the_ports_and_has_a_line_in_the_rules_file() {
     run("cluster-access --from members --wait");
     assert_eq!(open(), [0, 0]);
     run("cluster ping");
+    assert!(node.ctl(&["token", "create"]).err.contains("first admit the new host"));
 
     run("undo --now --wait");
     assert_eq!(open(), [4, 0]);

@@ -55,12 +55,16 @@ fn removal_selects_hosts_by_label_and_silence_and_shows_them_first() {
     skip_days(&cluster, 31);
     let silent_shops = || run(&cluster, "member remove --label role=shop --silent-for 30d --yes");
     let removed = eventually("a long silence", silent_shops, |printed| printed.contains("h3 is removed"));
-    assert!(removed.contains("delete node h3"), "{removed}");
+    assert!(removed.contains("member remove h3 --purge"), "{removed}");
     assert_eq!(members(&cluster), ["h1", "h2", "h4", "h5"]);
 
     run(&cluster, "member remove h4 h5 --yes");
     assert_eq!(members(&cluster), ["h1", "h2"]);
     assert!(run(&cluster, "export").contains("protect h5"), "the protection stays without --purge");
+
+    assert!(run(&cluster, "member remove h3 h5 --purge --yes").contains("removed earlier"));
+    let rules = run(&cluster, "export");
+    assert!(rules.contains("protect h4") && !rules.contains("h3") && !rules.contains("h5"), "{rules}");
 }
 
 #[test]
@@ -160,4 +164,7 @@ fn ephemeral_host_votes_only_if_it_is_promoted_and_then_never_expires() {
 
     cluster.eventually("the replica to expire", || members(&cluster), |members| members.len() < 4);
     assert_eq!(members(&cluster), ["h1", "h2", "h3"]);
+
+    let history = cluster.nodes[0].view("history").success();
+    assert!(history.contains("(h4), with its protection") && !history.contains("unprotect"), "{history}");
 }

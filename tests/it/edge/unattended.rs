@@ -145,9 +145,13 @@ fn only_the_approved_host_takes_over_a_name() {
     assert!(refusal.contains(&replace), "{refusal}");
 
     assert!(ctl(&cluster.nodes[0], &replace).failure().contains("h2 is still connected"));
-    assert!(
-        ctl(&cluster.nodes[0], "member replace h2 --with 4f1c").failure().contains("16 hexadecimal digits")
-    );
+    for typo in [
+        replace.replace("h2", "h22"),
+        replace.replace("--with ", "--with 0"),
+        "member replace h2 --with 4f1c".into(),
+    ] {
+        assert!(ctl(&cluster.nodes[0], &typo).failure().contains("typing error"), "{typo}");
+    }
     cluster.nodes[old].kill();
     wait_silent(&cluster, old);
     let _ = ctl(&cluster.nodes[0], &replace).success();
@@ -162,6 +166,27 @@ fn only_the_approved_host_takes_over_a_name() {
     assert!(reaches(&cluster, 0, new, SERVICE) && !reaches(&cluster, 0, new, 8080));
     assert!(ctl(&cluster.nodes[0], &replace).success().contains("already"));
     assert_eq!(members(&cluster), ["h1", "h2"]);
+}
+
+#[test]
+fn name_in_a_rule_of_another_host_stays_reserved_after_a_purge() {
+    let mut cluster = server();
+    let token = token(&cluster, "--restricted --label role=shop");
+    let devices = [(); 2].map(|()| add_device(&mut cluster, &token));
+    for line in [
+        "allow 80/tcp --from site-of:h2 --to h1",
+        "allow 81/tcp --from h3 --to h1",
+        "member remove h2 h3 --purge -y",
+    ] {
+        let _ = ctl(&cluster.nodes[0], line).success();
+    }
+
+    for device in devices {
+        let node = &mut cluster.nodes[device];
+        node.kill();
+        fs::remove_dir_all(node.data_dir()).unwrap();
+        assert!(assert_start_fails(node).contains("the cluster has rules"));
+    }
 }
 
 #[test]

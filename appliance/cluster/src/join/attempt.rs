@@ -242,7 +242,7 @@ impl JoinAttempt<'_> {
         add: &mut AddMember,
     ) -> Result<(), JoinRefusal> {
         let name = self.request.name.clone();
-        let fingerprint = replacement::fingerprint(&candidate.key);
+        let fingerprint = replacement::fingerprint(&name, &candidate.key);
         if let Some(member) = name_owner {
             return Err(JoinRefusal::NameTaken { name, member, fingerprint });
         }
@@ -254,7 +254,7 @@ impl JoinAttempt<'_> {
                 add.then.push(Op::Delete { key: approved.key });
                 None
             }
-            Some(_) => Some("approved another host".to_owned()),
+            Some(_) => return Err(JoinRefusal::OtherHostApproved { name, fingerprint }),
             None if token.restricted && !has_named_token => {
                 let absent = self.absent_namesake()?.map(|_| "a host that has not returned".to_owned());
                 reserved_names::find(self.records, &name)?.or(absent)

@@ -93,6 +93,11 @@ pub enum JoinRefusal {
          appliance ctl member replace {name} --with {fingerprint}"
     )]
     NameReserved { name: String, object: String, fingerprint: String },
+    #[error(
+        "an operator has approved another host for the node name {name}. To approve this host instead: appliance ctl member replace \
+         {name} --with {fingerprint}"
+    )]
+    OtherHostApproved { name: String, fingerprint: String },
     #[error("the token would protect this host, but {0}. A token without labels protects nothing")]
     ProtectionRefused(String),
     #[error("the token would protect this host, which is not possible at the moment: {0}")]
@@ -126,7 +131,9 @@ impl JoinRefusal {
             | JoinRefusal::ProtectionRefused(_)
             | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
             // With this reason, the new node keeps its key, whose fingerprint an operator can approve.
-            JoinRefusal::NameReserved { .. } => (403, Reason::AlreadyExists),
+            JoinRefusal::NameReserved { .. } | JoinRefusal::OtherHostApproved { .. } => {
+                (403, Reason::AlreadyExists)
+            }
             JoinRefusal::NameTaken { .. } => (409, Reason::AlreadyExists),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }

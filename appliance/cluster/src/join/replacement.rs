@@ -9,14 +9,19 @@ use std::time::Duration;
 
 use appliance_resources::Message;
 use appliance_storage::{Author, Key};
+use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
 
+use crate::access::token::hex;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::records::REPLACEMENTS;
 use crate::records::record_store::{self, RecordStore, RecordStoreError, Versioned};
 
-/// The length of a fingerprint, which is the beginning of the hash of a key.
-pub const FINGERPRINT_DIGITS: usize = 16;
+/// A fingerprint begins with so many digits of the hash of a key.
+const KEY_DIGITS: usize = 16;
+
+/// It ends with a checksum of these and of the node name, so that a typing error removes no member.
+const CHECK_BYTES: usize = 2;
 
 /// The alarm outlasts the longest pause between two attempts of a device.
 const ALARM_TIME: Duration = Duration::from_secs(15 * 60);
@@ -29,9 +34,17 @@ const HOSTS_MAX: usize = 20;
 
 const ALARM: &str = "refused names";
 
-/// The fingerprint of a key, from its hash.
-pub(crate) fn fingerprint(key_hash: &str) -> String {
-    key_hash.chars().take(FINGERPRINT_DIGITS).collect()
+/// The fingerprint of a host that wants this name, from the hash of its key.
+pub fn fingerprint(name: &str, key_hash: &str) -> String {
+    let key: String = key_hash.chars().take(KEY_DIGITS).collect();
+    let checksum = Sha256::digest(format!("{name} {key}"));
+
+    key + &hex(&checksum[..CHECK_BYTES])
+}
+
+/// Whether a text is a fingerprint for this name.
+pub fn is_fingerprint(name: &str, text: &str) -> bool {
+    fingerprint(name, text) == text
 }
 
 /// Reserves a name for the host with this fingerprint.
@@ -105,7 +118,7 @@ impl RefusedHosts {
         let is_settled = |host: &RefusedHost| {
             let approved = approved(&cluster.records, &host.name).ok().flatten();
             approved.is_some_and(|approved| approved.value == host.fingerprint)
-                || members.iter().any(|member| member.key.starts_with(&host.fingerprint))
+                || members.iter().any(|member| fingerprint(&host.name, &member.key) == host.fingerprint)
         };
         hosts.retain(|host, attempt| attempt.at.elapsed() < ALARM_TIME && !is_settled(host));
 
@@ -117,7 +130,7 @@ impl RefusedHosts {
 }
 
 fn describe(RefusedHost { name, fingerprint }: &RefusedHost, address: &str) -> Message {
-    Message::from(format!("a host at {address} cannot join as {name}, because that name is taken, so it has no rules from the cluster. "))
-        .then(format!("If it is another host, give it another name. If it is {name} with a new disk: "))
+    Message::from(format!("a host at {address} cannot join as {name}, because the cluster has another host or its rules under that name. "))
+        .then(format!("If it is another host, give it another name. If it really is {name}, for example with a new disk: "))
         .ctl(format!("member replace {name} --with {fingerprint}"))
 }

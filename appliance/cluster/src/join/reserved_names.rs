@@ -1,5 +1,6 @@
 //! Node names that have rights before a host has joined with them. A restricted host must not choose such a name by itself.
 
+use appliance_resources::host::sites::SET_PREFIX;
 use appliance_resources::{Kind, ResourceKey, protection};
 use appliance_storage::Key;
 use serde_json::Value;
@@ -32,6 +33,11 @@ pub(crate) fn find(records: &RecordStore, name: &str) -> Result<Option<String>, 
     let (_, policies) = reader.list(&Key::from(ResourceKey::prefix(Kind::GlobalNetworkPolicy, None)))?;
     if policies.iter().any(|policy| String::from_utf8_lossy(&policy.value).contains(&selector)) {
         return Ok(Some("rules".to_owned()));
+    }
+    let (_, sites) =
+        reader.list(&Key::from(ResourceKey::global(Kind::GlobalNetworkSet, SET_PREFIX).path()))?;
+    if sites.iter().any(|set| String::from_utf8_lossy(&set.value).contains(&selector)) {
+        return Ok(Some("rules with site-of:".to_owned()));
     }
     let settings = ResourceKey::global(Kind::FelixConfiguration, format!("node.{name}"));
     if reader.get(&Key::from(settings.path()))?.is_some() {

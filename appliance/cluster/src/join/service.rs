@@ -105,6 +105,7 @@ impl<P: Protector> JoinService<P> {
                     .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
             }
             JoinRefusal::NameTaken { name, fingerprint, .. }
+            | JoinRefusal::OtherHostApproved { name, fingerprint }
             | JoinRefusal::NameReserved { name, fingerprint, .. } => {
                 let host = RefusedHost { name: name.clone(), fingerprint: fingerprint.clone() };
                 self.refused_hosts.add(&self.cluster, host, &caller.address);

@@ -90,7 +90,7 @@ impl JoinSettings {
             }
             // The member may have added this node. The directory stays, so that the next attempt is the same member.
             Err(_) => Err(format!(
-                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does its ClusterAccess, if it has one, name \
+                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does `cluster-access`, if it was used there, admit \
                  this host? If only the response was lost, the same command completes the join",
                 TIME_LIMIT.as_secs(),
                 *node.progress.borrow()

@@ -3,20 +3,23 @@
 //! The package starts the node at once, so that is the state in which cloud-init or a disk image finds it. The node deletes the empty
 //! cluster, and then starts like a new one. Its saved ruleset stays.
 
+use std::path::PathBuf;
+
 use appliance_consensus::{Config as RaftConfig, offline};
 use appliance_storage::{Key, Reader, Store, StoreOptions};
 
 use crate::access::token::{JoinToken, TokenText};
+use crate::data_dir::files::{self, FileError};
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::data_dir::{DataDir, layout};
 use crate::peers::peers_file;
 use crate::pki::key_files::KeyFiles;
-use crate::records::{ABSENT, MEMBERS};
+use crate::records::{ABSENT, CREDENTIALS, MEMBERS, TOKENS};
 use crate::recovery::OperatorError;
 
-/// Deletes the data of the node if the token belongs to another cluster, and nothing would be lost. `has_objects` says whether a user has
+/// Gives up the data of the node if the token belongs to another cluster, and nothing would be lost. `has_objects` says whether a user has
 /// written something into the store. The call blocks.
-pub fn forget(
+pub fn mark(
     data_dir: &DataDir,
     token: &TokenText,
     has_objects: impl FnOnce(&NodeIdentity, &Reader) -> bool,
@@ -28,8 +31,8 @@ pub fn forget(
 
     let store = open_store(data_dir, &identity)?;
     let reader = store.reader();
-    let has_other_hosts = reader.count(&Key::from(MEMBERS), 2) > 1 || reader.has_any(&Key::from(ABSENT));
-    if has_other_hosts || has_objects(&identity, &reader) {
+    let has_records = [ABSENT, TOKENS, CREDENTIALS].iter().any(|prefix| reader.has_any(&Key::from(*prefix)));
+    if has_records || reader.count(&Key::from(MEMBERS), 2) > 1 || has_objects(&identity, &reader) {
         return Ok(());
     }
     drop((reader, store));
@@ -37,7 +40,24 @@ pub fn forget(
     tracing::info!(
         "this node has no rules and no other members, so it gives up its own cluster for that of the setting join"
     );
-    Ok(data_dir.delete_member()?)
+    files::create_directory(&data_dir.join(layout::JOINING))?;
+    Ok(files::write(&marker(data_dir), b"")?)
+}
+
+/// Deletes the data that [`mark`] has given up, also after a crash.
+pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
+    if !files::exists(&marker(data_dir))? {
+        return Ok(());
+    }
+
+    data_dir.delete_member()?;
+    files::remove_directory(&data_dir.join(layout::JOINING))?;
+    files::sync(data_dir.path())
+}
+
+/// Exists until the deletion is complete, in a folder that does not belong to the member.
+fn marker(data_dir: &DataDir) -> PathBuf {
+    data_dir.join(layout::JOINING).join("unused-cluster")
 }
 
 fn is_alone(data_dir: &DataDir, identity: &NodeIdentity) -> bool {

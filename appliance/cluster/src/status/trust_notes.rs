@@ -34,8 +34,11 @@ pub(crate) fn all(
     let public = trusted().filter(|member| member.public && !has_cluster_access);
     if let Some(names) = names(public.map(|member| &member.name)) {
         let risk = "The whole internet can connect to the cluster's ports on hosts with a public address";
-        let note = format!("{risk}: {names}. To limit that: ");
-        notes.push(Message::from(note).ctl("cluster-access --from NETWORK"));
+        let note = format!("{risk}: {names}. To limit that");
+        notes.push(Message::from(note).either(
+            ", create a ClusterAccess: appliance ctl explain clusteraccess",
+            ": appliance cluster-access --from NETWORK",
+        ));
     }
     notes
 }

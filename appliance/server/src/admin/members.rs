@@ -1,7 +1,7 @@
 //! `/cluster/members/…` and `/cluster/leader`: promotes, demotes, removes and replaces members, and transfers the leadership.
 
 use appliance_cluster::address::parse_node_name;
-use appliance_cluster::join::replacement::{self, FINGERPRINT_DIGITS};
+use appliance_cluster::join::replacement;
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberId, MemberRecord};
 use appliance_protocol::members::{
@@ -48,11 +48,8 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
 pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes) -> Answer {
     let Replacement { fingerprint } = decode(body)?;
     let fingerprint = fingerprint.to_lowercase();
-    if fingerprint.len() != FINGERPRINT_DIGITS || !fingerprint.bytes().all(|digit| digit.is_ascii_hexdigit())
-    {
-        let why = format!(
-            "a fingerprint has {FINGERPRINT_DIGITS} hexadecimal digits; copy the whole command from "
-        );
+    if !replacement::is_fingerprint(name, &fingerprint) {
+        let why = "nothing was changed, because the name or the fingerprint has a typing error; copy the whole command from ";
         return Err(Status::bad_request(Message::from(why).mention("cluster check")).into());
     }
     parse_node_name(name).map_err(|why| Status::bad_request(format!("the node name {name:?} {why}")))?;
@@ -62,7 +59,9 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     let old = cluster.records.members_local()?.into_iter().find(|member| member.name == name);
 
     // A script may repeat the command.
-    if let Some(member) = old.as_ref().filter(|member| member.key.starts_with(&fingerprint)) {
+    if let Some(member) =
+        old.as_ref().filter(|member| replacement::fingerprint(name, &member.key) == fingerprint)
+    {
         return changed(&MemberRef::from(member), format!("That host has joined as {name} already."));
     }
     if let Some(old) = &old {
@@ -71,10 +70,12 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     }
     replacement::approve(&cluster.records, &author, name, &fingerprint).await?;
 
-    let message = Message::from(format!("The new host gets the name {name}, with its labels and rules. "))
-        .then("With the settings join and token, it joins within five minutes. Otherwise repeat ")
-        .mention("join")
-        .then(" there.");
+    let removal = if old.is_some() { "The old member is removed. " } else { "" };
+    let message =
+        Message::from(format!("{removal}The new host gets the name {name}, with its labels and rules. "))
+            .then("With the settings join and token, it joins within five minutes. Otherwise repeat ")
+            .mention("join")
+            .then(" there.");
     Ok(response::json(StatusCode::OK, &Done::new(message)))
 }
 

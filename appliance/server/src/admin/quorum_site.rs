@@ -6,14 +6,13 @@ use appliance_protocol::status::{ClusterStatus, MemberStatus};
 use appliance_registry::planner_source::labels_of_host;
 use appliance_storage::{Fatal, Reader};
 
-/// The label that names the site of a host. Without it, the setting `site` counts.
+/// The label that names the site of a host.
 const SITE_LABEL: &str = "site";
 
 /// `None` also if no host is known to be at another site, because then nothing would be left that needs the quorum.
 pub(super) fn find(reader: &Reader, status: &ClusterStatus) -> Result<Option<String>, Fatal> {
     let site_of = |member: &MemberStatus| -> Result<Option<String>, Fatal> {
-        let label = labels_of_host(reader, &member.name)?.remove(SITE_LABEL);
-        Ok(label.or_else(|| Some(member.site.clone())).filter(|site| !site.is_empty()))
+        Ok(labels_of_host(reader, &member.name)?.remove(SITE_LABEL))
     };
 
     let mut voters_at = BTreeMap::<String, usize>::new();

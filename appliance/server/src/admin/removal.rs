@@ -1,14 +1,17 @@
 //! `POST /cluster/removals`: removes the hosts with some names, with a label, or with a long silence.
 
+use std::collections::BTreeMap;
+
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::membership::{self, MembershipError};
 use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::records::feature_level::FLEETS;
-use appliance_cluster::records::{self, MemberRecord, silent_hosts};
+use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, silent_hosts};
 use appliance_protocol::members::{MemberName, Removal, Removed, RemovedHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::planner_source::labels_of_host;
 use appliance_resources::{Kind, Message, ResourceKey, Status};
+use appliance_storage::Key;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -28,7 +31,7 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut removed = Removed::default();
     for (record, mut host) in select(cluster, &request)? {
         let is_own = record.id == cluster.member;
-        if request.hosts.is_empty() && (host.is_voter || is_own) {
+        if (request.hosts.is_empty() || request.keeps_voters) && (host.is_voter || is_own) {
             removed.kept.push(record.name);
             continue;
         }
@@ -81,6 +84,9 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
     let store = &cluster.records;
     let mut hosts = store.members_local()?;
     hosts.extend(store.absent_local()?.into_iter().map(|host| host.value));
+    if request.purge {
+        hosts.extend(removed_earlier(cluster, request, &hosts)?);
+    }
     hosts.sort_by(|one, other| one.name.cmp(&other.name));
 
     let mut named = Vec::new();
@@ -107,11 +113,45 @@ fn select(cluster: &ClusterHandle, request: &Removal) -> Result<Vec<(MemberRecor
         }
 
         let member = MemberName { id: record.id.to_string(), name: record.name.clone() };
-        let host =
-            RemovedHost { member, is_voter: voters.contains(&record.id.0), silent_seconds, own_rules: 0 };
+        let host = RemovedHost {
+            member,
+            is_voter: voters.contains(&record.id.0),
+            was_removed: store.reader().contains(&records::removed_key(record.id)),
+            silent_seconds,
+            own_rules: 0,
+        };
         selected.push((record, host));
     }
     Ok(selected)
+}
+
+/// The named hosts whose members are removed already, but whose objects are still stored.
+fn removed_earlier(
+    cluster: &ClusterHandle,
+    request: &Removal,
+    members: &[MemberRecord],
+) -> Result<Vec<MemberRecord>, ApiError> {
+    let store = &cluster.records;
+
+    let mut by_name = BTreeMap::new();
+    for tombstone in store.list_local::<RemovedRecord>(records::REMOVED)? {
+        let RemovedRecord { name, at, .. } = tombstone.value;
+        let Some(id) = records::id_of(&tombstone.key).and_then(|id| id.parse::<MemberId>().ok()) else {
+            continue;
+        };
+
+        if request.hosts.iter().any(|host| *host == name || host.parse() == Ok(id))
+            && members.iter().all(|member| member.name != name)
+            && store.reader().contains(&Key::from(ResourceKey::global(Kind::Node, &name).path()))
+        {
+            // Only the last member with a name can still run.
+            let latest = by_name.entry(name.clone()).or_insert_with(|| MemberRecord::new(id, &name, at));
+            if latest.joined < at {
+                *latest = MemberRecord::new(id, name, at);
+            }
+        }
+    }
+    Ok(by_name.into_values().collect())
 }
 
 fn has_labels(cluster: &ClusterHandle, host: &str, request: &Removal) -> Result<bool, ApiError> {

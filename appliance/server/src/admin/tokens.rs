@@ -112,6 +112,9 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     // Everything that can fail comes before the write, because only this response contains the token.
     let address = join_address(cluster)?;
+    let closed_ports = api.registry.admits_only_members()?.then(|| {
+        "only members can reach the ports of this cluster, so first admit the new host: appliance cluster-access --from NETWORK".to_owned()
+    });
     let keys = cluster.keyring.keys().borrow().clone();
     let (pin, issuer) = (keys.pin(), keys.summary().map(|keys| keys.issuer).unwrap_or_default());
     let pin = pin.ok_or_else(|| Status::internal("the CA that issued this node's certificate is unknown"))?;
@@ -151,7 +154,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
              --advertise-address, then create a new token"
         )
     });
-    Ok(warn(response::json(StatusCode::CREATED, &response), warning.as_slice()))
+    let warnings = Vec::from_iter(warning.into_iter().chain(closed_ports));
+    Ok(warn(response::json(StatusCode::CREATED, &response), &warnings))
 }
 
 fn token_lifetime(request: &TokenRequest) -> Result<Duration, ApiError> {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::records::audit::AuditRecord;
 use appliance_cluster::records::author::Provenance;
-use appliance_cluster::records::{self, AUDIT, MEMBERS};
+use appliance_cluster::records::{self, AUDIT, MEMBERS, RemovedRecord};
 use appliance_planner::as_command::{self, Line};
 use appliance_registry::bans;
 use appliance_registry::bans::records::net_in_key;
@@ -199,6 +199,11 @@ pub(crate) fn outline_spec(
 
 /// The commands for the wanted objects of a change.
 fn commands(change: &PastChange, is_wanted: impl Fn(&Key) -> bool) -> Vec<String> {
+    // The command for its objects would be `unprotect`, but the host stays closed.
+    if purges_host(change) {
+        return Vec::new();
+    }
+
     let mut changes = Vec::new();
     for event in change.events.iter().filter(|event| is_wanted(&event.key)) {
         let Some(key) = event.key.as_str().and_then(ResourceKey::parse) else { continue };
@@ -224,6 +229,17 @@ fn action(change: &PastChange) -> Option<String> {
     records::decode::<AuditRecord>(&written.value).ok().map(|record| record.action)
 }
 
+fn purges_host(change: &PastChange) -> bool {
+    let tombstones = change
+        .events
+        .iter()
+        .filter(|event| event.key.as_str().is_some_and(|key| key.starts_with(records::REMOVED)));
+    let mut written =
+        tombstones.filter_map(|event| records::decode::<RemovedRecord>(&event.after.as_ref()?.value).ok());
+
+    written.any(|tombstone| tombstone.purged)
+}
+
 fn adds_member(change: &PastChange) -> bool {
     let mut created = change.events.iter().filter(|event| event.before.is_none());
     created.any(|event| event.key.as_str().is_some_and(|key| key.starts_with(MEMBERS)))
@@ -242,6 +258,7 @@ pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, whole: Option<&P
         host: host.unwrap_or_default(),
         credential: credential.unwrap_or_default(),
         is_join: action.is_some() && whole.is_some_and(adds_member),
+        is_purge: whole.is_some_and(purges_host),
         action: action.unwrap_or_default(),
         reason: author.reason.clone(),
         changes,

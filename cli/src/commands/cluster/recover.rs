@@ -104,7 +104,7 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
          A recovery loses every write that only {lost} had. {here} continues alone with its own data, and the other \
          hosts join it.\n\
          The history of changes ends with a recovery. To keep a copy, first save the output of \
-         `appliance history --stale --since 0`.\n{on_replica}",
+         `appliance history --stale --commands --since 0`.\n{on_replica}",
         status.cluster,
         status.reachable_voters(),
         status.voters().count(),

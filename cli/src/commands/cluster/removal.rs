@@ -18,6 +18,9 @@ pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     let is_plain = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
 
     match &args.members[..] {
+        [label, ..] if label.contains('=') => {
+            Err(Message::from("a label needs a flag: ").ctl(format!("member remove --label {label}")).into())
+        }
         [name] if args.stolen => remove_stolen(name, args.yes, env).await,
         _ if args.stolen => Err("--stolen takes one host, because each has its own report".into()),
         [name] if is_plain => remove(name, args.yes, env).await,
@@ -31,6 +34,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         hosts: args.members.clone(),
         labels: args.labels.iter().cloned().collect(),
         silent_for_seconds: args.silent_for.map(|silence| silence.as_secs()),
+        keeps_voters: args.members.is_empty(),
         purge: args.purge,
         dry_run: true,
     };
@@ -43,7 +47,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         ));
     }
     if hosts.is_empty() {
-        env.console.out("No host matches, so nothing is removed.\n");
+        env.console.out("No host matches all that you have given, so nothing is removed.\n");
         return Ok(ExitStatus::Success);
     }
 
@@ -55,6 +59,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     confirm(env, args.yes, question(hosts.len(), args.purge))?;
 
     // Each request has the conditions again, so a host stays if it has returned since the question.
+    let mut names = Vec::new();
     for RemovedHost { member: MemberName { id, name }, .. } in &hosts {
         let request = Removal { hosts: vec![id.clone()], dry_run: false, ..request.clone() };
         let response = post(&client, path::REMOVALS, &request).await;
@@ -64,12 +69,14 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         let result =
             if removed.hosts.is_empty() { "stays, because it does not match any more" } else { "is removed" };
         env.console.out(&format!("{name} {result}.\n"));
+        names.extend(removed.hosts.into_iter().map(|host| host.member.name));
     }
 
-    if !args.purge {
-        let names = Vec::from_iter(hosts.iter().map(|host| host.member.name.as_str())).join(" ");
-        let note = Message::from("Their labels and their protection are still stored. To delete them: ");
-        env.console.say(note.ctl(format!("delete node {names}")).then("\n"));
+    if !args.purge && !names.is_empty() {
+        let note = Message::from(
+            "The labels, the protection and the rules of each are still stored. To delete them: ",
+        );
+        env.console.say(note.ctl(format!("member remove {} --purge", names.join(" "))).then("\n"));
     }
     Ok(ExitStatus::Success)
 }
@@ -77,6 +84,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
 fn table(hosts: &[RemovedHost], purges: bool) -> String {
     let row = |host: &RemovedHost| {
         let state = match host.silent_seconds {
+            _ if host.was_removed => "removed earlier".to_owned(),
             Some(0) => "silent".to_owned(),
             Some(seconds) => format!("silent for {}", duration(seconds)),
             None => "connected".to_owned(),
@@ -131,7 +139,10 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         Message::default()
             .either("Its Node and its host endpoints", "Its labels and its protection")
             .then(" are still stored. To delete them: ")
-            .ctl(format!("delete node {}", member.name))
+            .either(
+                format!("appliance ctl delete node {}", member.name),
+                format!("appliance member remove {} --purge", member.name),
+            )
             .then("\n"),
     );
     Ok(ExitStatus::Success)

@@ -80,6 +80,10 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     Table::new(&headings, tokens.into_iter().map(row).collect()).render()
 }
 
+fn in_days(seconds: u64) -> String {
+    if seconds.is_multiple_of(86_400) { format!("{}d", seconds / 86_400) } else { text::duration(seconds) }
+}
+
 /// The flags of `token create` that no other column shows.
 fn options(token: &TokenInfo) -> String {
     let protect = token.protect.clone().unwrap_or_default();
@@ -91,7 +95,7 @@ fn options(token: &TokenInfo) -> String {
         ("--outgoing", Vec::from_iter(protect.outgoing)),
         ("--forward", Vec::from_iter(protect.forward)),
         ("--guests", protect.guests.unwrap_or_default()),
-        ("--ephemeral", Vec::from_iter(token.ephemeral_seconds.map(text::duration))),
+        ("--ephemeral", Vec::from_iter(token.ephemeral_seconds.map(in_days))),
     ];
 
     let given = flags.iter().filter(|(_, values)| !values.is_empty());
