@@ -66,7 +66,7 @@ pub use error::{Fatal, OpenError, SnapshotError};
 pub use event::{Event, KeyChange, Outline, PastChange};
 pub use key::{KEY_BYTES_MAX, Key};
 pub use options::{ClusterId, HistoryBounds, StoreOptions};
-pub use reader::{Reader, Stopped};
+pub use reader::{Located, Reader, Stopped};
 pub use record::Record;
 pub use revision::Revision;
 pub use snapshot_file::{

@@ -4,6 +4,7 @@
 //! memory are read from sled afterwards, while a pin protects them from being purged.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::author::Author;
@@ -27,6 +28,25 @@ use crate::watch_cache::EventsAfter;
 #[derive(Clone, Debug)]
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
+}
+
+/// Records of one state that are not read yet. They have the order of the disk, so reading them in turn loads each page once.
+pub struct Located {
+    entries: Vec<(Key, IndexEntry)>,
+    db: Arc<Db>,
+    _pin: Pin,
+}
+
+impl Located {
+    /// The number of records.
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Reads some of the records. Their keys share the memory of the index.
+    pub fn read(&self, part: Range<usize>) -> impl Iterator<Item = Result<Record, Fatal>> {
+        self.entries[part].iter().map(|(key, entry)| read_current(&self.db, key, entry))
+    }
 }
 
 /// The store was closed, or it has failed.
@@ -127,10 +147,17 @@ impl Reader {
         oldest.map(|(key, _)| key.clone())
     }
 
-    /// Sorts keys in the order of their records on the disk. In this order, reading many small records loads each page once.
-    pub fn sort_for_reading(&self, keys: &mut [Key]) {
+    /// Finds the records with these keys, for a caller that reads very many. Keys without a record are left out.
+    pub fn locate<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Result<Located, Fatal> {
         let core = self.shared.read();
-        keys.sort_by_cached_key(|key| core.index.get(key).map(|entry| entry.counters.at));
+        core.db.failure()?;
+        let entries = keys.filter_map(|key| core.index.key_and_entry(key));
+        let entries = entries.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+        let mut located = Located { entries, db: core.db.clone(), _pin: core.pin() };
+        drop(core);
+
+        located.entries.sort_unstable_by_key(|(_, entry)| entry.counters.at);
+        Ok(located)
     }
 
     /// Whether a record exists. It reads only the index.
@@ -140,7 +167,7 @@ impl Reader {
 
     /// The same key, in the memory of the index if a record has it. For callers that keep many keys.
     pub fn shared_key(&self, key: Key) -> Key {
-        self.shared.read().index.key(&key).cloned().unwrap_or(key)
+        self.shared.read().index.key_and_entry(&key).map(|(own, _)| own.clone()).unwrap_or(key)
     }
 
     /// The newest revision, and the events since the revision `after`. `None` if the watch cache does not have all of them.

@@ -149,8 +149,8 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tracer: &tracer,
         dns: Default::default(),
         kernel,
+        listing: last_ruleset.release().await,
     };
-    last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry, &mut tasks);
 
     let mut objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());

@@ -127,34 +127,33 @@ impl Elements {
 
     /// The members from `first` on, in order.
     pub fn iter_from(&self, first: Element) -> impl Iterator<Item = &Element> {
-        let mut chunks = self.chunks.iter().skip(self.chunk_of(&first));
-        let head = chunks.next().map(|chunk| &chunk[chunk.partition_point(|member| *member < first)..]);
+        let (at, Ok(position) | Err(position)) = self.find(&first);
+        let mut chunks = self.chunks.iter().skip(at);
+        let head = chunks.next().map(|chunk| &chunk[position..]);
         head.into_iter().flatten().chain(chunks.flat_map(|chunk| chunk.iter()))
     }
 
     /// The last member that is not after `element`.
     pub fn last_up_to(&self, element: &Element) -> Option<&Element> {
-        let chunk = self.chunks.get(self.chunk_of(element))?;
-        chunk[..chunk.partition_point(|member| member <= element)].last()
+        let (at, position) = self.find(element);
+        let position = position.map_or_else(|next| next.checked_sub(1), Some)?;
+        Some(&self.chunks[at][position])
     }
 
     /// Whether `element` is a member.
     pub fn contains(&self, element: &Element) -> bool {
-        self.chunks.get(self.chunk_of(element)).is_some_and(|chunk| chunk.binary_search(element).is_ok())
+        self.find(element).1.is_ok()
     }
 
     /// Adds a member. Returns false and copies nothing if it exists.
     pub fn insert(&mut self, element: Element) -> bool {
-        if self.contains(&element) {
-            return false;
-        }
-        let at = self.chunk_of(&element);
+        let (at, Err(position)) = self.find(&element) else { return false };
+
         let chunks = Arc::make_mut(&mut self.chunks);
         if chunks.is_empty() {
             chunks.push(Arc::new(Vec::new()));
         }
         let chunk = Arc::make_mut(&mut chunks[at]);
-        let position = chunk.partition_point(|member| *member < element);
         if chunk.len() == chunk.capacity() {
             chunk.reserve_exact(CHUNK_GROWTH);
         }
@@ -170,13 +169,11 @@ impl Elements {
 
     /// Removes a member. Returns false and copies nothing if it does not exist.
     pub fn remove(&mut self, element: &Element) -> bool {
-        if !self.contains(element) {
-            return false;
-        }
-        let at = self.chunk_of(element);
+        let (at, Ok(position)) = self.find(element) else { return false };
+
         let chunks = Arc::make_mut(&mut self.chunks);
         let chunk = Arc::make_mut(&mut chunks[at]);
-        chunk.retain(|member| member != element);
+        chunk.remove(position);
         if chunk.is_empty() {
             chunks.remove(at);
         }
@@ -212,11 +209,16 @@ impl Elements {
         }
     }
 
-    /// The index of the chunk for `element`; 0 if there are no chunks.
-    fn chunk_of(&self, element: &Element) -> usize {
-        self.chunks
-            .partition_point(|chunk| chunk.first().is_some_and(|first| first <= element))
-            .saturating_sub(1)
+    /// The index of the chunk for `element`, and the result of a binary search in that chunk.
+    fn find(&self, element: &Element) -> (usize, Result<usize, usize>) {
+        let Some(last) = self.chunks.last() else { return (0, Err(0)) };
+        // Members that are added in order need no search.
+        if last.last() < Some(element) {
+            return (self.chunks.len() - 1, Err(last.len()));
+        }
+
+        let at = self.chunks.partition_point(|chunk| chunk.first() <= Some(element)).saturating_sub(1);
+        (at, self.chunks[at].binary_search(element))
     }
 }
 
@@ -352,6 +354,10 @@ mod tests {
                 } else {
                     prop_assert_eq!(elements.remove(&element(*number)), plain.remove(&element(*number)));
                 }
+            }
+            for probe in (0..=3_000).step_by(100).map(element) {
+                prop_assert_eq!(elements.last_up_to(&probe), plain.range(..=probe).next_back());
+                prop_assert!(elements.iter_from(probe).eq(plain.range(probe..)));
             }
             prop_assert_eq!(elements.len(), plain.len());
             prop_assert!(elements.iter().eq(plain.iter()));

@@ -9,6 +9,7 @@ use std::io;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::nft::actual::Actual;
 use crate::nft::summary::TableSummary;
 use crate::nft::{Nft, NftError};
 use crate::reconciler::control_loop::{ControlLoop, RETRY_FIRST, RETRY_MAX, now};
@@ -17,13 +18,35 @@ use crate::saved_ruleset::{SavedScript, SavedScripts};
 /// How often a script is loaded again if other processes keep changing the table.
 const LOADS_MAX: usize = 3;
 
+/// What the loop that runs while the store opens has found in the kernel. It saves the next loop a second listing, which takes
+/// seconds for large sets.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    generation: u32,
+    table: Box<Actual>,
+    /// Whether the table was compared with the saved ruleset, and needs no repair.
+    is_intact: bool,
+}
+
 impl<N: Nft> ControlLoop<N> {
+    pub(super) fn into_listing(self) -> Option<Listing> {
+        let is_intact = self.compared_with_disk && !self.drift.is_pending() && self.recheck_at.is_none();
+        let (generation, table) = self.enforcer.into_listing()?;
+
+        Some(Listing { generation, table, is_intact })
+    }
+
     /// Loads the saved ruleset if another process has changed the table.
     pub(super) async fn keep_last_ruleset(&mut self) {
         if self.writer.is_none() {
             return;
         }
-        let found = match self.enforcer.audit().await {
+
+        let adopted = self.earlier_listing.take().and_then(|Listing { generation, table, is_intact }| {
+            self.enforcer.adopt_listing(generation, table).then_some(is_intact)
+        });
+        let audited = if adopted.is_some() { Ok(Vec::new()) } else { self.enforcer.audit().await };
+        let found = match audited {
             Ok(found) => found,
             Err(error) => {
                 warn!("cannot list the table, next attempt in {RETRY_MAX:?}: {error}");
@@ -37,7 +60,7 @@ impl<N: Nft> ControlLoop<N> {
         if !changed && self.compared_with_disk {
             return;
         }
-        let loaded = self.load_if_changed(changed).await;
+        let loaded = self.load_if_changed(changed, adopted == Some(true)).await;
         self.dns.resume(&mut self.enforcer).await;
         match loaded {
             Ok(false) => {}
@@ -53,8 +76,8 @@ impl<N: Nft> ControlLoop<N> {
         }
     }
 
-    /// Returns whether the saved ruleset was loaded.
-    async fn load_if_changed(&mut self, changed: bool) -> Result<bool, NftError> {
+    /// Returns whether the saved ruleset was loaded. `is_intact` says that an earlier loop has compared the table with it.
+    async fn load_if_changed(&mut self, changed: bool, is_intact: bool) -> Result<bool, NftError> {
         let saved = self.read_saved().await.map_err(|error| NftError::Unavailable(error.to_string()))?;
         self.compared_with_disk = true;
         if saved.scripts.is_empty() {
@@ -62,7 +85,7 @@ impl<N: Nft> ControlLoop<N> {
             self.drift.take_repaired();
             return Ok(false);
         }
-        if !changed && !self.changed_while_stopped(&saved) {
+        if !changed && (is_intact || !self.changed_while_stopped(&saved)) {
             return Ok(false);
         }
         self.load_first_accepted(saved.scripts).await.map(|()| true)

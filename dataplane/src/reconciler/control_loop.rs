@@ -31,7 +31,7 @@ use crate::reconciler::local_rules::LocalRules;
 use crate::reconciler::nat::NatHost;
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
-use crate::reconciler::{Input, Options};
+use crate::reconciler::{Input, Listing, Options};
 use crate::report::{Report, Reporter, format_time};
 use crate::rule_renderer::{Cache, RenderOptions, refresh, render_again, samples};
 use crate::saved_ruleset::{Notes, RulesetWriter};
@@ -142,6 +142,7 @@ pub(crate) struct ControlLoop<N> {
     pub(super) armed_at: Option<u32>,
     /// Whether the table at the start was compared with the saved ruleset.
     pub(super) compared_with_disk: bool,
+    pub(super) earlier_listing: Option<Listing>,
 }
 
 impl<N: Nft> ControlLoop<N> {
@@ -185,11 +186,12 @@ impl<N: Nft> ControlLoop<N> {
             disarmed_until: None,
             armed_at: None,
             compared_with_disk: false,
+            earlier_listing: options.listing,
         }
     }
 
     pub(crate) async fn run(
-        mut self,
+        &mut self,
         mut inputs: mpsc::Receiver<Input>,
         mut interfaces: watch::Receiver<Option<Interfaces>>,
         shutdown: impl Future<Output = ()> + Send,
@@ -243,7 +245,7 @@ impl<N: Nft> ControlLoop<N> {
         if self.save_at.is_some() {
             self.save();
         }
-        if let Some(writer) = self.writer {
+        if let Some(writer) = self.writer.take() {
             writer.finish().await;
         }
         info!("stopped; the policy stays in force");

@@ -36,6 +36,8 @@ enum TableCache {
 pub(crate) struct Enforcer<N> {
     nft: N,
     cache: TableCache,
+    /// The generation of the kernel at the last listing.
+    listed_at: Option<u32>,
     commits: Commits,
     /// Changes by other processes that `enforce` found. They are reported later.
     found_drift: Vec<Difference>,
@@ -50,6 +52,7 @@ impl<N: Nft> Enforcer<N> {
         Enforcer {
             nft,
             cache: TableCache::Empty,
+            listed_at: None,
             commits: Commits::default(),
             found_drift: Vec::new(),
             saved_digests: BTreeMap::new(),
@@ -212,6 +215,7 @@ impl<N: Nft> Enforcer<N> {
                 return Err(error);
             }
         };
+        self.listed_at = generation;
         if let Some(generation) = generation {
             self.commits.set_known(generation);
         }
@@ -230,6 +234,24 @@ impl<N: Nft> Enforcer<N> {
                 Ok(dormant.into_iter().chain(differences).collect())
             }
         }
+    }
+
+    /// The generation of the last listing, and the cached table. They belong together as long as the kernel has that generation.
+    pub(crate) fn into_listing(self) -> Option<(u32, Box<Actual>)> {
+        let TableCache::Valid(actual) = self.cache else { return None };
+        Some((self.listed_at?, actual))
+    }
+
+    /// Fills the cache with the listing of another enforcer. Returns false if any table has changed since that listing.
+    pub(crate) fn adopt_listing(&mut self, generation: u32, table: Box<Actual>) -> bool {
+        if self.generation() != Some(generation) {
+            return false;
+        }
+
+        self.listed_at = Some(generation);
+        self.commits.set_known(generation);
+        self.cache = TableCache::Valid(table);
+        true
     }
 
     /// Lists the table. A dormant table filters nothing, so it is activated first.

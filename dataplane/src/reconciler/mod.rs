@@ -41,6 +41,7 @@ use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
+pub use self::before_sync::Listing;
 use crate::dns::Names;
 use crate::foreign_drops::{FirstPacket, observer};
 use crate::local_rules::LocalObjects;
@@ -117,6 +118,8 @@ pub struct Options {
     pub first_packets: Option<mpsc::Sender<FirstPacket>>,
     /// Changes when a user asks for the dropped connections. Until then, harmless drops are sampled only once a minute.
     pub drop_queries: watch::Receiver<()>,
+    /// The result of [`keep_last_ruleset`].
+    pub listing: Option<Listing>,
 }
 
 impl Options {
@@ -136,6 +139,7 @@ impl Options {
             dns_names: Names::default(),
             first_packets: None,
             drop_queries: watch::channel(()).1,
+            listing: None,
         }
     }
 }
@@ -204,18 +208,21 @@ pub async fn run_simulated(
     control_loop.run(inputs, interfaces, std::future::pending()).await;
 }
 
-/// Keeps the last enforced ruleset in force until the future is dropped, and undoes changes by other processes. For a
+/// Keeps the last enforced ruleset in force until `released` completes, and undoes changes by other processes. For a
 /// node that has no open store yet.
-pub async fn keep_last_ruleset(options: Options) {
+pub async fn keep_last_ruleset(options: Options, released: impl Future<Output = ()>) -> Option<Listing> {
     let kernel = Kernel::open(&options.nft, &options.table);
     // Nothing is ever sent on these channels.
     let (_inputs_sender, inputs) = mpsc::channel(1);
     let (_interfaces_sender, interfaces) = watch::channel(None);
     let (report, _) = watch::channel(Report::default());
     let (_iptables, keeping_iptables) = past_docker::task(options.table.clone());
+    let mut control_loop = ControlLoop::new(options, kernel, report);
 
     tokio::select! {
-        () = ControlLoop::new(options, kernel, report).run(inputs, interfaces, std::future::pending()) => {}
+        () = control_loop.run(inputs, interfaces, std::future::pending()) => {}
         () = keeping_iptables => {}
+        () = released => {}
     }
+    control_loop.into_listing()
 }

@@ -172,7 +172,7 @@ impl Running {
         let options = Options { always_open: always_open_receiver, state_dir, ..Options::new("here") };
         let mut enforcing = ControlLoop::new(options, fake.clone(), sender);
         edit(&mut enforcing);
-        tokio::spawn(enforcing.run(receiver, links_receiver, shutdown));
+        tokio::spawn(async move { enforcing.run(receiver, links_receiver, shutdown).await });
         Running { fake, inputs, links, report, always_open, _stop: stop }
     }
 
@@ -340,6 +340,30 @@ async fn changes_while_the_program_was_stopped_are_undone() {
         let repaired = fake.transactions();
         tokio::time::sleep(Duration::from_secs(400)).await;
         assert_eq!(fake.transactions(), repaired, "it is repaired once");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn listing_of_the_first_loop_is_used_unless_the_table_has_changed() {
+    for is_changed in [false, true] {
+        let (state, fake) = after_stop().await;
+        let last = fake.with(|fake| fake.actual().clone());
+
+        let options = Options { state_dir: Some(state.path().to_owned()), ..Options::new("") };
+        let mut first = ControlLoop::new(options, fake.clone(), watch::Sender::default());
+        first.keep_last_ruleset().await;
+        if is_changed {
+            change_while_stopped(&fake, vec![Operation::FlushChain { name: "hep/good/input".to_owned() }]);
+        }
+
+        let listings = fake.with(|fake| fake.listings);
+        let mut running = Running::start_with(fake.clone(), Some(state.path()), |second| {
+            second.earlier_listing = first.into_listing();
+        });
+        running.sync().await;
+
+        assert_eq!(fake.with(|fake| fake.listings) > listings, is_changed);
+        assert_eq!(last.differences(&fake.with(|fake| fake.actual().clone())), []);
     }
 }
 

@@ -89,7 +89,8 @@ fn changes_are_undone_before_the_store_is_known() {
             let (last, handles) = (table(namespace), listing(namespace));
             let running = || {
                 let state_dir = Some(state.path().to_owned());
-                tokio::spawn(reconciler::keep_last_ruleset(Options { state_dir, ..Options::new("") }))
+                let options = Options { state_dir, ..Options::new("") };
+                tokio::spawn(reconciler::keep_last_ruleset(options, std::future::pending()))
             };
             let task = running();
             tokio::time::sleep(Duration::from_millis(300)).await;

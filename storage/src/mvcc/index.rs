@@ -65,8 +65,8 @@ impl Index {
         self.entries.get(key)
     }
 
-    pub(crate) fn key(&self, key: &Key) -> Option<&Key> {
-        self.entries.get_key_value(key).map(|(own, _)| own)
+    pub(crate) fn key_and_entry(&self, key: &Key) -> Option<(&Key, &IndexEntry)> {
+        self.entries.get_key_value(key)
     }
 
     /// The entries under a prefix, in key order.

@@ -18,6 +18,7 @@ use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_dataplane::dns::Names;
 use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::nft::NftError;
+use appliance_dataplane::reconciler::Listing;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::traffic::RuleNames;
 use appliance_dataplane::{
@@ -115,6 +116,8 @@ pub struct EnforcerContext<'a> {
     pub dns: Names,
     /// The result of [`Enforcer::check`].
     pub kernel: KernelSupport,
+    /// The result of [`LastRulesetGuard::release`].
+    pub listing: Option<Listing>,
 }
 
 /// The running tasks.
@@ -128,23 +131,16 @@ pub struct Enforcer {
 }
 
 /// While this exists, the last ruleset stays in force and changes by others are undone.
-pub struct LastRulesetGuard(Option<JoinHandle<()>>);
-
-impl LastRulesetGuard {
-    /// Stops this. A transaction that has started is completed or has no effect.
-    pub async fn release(mut self) {
-        if let Some(task) = self.0.take() {
-            task.abort();
-            let _ = task.await;
-        }
-    }
+pub struct LastRulesetGuard {
+    task: Option<JoinHandle<Option<Listing>>>,
+    release: DropGuard,
 }
 
-impl Drop for LastRulesetGuard {
-    fn drop(&mut self) {
-        if let Some(task) = &self.0 {
-            task.abort();
-        }
+impl LastRulesetGuard {
+    /// Stops this, and returns the table that it has found. A transaction that has started is completed or has no effect.
+    pub async fn release(self) -> Option<Listing> {
+        drop(self.release);
+        self.task?.await.ok()?
     }
 }
 
@@ -244,7 +240,13 @@ impl Enforcer {
             state_dir: Some(data_dir.join(layout::DATAPLANE)),
             ..Options::new("")
         };
-        LastRulesetGuard(settings.enforce.then(|| tokio::spawn(reconciler::keep_last_ruleset(options))))
+        let release = CancellationToken::new();
+        let keeping = reconciler::keep_last_ruleset(options, release.clone().cancelled_owned());
+
+        LastRulesetGuard {
+            task: settings.enforce.then(|| tokio::spawn(keeping)),
+            release: release.drop_guard(),
+        }
     }
 
     /// Starts the tasks. Nothing new reaches the kernel before the whole store is read.
@@ -351,6 +353,7 @@ fn start_tasks(
         drop_queries,
         rule_names,
         dns_names: context.dns.clone(),
+        listing: context.listing.clone(),
         ..Options::new(context.member.name)
     };
     let stop = shutdown.clone().cancelled_owned();

@@ -183,7 +183,8 @@ impl HistoryGuard {
     /// The list of all objects at `revision` is passed on. It has the effect of changes for which no event arrives.
     pub(crate) fn on_list(&mut self, revision: Revision, updates: &[Update]) -> Result<(), Fatal> {
         self.follow_protection(updates);
-        let changes = self.store.changes_of_list(revision, self.endpoints.keys())?;
+        let recorded = self.applied.borrow().last_revision();
+        let changes = self.store.changes_of_list(revision, recorded, self.endpoints.keys())?;
 
         self.record(self.with_changes(changes), false);
         Ok(())

@@ -19,14 +19,16 @@ pub(super) struct StoredHistory {
 }
 
 impl StoredHistory {
-    /// The last changes whose effect a list at `revision` has, oldest first. `endpoints` are those of this host.
+    /// The last changes whose effect a list at `revision` has, oldest first. The caller already has the changes up to `recorded`.
+    /// `endpoints` are those of this host.
     pub(super) fn changes_of_list<'a>(
         &self,
         revision: Revision,
+        recorded: u64,
         endpoints: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<(Class, Change)>, Fatal> {
         let mut changes = Vec::new();
-        for revision in (1..=revision.0).rev().take(SEARCHED_REVISIONS_MAX) {
+        for revision in (recorded + 1..=revision.0).rev().take(SEARCHED_REVISIONS_MAX) {
             let Some(outline) = self.reader.outline(Revision(revision))? else { break };
             let Some(class) = Class::of(&outline.changes) else { continue };
             changes.push((class, Change { revision, time: outline.author.time }));

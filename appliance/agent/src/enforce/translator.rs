@@ -60,6 +60,12 @@ impl Translator {
         let others = self.on_list(records);
         self.has_passed_bans |= !bans.is_empty();
 
+        // The dataplane adds sorted addresses to its sets several times as fast.
+        bans.sort_by_cached_key(|update| match update {
+            Update::Ban { ban, .. } => Some(ban.net),
+            _ => None,
+        });
+
         // The bans come last, because the other updates remove the earlier bans, and the sets that have become bans.
         bans.splice(..0, others);
         bans

@@ -15,6 +15,7 @@ use ipnet::IpNet;
 use super::records::{decode, has_owner, name, net_in_key};
 use crate::changed_keys::{Position, changed_keys};
 use crate::error::ApiError;
+use crate::parallel::in_parts;
 
 /// Upper limit for the bans of a cluster. Each costs memory on every host.
 const BANS_MAX: usize = 250_000;
@@ -186,31 +187,52 @@ impl Index {
     fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
         let known = self.bans.keys().chain(self.others.iter());
         let (position, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], self.position, known);
-        let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
-        reader.sort_for_reading(&mut keys);
-        for key in keys {
-            let record = reader.get(&key)?;
-            self.set(reader.shared_key(key), record);
+        let keys = Vec::from_iter(keys.into_iter().filter(has_owner));
+        let (bans, others) = read(reader, &keys)?;
+
+        for key in &keys {
+            self.bans.remove(key);
+            if self.others.contains(key) {
+                Arc::make_mut(&mut self.others).remove(key);
+            }
+        }
+        if self.bans.is_empty() {
+            self.bans = bans;
+        } else {
+            self.bans.extend(bans);
+        }
+        if !others.is_empty() {
+            Arc::make_mut(&mut self.others).extend(others);
         }
 
         self.position = position;
         Ok(())
     }
+}
 
-    fn set(&mut self, key: Key, record: Option<Record>) {
-        Arc::make_mut(&mut self.others).remove(&key);
-        let Some(record) = record else {
-            self.bans.remove(&key);
-            return;
-        };
-
-        if let Some(ban) = decode(&key, &record.value) {
-            self.bans.insert(key, Entry { revision: record.mod_revision, end: ban.end.unwrap_or(NEVER) });
-        } else {
-            self.bans.remove(&key);
-            Arc::make_mut(&mut self.others).insert(key);
+/// Reads the records that exist, and returns the bans and the keys of the other sets. Enforcement waits for this after a start, so
+/// many records are read on several cores.
+fn read(reader: &Reader, keys: &[Key]) -> Result<(BTreeMap<Key, Entry>, Vec<Key>), Fatal> {
+    let records = reader.locate(keys.iter())?;
+    let parts = in_parts(records.count(), |part| {
+        let (mut bans, mut others) = (Vec::new(), Vec::new());
+        for record in records.read(part) {
+            let Record { key, value, mod_revision, .. } = record?;
+            match decode(&key, &value) {
+                Some(ban) => {
+                    bans.push((key, Entry { revision: mod_revision, end: ban.end.unwrap_or(NEVER) }))
+                }
+                None => others.push(key),
+            }
         }
-    }
+
+        bans.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        Ok((bans, others))
+    });
+    drop(records);
+
+    let (bans, others): (Vec<_>, Vec<_>) = parts.into_iter().collect::<Result<_, Fatal>>()?;
+    Ok((bans.into_iter().flatten().collect(), others.concat()))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use crate::upload::Cleanup;
 /// The history can exceed its limit in bytes by the writes of one interval.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The index of the history is updated in one of this many intervals.
+/// The index of the history is updated in the last of this many intervals. In the first one, it would delay enforcement after a start.
 const INTERVALS_FOR_INDEX: usize = 12;
 
 /// Changes of policy that are kept, and as many rewrites of large objects and changes of bans.
@@ -41,7 +41,7 @@ pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock,
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
     let mut uploads = Cleanup::default();
-    for round in (0..INTERVALS_FOR_INDEX).cycle() {
+    for round in (1..=INTERVALS_FOR_INDEX).cycle() {
         compactor.store.raft().until_in_group().await;
         ticks.tick().await;
         if let Err(error) =
@@ -49,7 +49,7 @@ pub async fn run(store: RecordStore, history: History, clock: HousekeepingClock,
         {
             tracing::debug!("cannot delete abandoned uploads now: {error}");
         }
-        match compactor.compact_if_due(round == 0, clock.now()).await {
+        match compactor.compact_if_due(round == INTERVALS_FOR_INDEX, clock.now()).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
             Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
