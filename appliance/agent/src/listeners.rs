@@ -6,11 +6,11 @@ use std::io;
 use std::net::Ipv6Addr;
 
 use appliance_host::interfaces::Interfaces;
+use appliance_host::listeners::ipsec;
 use appliance_host::listeners::ipvs::Ipvs;
 use appliance_host::listeners::tunnels::Tunnels;
-use appliance_host::listeners::{ipsec, socket_options};
 pub use appliance_host::sockets::listeners::loopback_ports;
-use appliance_host::sockets::{listeners, services};
+use appliance_host::sockets::{listeners, services, socket_options};
 use appliance_resources::address::Family;
 use appliance_resources::host::listener::Listener;
 use appliance_resources::packet::{TCP, UDP};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use appliance_host::forwarding::{self, Forwarding};
 use appliance_host::interfaces::Interfaces;
-use appliance_host::listeners::socket_options;
+use appliance_host::sockets::socket_options;
 use appliance_resources::address::Family;
 use appliance_resources::expiry::Time;
 use appliance_resources::is_visible_to_others;

@@ -48,7 +48,7 @@ pub fn loopback_ports() -> io::Result<BTreeSet<(u8, u16)>> {
     let mut at_others = BTreeSet::new();
 
     for transport in [Transport::Tcp, Transport::Udp] {
-        for row in table::read(transport)?.into_iter().filter(|row| row.is_waiting(transport)) {
+        for row in table::waiting(transport)? {
             let ports = if row.local.ip().is_loopback() { &mut at_loopback } else { &mut at_others };
             ports.insert((transport as u8, row.local.port()));
         }

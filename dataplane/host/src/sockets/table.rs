@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::sockets::socket_options::{self, SocketOptions};
+
 /// The name of the process that has the sockets of services before they start.
 pub(crate) const SYSTEMD: &str = "systemd";
 
@@ -39,7 +41,7 @@ impl Row {
     }
 
     /// Whether it waits for clients, which may have to be on this host.
-    pub(crate) fn is_waiting(&self, transport: Transport) -> bool {
+    fn is_waiting(&self, transport: Transport) -> bool {
         self.state == if transport == Transport::Tcp { LISTENING } else { UNCONNECTED }
     }
 }
@@ -49,9 +51,29 @@ pub(crate) fn read(transport: Transport) -> io::Result<Vec<Row>> {
     read_both(if transport == Transport::Tcp { "/proc/net/tcp" } else { "/proc/net/udp" })
 }
 
+/// Only the sockets that wait for clients.
+///
+/// To print its table of TCP sockets, the kernel walks the connections of all network namespaces. sock_diag skips them, but a kernel can
+/// lack it.
+pub(crate) fn waiting(transport: Transport) -> io::Result<Vec<Row>> {
+    if transport == Transport::Tcp
+        && let Ok(sockets) = socket_options::list_with_duplicates(transport as u8)
+    {
+        let row = |(inode, SocketOptions { local, user, .. })| {
+            let remote = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+            Some(Row { local: local?, remote, state: LISTENING, user, inode })
+        };
+        return Ok(sockets.into_iter().filter_map(row).collect());
+    }
+
+    let mut rows = read(transport)?;
+    rows.retain(|row| row.is_waiting(transport));
+    Ok(rows)
+}
+
 /// Only the sockets that wait for clients on other hosts.
 pub(crate) fn listening(transport: Transport) -> io::Result<Vec<Row>> {
-    let mut rows = read(transport)?;
+    let mut rows = waiting(transport)?;
     rows.retain(|row| row.listens(transport));
     Ok(rows)
 }
@@ -174,6 +196,15 @@ fn rows_of_both_families_are_read() {
         .map(|row| format!("{} {} {} {} {}", row.local, row.remote, row.state, row.user, row.inode))
         .collect();
     assert_eq!(rows, ["10.0.0.1:22 10.0.0.9:50000 1 0 4711", "127.0.0.1:8080 [fd00::1]:0 10 33 12"]);
+}
+
+#[test]
+fn listener_is_the_same_in_the_table_and_in_sock_diag() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let local = listener.local_addr().unwrap();
+    let find = |rows: Vec<Row>| rows.into_iter().find(|row| row.local == local).expect("the listener");
+
+    assert_eq!(find(waiting(Transport::Tcp).unwrap()), find(read(Transport::Tcp).unwrap()));
 }
 
 #[test]

@@ -22,6 +22,7 @@ const MESSAGE_BYTES: usize = 72;
 const PORT_POSITION: usize = 4;
 const ADDRESS_POSITION: usize = 8;
 const INTERFACE_POSITION: usize = 40;
+const USER_POSITION: usize = 64;
 const INODE_POSITION: usize = 68;
 /// `INET_DIAG_SKV6ONLY`.
 const IPV6_ONLY: u16 = 11;
@@ -33,6 +34,8 @@ const CONTROL_GROUP: u16 = 21;
 pub struct SocketOptions {
     /// The address and the port to which it is bound.
     pub local: Option<SocketAddr>,
+    /// The user who has made it.
+    pub user: u32,
     /// Whether a socket at `::` refuses IPv4.
     pub is_ipv6_only: bool,
     /// The index of the interface to which it is bound, or 0.
@@ -43,9 +46,14 @@ pub struct SocketOptions {
 
 /// The options of the listening sockets of TCP or UDP, by inode.
 pub fn list(protocol: u8) -> io::Result<BTreeMap<u64, SocketOptions>> {
+    list_with_duplicates(protocol).map(BTreeMap::from_iter)
+}
+
+/// The same with all sockets of the kernel itself, which share the inode 0.
+pub(super) fn list_with_duplicates(protocol: u8) -> io::Result<Vec<(u64, SocketOptions)>> {
     let states = if protocol == TCP { LISTENING } else { UNCONNECTED };
     let mut socket = Socket::open(Some(SOCK_DIAG))?;
-    let mut found = BTreeMap::new();
+    let mut found = Vec::new();
     for family in FAMILIES {
         let request = |request: &mut Writer| {
             request.raw(&[family, protocol, 0, 0]);
@@ -68,6 +76,7 @@ fn read(payload: &[u8]) -> Option<(u64, SocketOptions)> {
 
     let options = SocketOptions {
         local: Some(SocketAddr::new(address.to_canonical(), port)),
+        user: number(USER_POSITION)?,
         is_ipv6_only: attribute(attributes, IPV6_ONLY) == Some(&[1]),
         control_group: control_group.copied().map(u64::from_ne_bytes),
         interface: number(INTERFACE_POSITION)?,
