@@ -6,11 +6,14 @@
 //!
 //! Most rules are written soon after `protect`. So an *early* snapshot follows a protection at once, and further ones follow with
 //! pauses that double until they reach the interval. Early snapshots replace each other, so that they do not displace older backups.
-//! The schedule depends only on the store and the names of the files, so a restart does not change it.
+//! Bans alone cause no early snapshot. The schedule depends only on the store and the names of the files, so a restart does not change it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use appliance_resources::meta::ban_key;
 use appliance_resources::{Kind, ResourceKey, protection};
 use appliance_storage::{Fatal, Key, Reader, Revision};
 use time::OffsetDateTime;
@@ -59,6 +62,29 @@ impl SnapshotName {
     }
 }
 
+/// Looks for a change other than a ban. It remembers how far it has got, because thousands of bans can follow the newest snapshot.
+#[derive(Clone, Default)]
+struct ChangeSearch(Arc<AtomicU64>);
+
+impl ChangeSearch {
+    /// Whether there is such a change after the revision `saved`. A revision that has left the history counts as one.
+    fn finds_any(&self, reader: &Reader, saved: u64) -> Result<bool, Fatal> {
+        let searched = self.0.load(Ordering::Relaxed).max(saved);
+        let current = reader.revision().0;
+
+        for revision in searched + 1..=current {
+            let Some(outline) = reader.outline(Revision(revision))? else { return Ok(true) };
+            if !outline.changes.iter().all(|change| ban_key::has_owner(change.key.as_bytes())) {
+                return Ok(true);
+            }
+            self.0.store(revision, Ordering::Relaxed);
+        }
+
+        // The revision goes back only if other data has replaced the store.
+        Ok(current < searched)
+    }
+}
+
 /// The revisions in the names of all files.
 pub(crate) fn revisions(data_dir: &Path) -> Vec<Revision> {
     let names = list(&data_dir.join(layout::SNAPSHOTS), OffsetDateTime::now_utc()).unwrap_or_default();
@@ -68,9 +94,10 @@ pub(crate) fn revisions(data_dir: &Path) -> Vec<Revision> {
 /// Runs until it is aborted.
 pub async fn run(cluster: ClusterHandle, schedule: Schedule) {
     let directory = cluster.data_dir.join(layout::SNAPSHOTS);
+    let search = ChangeSearch::default();
     loop {
         let mut pause = CHECK_INTERVAL;
-        match attempt(&cluster, directory.clone(), schedule).await {
+        match attempt(&cluster, directory.clone(), schedule, search.clone()).await {
             Ok(()) => cluster.alarms.clear(ALARM),
             Err(error) => {
                 let text = format!(
@@ -90,6 +117,7 @@ async fn attempt(
     cluster: &ClusterHandle,
     directory: PathBuf,
     schedule: Schedule,
+    search: ChangeSearch,
 ) -> Result<(), OperatorError> {
     if lost_data::is_lost(cluster)? {
         return Ok(());
@@ -97,7 +125,8 @@ async fn attempt(
 
     let reader = cluster.records.reader().clone();
     let host = cluster.node_name.clone();
-    let write = move || write_if_due(&directory, &reader, &host, schedule, OffsetDateTime::now_utc());
+    let write =
+        move || write_if_due(&directory, &reader, &host, schedule, &search, OffsetDateTime::now_utc());
     if let Some(file) = tokio::task::spawn_blocking(write).await?? {
         tracing::info!("wrote snapshot {}", file.display());
     }
@@ -110,6 +139,7 @@ fn write_if_due(
     reader: &Reader,
     host: &str,
     schedule: Schedule,
+    search: &ChangeSearch,
     now: OffsetDateTime,
 ) -> Result<Option<PathBuf>, OperatorError> {
     files::create_directory(directory)?;
@@ -122,7 +152,7 @@ fn write_if_due(
     let is_early = !is_due(names.last(), revision, schedule.interval, now);
     if is_early
         && let Some(newest) = names.last()
-        && !is_due_early(newest, reader, host, now)?
+        && !(is_due_early(newest, reader, host, now)? && search.finds_any(reader, newest.revision)?)
     {
         return Ok(None);
     }
@@ -238,7 +268,9 @@ mod tests {
         let (directory, reader) = (folder.path().join(layout::SNAPSHOTS), store.reader());
         let write = |hours: u32| {
             let now = NOW + Duration::from_secs(3600) * hours;
-            write_if_due(&directory, &reader, "h1", SCHEDULE, now).expect("written").is_some()
+            write_if_due(&directory, &reader, "h1", SCHEDULE, &ChangeSearch::default(), now)
+                .expect("written")
+                .is_some()
         };
         assert!(!write(0), "no data yet");
         put(&mut store);
@@ -260,11 +292,13 @@ mod tests {
             let folder = tempfile::tempdir().expect("tempdir");
             let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
             let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
-            let directory = folder.path().join(layout::SNAPSHOTS);
+            let (directory, search) = (folder.path().join(layout::SNAPSHOTS), ChangeSearch::default());
             let mut is_saved = |key: &str, minute: u64| {
                 put_key(&mut store, key);
                 let now = NOW + Duration::from_secs(60 * minute);
-                write_if_due(&directory, &store.reader(), "h1", SCHEDULE, now).expect("written").is_some()
+                write_if_due(&directory, &store.reader(), "h1", SCHEDULE, &search, now)
+                    .expect("written")
+                    .is_some()
             };
             assert!(is_saved("k", 0));
             assert!(!is_saved("k", 1));
@@ -278,6 +312,29 @@ mod tests {
             assert!(is_saved("k", 124), "the interval is over");
             assert!(is_saved(&protection::endpoint_key("h1").path(), 125));
         }
+    }
+
+    #[test]
+    fn bans_wait_for_the_interval_or_for_another_change() {
+        let folder = tempfile::tempdir().expect("tempdir");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
+        let (directory, search) = (folder.path().join(layout::SNAPSHOTS), ChangeSearch::default());
+        let mut is_saved = |key: &str, minute: u64| {
+            put_key(&mut store, key);
+            let now = NOW + Duration::from_secs(60 * minute);
+            write_if_due(&directory, &store.reader(), "h1", SCHEDULE, &search, now)
+                .expect("written")
+                .is_some()
+        };
+        let ban = ResourceKey::global(Kind::GlobalNetworkSet, "block-203.0.113.7.0a1b2c-sshd").path();
+        assert!(is_saved(&protection::endpoint_key("h1").path(), 4));
+
+        assert!(!is_saved("rule", 5), "the pause is not over");
+        assert!(is_saved(&ban, 8), "the rule is not saved yet");
+
+        let minutes: Vec<u64> = (9..100).filter(|minute| is_saved(&ban, *minute)).collect();
+        assert_eq!(minutes, [68]);
     }
 
     #[test]
@@ -295,7 +352,9 @@ mod tests {
         let (directory, reader) = (folder.path().join(layout::SNAPSHOTS), store.reader());
         let mut write = |at: OffsetDateTime| {
             put(&mut store);
-            write_if_due(&directory, &reader, "h1", SCHEDULE, at).expect("written").is_some()
+            write_if_due(&directory, &reader, "h1", SCHEDULE, &ChangeSearch::default(), at)
+                .expect("written")
+                .is_some()
         };
         let ahead = NOW + Duration::from_secs(365 * 24 * 3600);
         assert_eq!([write(ahead), write(ahead + SCHEDULE.interval)], [true, true]);
