@@ -166,7 +166,7 @@ fn yaml_comes_along_unless_it_is_for_the_whole_cluster() {
 
     let held = two.join(&["--keep-rules"]).failure();
     assert!(
-        held.contains("ClusterAccess(default), which cannot") && held.contains("allow rules first"),
+        held.contains("the limit of cluster-access, which cannot") && held.contains("allow rules first"),
         "{held}"
     );
     assert!(!bed.reaches(6443) && two.x_reaches_h2(6443));

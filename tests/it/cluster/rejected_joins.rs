@@ -198,6 +198,7 @@ fn node_with_data_of_another_cluster_is_rejected() {
     cluster.join(1, 0);
     // A node with data of its own cluster cannot join another one.
     cluster.nodes[2].run();
+    let _ = cluster.nodes[2].ctl(&["block", "192.0.2.1"]).success();
     cluster.nodes[2].stop();
     let token = cluster.token(0, &[]);
     cluster.begin_join_with(2, 0, &token);
