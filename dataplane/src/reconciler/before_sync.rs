@@ -9,24 +9,14 @@ use std::io;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::nft::actual::Actual;
 use crate::nft::summary::TableSummary;
 use crate::nft::{Nft, NftError};
 use crate::reconciler::control_loop::{ControlLoop, RETRY_FIRST, RETRY_MAX, now};
+use crate::reconciler::listing::Listing;
 use crate::saved_ruleset::{SavedScript, SavedScripts};
 
 /// How often a script is loaded again if other processes keep changing the table.
 const LOADS_MAX: usize = 3;
-
-/// What the loop that runs while the store opens has found in the kernel. It saves the next loop a second listing, which takes
-/// seconds for large sets.
-#[derive(Clone, Debug)]
-pub struct Listing {
-    generation: u32,
-    table: Box<Actual>,
-    /// Whether the table was compared with the saved ruleset, and needs no repair.
-    is_intact: bool,
-}
 
 impl<N: Nft> ControlLoop<N> {
     pub(super) fn into_listing(self) -> Option<Listing> {

@@ -17,6 +17,7 @@ mod enforcer;
 mod foreign_drops;
 mod full_limits;
 mod kernel_change;
+mod listing;
 mod live_trace;
 mod local_rules;
 mod nat;
@@ -41,7 +42,7 @@ use appliance_resources::packet::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
-pub use self::before_sync::Listing;
+pub use self::listing::Listing;
 use crate::dns::Names;
 use crate::foreign_drops::{FirstPacket, observer};
 use crate::local_rules::LocalObjects;

@@ -20,7 +20,8 @@ const LINES: &str = "protect --ssh-port 22; protect h1 --ssh-port 22 --yes --lab
     import -f rules.v4 --save-to saved --ssh-port 22 --dry-run; import -f rules.v4 --save-to saved --ssh-port 22; \
     allow NUMBER --to h1; allow 22 --from 192.0.2.NUMBER; allow 192.0.2.1; deny NUMBER --to h1; deny 22; block 192.0.2.NUMBER; \
     port-forward NUMBER --to 10.0.0.5 --at h1; port-forward 22 --to 10.0.0.5; port-forward 80; masquerade --on wgNUMBER --out-on eth0; masquerade; \
-    unblock 192.0.2.NUMBER; never-block 198.51.100.NUMBER; refresh none; status; status --all; services; services none; export; \
+    unblock 192.0.2.NUMBER; never-block 198.51.100.NUMBER; \
+    cluster-access --from 192.0.2.NUMBER; cluster-access --from from; refresh none; status; status --all; services; services none; export; \
     sync firewall.rules; report; drops; flows; suggest; suggest --enforce; unused; dashboard --port 8055 --no-open; \
     create -f policy.yaml; apply -f policy.yaml; replace -f policy.yaml; get gnp; patch hep protected-h1 -p {\"spec\":{\"profiles\":[\"pNUMBER\"]}}; \
     edit gnp none; label h1 a=NUMBER; validate -f firewall.rules; convert -f policy.yaml; diff -f policy.yaml; history; blame gnp pNUMBER; \
@@ -28,7 +29,8 @@ const LINES: &str = "protect --ssh-port 22; protect h1 --ssh-port 22 --yes --lab
     trial status; trial confirm; trial abort; trace 192.0.2.1 h1:80; trace 192.0.2.1 h1:from; test; sever; explain hep; \
     endpoint protected-h1 profile set qNUMBER; unprotect h1; cluster status; cluster check; cluster raise-feature-level; \
     cluster ping --timeout 1s; cluster resume; join 127.0.0.1:1; leave; member list; member promote h2; member demote none; \
-    member restrict none; member unrestrict none; member remove h2; leader transfer none; token create; token list; token revoke none; \
+    member restrict none; member unrestrict none; member remove h2; member remove --silent-for 30d; member replace none; \
+    leader transfer none; token create; token list; token revoke none; \
     snapshot save policy.yaml; snapshot status none; snapshot restore none --data-dir data; recover; datastore migrate lock; \
     datastore migrate import -f policy.yaml; datastore migrate unlock; datastore migrate export; datastore check-felix; node status; \
     node reseed --data-dir data; ca status; ca rotate --finish; kubeconfig --role viewer -o policy.yaml; credential list; \
