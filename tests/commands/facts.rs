@@ -37,6 +37,8 @@ pub(crate) enum Subject {
     List(List<Machine>),
     /// The list that rules share.
     Partners,
+    /// The clients of the cluster's ports besides the members. Without this fact, they are open to anyone.
+    ClusterAccess,
     LocalRule(Rule),
     LocalBlock(Machine),
     GitWeb,

@@ -41,7 +41,8 @@ use self::step::Step;
 const SEQUENCES: u64 = 65;
 
 /// The commands that the random sequences must have. The lists and the pairs have all others.
-const RANDOM_VERBS: [&str; 7] = ["apply", "delete", "join", "masquerade", "member", "port-forward", "trial"];
+const RANDOM_VERBS: [&str; 8] =
+    ["apply", "cluster-access", "delete", "join", "masquerade", "member", "port-forward", "trial"];
 
 #[test]
 fn commands_do_what_the_manual_says() {

@@ -92,6 +92,9 @@ impl Model {
             Action::UnblockList => remove([Subject::List(listed(&self.stored))]),
             Action::Ban { machines, hours } => self.add(each(machines, Subject::Ban), None, hours),
             Action::Unban(machines) => remove(each(machines, Subject::Ban)),
+            Action::ClusterAccess(from) => {
+                [(Subject::ClusterAccess, (from != [ANY]).then_some(Fact::Machines(from)))].into()
+            }
             Action::Label { host, role, .. } => {
                 let mut protection = self.stored.get(&Subject::Protection(host)).cloned();
                 if let Some(Fact::Protected { labels, .. }) = &mut protection {

@@ -56,6 +56,9 @@ pub(crate) const BRIDGES: [&str; 2] = ["vmbr1", "vmbr2"];
 pub(crate) const ANY: &str = "any";
 pub(crate) const NONE: &str = "none";
 
+/// The address from which the users call the API. `cluster-access` refuses to cut it off.
+pub(crate) const API_CLIENT: Machine = "192.0.2.1";
+
 /// The user with the role operator. The others are administrators.
 pub(crate) const OPERATOR: &str = "operator";
 /// Root at the socket of the first host.

@@ -1,7 +1,7 @@
 //! What the hosts of the real cluster enforce, and its comparison with the model.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ObjectMeta,
 use ipnet::IpNet;
 
 use crate::cluster::{Cluster, Objects};
-use crate::facts::{Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ssh};
+use crate::facts::{Fact, Facts, HOURS, LABEL_KEYS, Labels, Subject, guests, labels, ssh};
 use crate::model::Model;
 use crate::names::{GAME, HOSTS, Machine, OUTSIDERS, PHONE, PUBLIC, address, domain, ipv6_address};
 use crate::step::Way;
@@ -60,6 +60,7 @@ pub(crate) fn compare_policy(cluster: &Cluster, stored: &Objects, model: &Model)
     for host in HOSTS {
         compare_protection(&objects, &facts, host)?;
     }
+    compare_cluster_access(&objects, &facts)?;
 
     // A wrong end shows at once, and not only if the sequence happens to wait for it.
     for hour in (model.hour..=model.hour + LIFETIME_MAX).chain([HOURS - 1]) {
@@ -130,6 +131,21 @@ fn compare_protection(objects: &Objects, facts: &Facts, host: Machine) -> Result
         on: ssh.on.iter().copied().map(str::to_owned).collect(),
     };
     equal(format!("SSH of {host}"), found, expected)
+}
+
+fn compare_cluster_access(objects: &Objects, facts: &Facts) -> Result<(), String> {
+    let found = objects.values().find_map(|object| match object {
+        AnyResource::ClusterAccess(access) => Some(BTreeSet::from_iter(access.spec.parsed_nets())),
+        _ => None,
+    });
+    let expected = match facts.get(&Subject::ClusterAccess) {
+        Some(Fact::Machines(clients)) => {
+            Some(clients.iter().map(|client| IpNet::from(address(client))).collect())
+        }
+        _ => None,
+    };
+
+    equal("the clients of the cluster's ports", found, expected)
 }
 
 /// The rules and blocks that are in force at this time, each with its option.

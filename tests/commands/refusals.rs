@@ -169,6 +169,7 @@ fn may_need_admin(action: &Action) -> bool {
         action.edit(),
         Action::Protect(_)
             | Action::Unprotect(_)
+            | Action::ClusterAccess(_)
             | Action::Rollback { .. }
             | Action::Undo(_)
             | Action::Label { at_node: true, .. }

@@ -59,6 +59,7 @@ fn line(model: &Model, subject: Subject, fact: &Fact) -> Option<Action> {
         (Subject::Block(machine), _) => {
             fact.permanent_option().map(|_| Action::Block { machines: list([machine]), hours: None })
         }
+        (Subject::ClusterAccess, Fact::Machines(from)) => Some(Action::ClusterAccess(from)),
         _ => None,
     }
 }
@@ -104,10 +105,9 @@ pub(crate) async fn check(cluster: &Cluster, model: &Model, earlier: &str) -> Re
     run(cluster, CHECK, earlier).await?;
     let (after, wanted) = (export(cluster).await?, commands(earlier));
     let mut found = commands(&after);
-    // A host that the file does not name keeps its protection.
-    found.retain(|line| {
-        wanted.contains(line) || !line.starts_with("protect ") || !commands(&file).contains(line)
-    });
+    // A host that the file does not name keeps its protection, and without their line, the ports of the cluster keep their limit.
+    let may_stay = |line: &str| line.starts_with("protect ") || line.starts_with("cluster-access ");
+    found.retain(|line| wanted.contains(line) || !may_stay(line) || !commands(&file).contains(line));
     if found == wanted { Ok(()) } else { Err(format!("a sync of\n{earlier}has led to\n{after}")) }
 }
 
@@ -123,6 +123,7 @@ fn can_be_restored(object: &AnyResource, model: &Model) -> bool {
                 && is_member(host)
                 && labels(&model.stored, host).is_some()
         }),
+        AnyResource::ClusterAccess(_) => true,
         AnyResource::GlobalNetworkSet(_) => {
             object.block().is_some() && object.ban().is_none() && !metadata.labels.contains_key(LIST)
         }

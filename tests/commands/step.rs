@@ -100,6 +100,8 @@ pub(crate) enum Action {
         hours: Option<usize>,
     },
     Unban(List<Machine>),
+    /// The values of `--from`: addresses, or `any`.
+    ClusterAccess(List<Machine>),
     Label {
         host: Machine,
         role: &'static str,

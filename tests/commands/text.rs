@@ -21,7 +21,7 @@ impl Command {
             _ => self.spell(&self.action),
         };
         let line = match &self.action {
-            Action::Protect(_) | Action::Leave(_) => action + " --yes",
+            Action::Protect(_) | Action::Leave(_) | Action::ClusterAccess(_) => action + " --yes",
             // The names exist in no DNS.
             Action::Add { rule, .. } | Action::LocalRule { rule, .. } if rule.allows && rule.has_domain() => {
                 action + " --no-lookup"
@@ -148,6 +148,7 @@ impl Display for Action {
                 format!("block {} --by jail{}", machines.join(","), lifetime(*hours))
             }
             Action::Unban(machines) => format!("unblock {} --by jail", machines.join(",")),
+            Action::ClusterAccess(from) => format!("cluster-access --from {}", from.join(",")),
             Action::Label { host, role, at_node: true } => format!("label node {host} {ROLE}={role}"),
             Action::Label { host, role, .. } => format!("label hep protected-{host} {ROLE}={role}"),
             Action::Prune { denies_web, allows_database } => {

@@ -50,6 +50,6 @@ pub(crate) fn check_write(ops: &[Op], client: IpAddr) -> Result<(), ApiError> {
         return Ok(());
     }
     let why =
-        format!("it would cut off this client; add {client} to spec.nets, or run the command on a member");
+        format!("it would cut off this client; add {client} to the networks, or run the command on a member");
     Err(Status::forbidden(Kind::ClusterAccess, CLUSTER_ACCESS, &why).into())
 }

@@ -1,4 +1,5 @@
-//! Runs each ordered pair of commands on the same object: a rule, a shared list, the protection of a host, a blocked address, and NAT.
+//! Runs each ordered pair of commands on the same object: a rule, a shared list, the protection of a host, a blocked address, the ports of
+//! the cluster, and NAT.
 //!
 //! The generator follows its steps with the model, so that the first command of each pair changes something. The second command of
 //! one pair is often the first of the next.
@@ -53,7 +54,7 @@ const FOR_RULES: &[&str] = &[
 const STATES_OF_RULES: &[&str] =
     &["RULE OPTION_OFF; RULE OTHER_OPTION --for LIFETIME", "RULE --remove; RULE OTHER_OPTION --for LIFETIME"];
 
-pub(crate) static OF_POLICY: [Object; 5] = [
+pub(crate) static OF_POLICY: [Object; 6] = [
     Object {
         name: "allow",
         start: "join host1 --label role=web",
@@ -125,6 +126,21 @@ pub(crate) static OF_POLICY: [Object; 5] = [
                 "sync block ADDRESS",
                 "sync unblock ADDRESS",
                 "WAIT",
+            ],
+        ],
+        states: &[],
+    },
+    Object {
+        name: "cluster access",
+        start: "join host1 --label role=web",
+        commands: &[
+            FOR_ALL,
+            &[
+                "cluster-access --from 192.0.2.1,LISTED",
+                "cluster-access --from 192.0.2.1",
+                "cluster-access --from any",
+                "sync cluster-access --from 192.0.2.1,LISTED",
+                "sync cluster-access --from any",
             ],
         ],
         states: &[],

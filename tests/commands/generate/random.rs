@@ -3,8 +3,9 @@
 use appliance_tests::rng::Rng;
 
 use crate::names::{
-    ANY, AT_HOST, BRIDGES, DATABASE, DOMAINS, GAME, HOSTS, Machine, NONE, OFFICE, OPERATOR, PHONE, PORTS,
-    PRODUCTION, PUBLIC, ROLE, ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, TARGETS, VPN, WEB,
+    ANY, API_CLIENT, AT_HOST, BRIDGES, DATABASE, DOMAINS, GAME, HOSTS, Machine, NONE, OFFICE, OPERATOR,
+    PHONE, PORTS, PRODUCTION, PUBLIC, ROLE, ROLES, ROUTERS, SECOND_SSH, SERVERS, SSH, STRANGER, TARGETS, VPN,
+    WEB,
 };
 use crate::step::{Action, Command, List, Protect, Rule, Step, Way, Who, list};
 
@@ -16,6 +17,9 @@ const EDGE_STEPS: usize = 6;
 
 /// Some have this many more about NAT.
 const NAT_STEPS: usize = 5;
+
+/// Some have this many more about the ports of the cluster.
+const CLUSTER_ACCESS_STEPS: usize = 3;
 
 /// The percentage of flags that get a second value.
 const LISTS: u8 = 20;
@@ -63,6 +67,11 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
         let rules = [generator.nat(), generator.nat()];
         for _ in 0..NAT_STEPS {
             generator.insert_nat_step(&rules);
+        }
+    }
+    if generator.rng.percent(30) {
+        for _ in 0..CLUSTER_ACCESS_STEPS {
+            generator.insert_cluster_access_step();
         }
     }
     generator.add_preview();
@@ -130,6 +139,18 @@ impl Generator {
         let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
         self.steps
             .insert(position, if self.rng.percent(20) { Step::Twice(command) } else { Step::Run(command) });
+    }
+
+    /// Limits or opens the ports of the cluster somewhere after the first joins.
+    fn insert_cluster_access_step(&mut self) {
+        let clients = list([&[API_CLIENT], self.outsiders()].concat());
+        let from = if self.rng.percent(25) { &[ANY] } else { clients };
+        let edit = Action::ClusterAccess(from);
+        let action = if self.rng.percent(25) { Action::Sync(Box::new(edit)) } else { edit };
+        let command = self.command("admin", |_| action.clone());
+
+        let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
+        self.steps.insert(position, Step::Run(command));
     }
 
     /// The connections of a port forward, or of masquerading.

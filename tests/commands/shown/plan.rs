@@ -107,18 +107,26 @@ fn with_service(mut connection: Connection<'_>, (protocol, port): (u8, u16)) -> 
     connection
 }
 
+/// Rows may overlap, as in a table. Then each of them must be right.
 fn fault_of(
     rows: &[&ChangedRow],
     connection: &Connection<'_>,
     earlier: &Decision,
     later: &Decision,
 ) -> Option<&'static str> {
-    let row = match rows {
-        [] => return (!earlier.has_effect_of(later)).then_some("a plan lacks a change"),
-        [row] => row,
-        _ => return Some("the rows of a plan overlap"),
-    };
+    if rows.is_empty() {
+        return (!earlier.has_effect_of(later)).then_some("a plan lacks a change");
+    }
 
+    rows.iter().find_map(|row| fault_of_row(row, connection, earlier, later))
+}
+
+fn fault_of_row(
+    row: &ChangedRow,
+    connection: &Connection<'_>,
+    earlier: &Decision,
+    later: &Decision,
+) -> Option<&'static str> {
     let agrees = |access: &Access, expected: &Decision| {
         access.share_of(connection).is_some_and(|share| share.decision.has_effect_of(expected))
             && connection.is_with(&access.admitted) == Some(expected.passes())

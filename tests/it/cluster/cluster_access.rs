@@ -51,7 +51,7 @@ fn ports_are_closed_to_other_networks_also_on_trial() {
         let refused =
             remote(&outsider, cluster.nodes[0].kubeconfig(), &cluster.hosts[0], &[&apply, more].concat())
                 .failure();
-        assert!(refused.contains(&format!("add {} to spec.nets", outsider.ipv4)), "{refused}");
+        assert!(refused.contains(&format!("add {} to the networks", outsider.ipv4)), "{refused}");
     }
 
     let _ = cluster.nodes[0]

@@ -22,7 +22,7 @@ pub(super) fn check(reader: &Reader, objects: &Objects<'_>, written: &Written<'_
         return None;
     }
     Some(format!(
-        "the ClusterAccess cuts off members that connect through a proxy or load balancer: {}; add these addresses to spec.nets",
+        "the ClusterAccess cuts off members that connect through a proxy or load balancer: {}; add these addresses to its networks",
         first_names(cut_off, NAMED_MAX)
     ))
 }

@@ -33,7 +33,7 @@ pub struct AccessChange {
 pub struct HostGroup {
     /// Their names, sorted.
     pub hosts: Vec<String>,
-    /// The rows that differ, sorted by way and port.
+    /// The rows that differ, sorted by way and port. Rows that overlap agree about their common connections.
     pub rows: Vec<ChangedRow>,
     /// The open incoming rows that stay as they are: those of programs, of ping, of the failsafe ports, and of the ports whose rules differ.
     pub unchanged: Vec<AccessRow>,
