@@ -34,7 +34,7 @@ fn plans_match_the_golden_files_for_every_command_and_option() {
 /// The schema of the API is the list of commands, so a new command or option fails the test until a case has a plan for it.
 fn assert_every_command_and_option_is_among(planned_fields: &BTreeSet<String>) {
     /// The server reads these fields, and the planner does not.
-    const OF_SERVER: [&str; 2] = ["now", "showObjects"];
+    const OF_SERVER: [&str; 3] = ["now", "showObjects", "stale"];
 
     /// Both commands for NAT have the same fields, and refuse these.
     const REFUSED: [&str; 7] = [

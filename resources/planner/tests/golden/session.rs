@@ -64,7 +64,7 @@ impl Session for PlannerSession {
             "export" => json!({"export": true}),
             "sync" => command_line::parse_sync(arguments, body),
             "sync-export" => command_line::parse_sync(arguments, &self.case.exported),
-            _ if ["undo", "never-block", "port-forward"].contains(&verb)
+            _ if ["undo", "cluster-access", "never-block", "port-forward"].contains(&verb)
                 || command_line::spec_schema()[verb].is_object() =>
             {
                 command_line::parse(verb, arguments)
