@@ -31,7 +31,7 @@ mod label;
 mod local_node;
 mod login_check;
 pub(crate) mod output_format;
-mod past;
+pub(crate) mod past;
 mod patch;
 mod plan;
 mod prune;
