@@ -99,10 +99,13 @@ impl HostRemoval<'_> {
         let store = &self.cluster.records;
         let name_key = records::name_key(&host.name);
 
-        // Another host may have joined with the name since, and the objects are its own then.
         let tombstone = store.get_local::<RemovedRecord>(&records::removed_key(host.id))?;
-        let tombstone =
-            tombstone.filter(|_| !store.reader().contains(&name_key)).ok_or(MembershipError::Conflict)?;
+        let tombstone = tombstone.ok_or(MembershipError::Conflict)?;
+
+        // Another host may have joined with the name since, and the objects are its own then.
+        if store.reader().contains(&name_key) {
+            return Err(MembershipError::Conflict.into());
+        }
 
         let compare = vec![tombstone.unchanged(), Compare::Absent { key: name_key }];
         let mark = record_store::put(tombstone.key, &RemovedRecord { purged: true, ..tombstone.value })?;

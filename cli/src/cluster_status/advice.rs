@@ -47,7 +47,9 @@ pub(crate) fn advice_for_check(
     }
     if status.quorum {
         let has_chosen_two = status.voters().count() == 2 && accepts_two_voters;
-        advice.extend(advice_few_voters(status).filter(|_| !has_chosen_two));
+        if !has_chosen_two {
+            advice.extend(advice_few_voters(status));
+        }
         advice.extend(advice_feature_level(status));
     }
     advice

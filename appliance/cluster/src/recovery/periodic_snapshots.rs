@@ -252,6 +252,22 @@ mod tests {
         store.apply(&[(index, Some(command))]).expect("applied");
     }
 
+    /// Opens a store. The function writes a key, and says whether the check in that minute saves a snapshot.
+    fn writer(data_dir: &Path) -> impl FnMut(&str, u64) -> bool {
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&data_dir.join("store"), options).expect("opened");
+        let directory = data_dir.join(layout::SNAPSHOTS);
+        let search = ChangeSearch::default();
+
+        move |key, minute| {
+            put_key(&mut store, key);
+            let now = NOW + Duration::from_secs(60 * minute);
+            write_if_due(&directory, &store.reader(), "h1", SCHEDULE, &search, now)
+                .expect("written")
+                .is_some()
+        }
+    }
+
     fn names(directory: &Path) -> Vec<String> {
         let files = fs::read_dir(directory).expect("listed");
         let mut names: Vec<String> =
@@ -290,16 +306,9 @@ mod tests {
     fn early_snapshots_follow_a_protection_and_keep_the_last_backup() {
         for protected in ["h1", "another"] {
             let folder = tempfile::tempdir().expect("tempdir");
-            let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
-            let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
-            let (directory, search) = (folder.path().join(layout::SNAPSHOTS), ChangeSearch::default());
-            let mut is_saved = |key: &str, minute: u64| {
-                put_key(&mut store, key);
-                let now = NOW + Duration::from_secs(60 * minute);
-                write_if_due(&directory, &store.reader(), "h1", SCHEDULE, &search, now)
-                    .expect("written")
-                    .is_some()
-            };
+            let directory = folder.path().join(layout::SNAPSHOTS);
+            let mut is_saved = writer(folder.path());
+
             assert!(is_saved("k", 0));
             assert!(!is_saved("k", 1));
 
@@ -317,16 +326,7 @@ mod tests {
     #[test]
     fn bans_wait_for_the_interval_or_for_another_change() {
         let folder = tempfile::tempdir().expect("tempdir");
-        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
-        let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
-        let (directory, search) = (folder.path().join(layout::SNAPSHOTS), ChangeSearch::default());
-        let mut is_saved = |key: &str, minute: u64| {
-            put_key(&mut store, key);
-            let now = NOW + Duration::from_secs(60 * minute);
-            write_if_due(&directory, &store.reader(), "h1", SCHEDULE, &search, now)
-                .expect("written")
-                .is_some()
-        };
+        let mut is_saved = writer(folder.path());
         let ban = ResourceKey::global(Kind::GlobalNetworkSet, "block-203.0.113.7.0a1b2c-sshd").path();
         assert!(is_saved(&protection::endpoint_key("h1").path(), 4));
 

@@ -215,7 +215,8 @@ impl Index {
 fn read(reader: &Reader, keys: &[Key]) -> Result<(BTreeMap<Key, Entry>, Vec<Key>), Fatal> {
     let records = reader.locate(keys.iter())?;
     let parts = in_parts(records.count(), |part| {
-        let (mut bans, mut others) = (Vec::new(), Vec::new());
+        let mut bans = Vec::new();
+        let mut others = Vec::new();
         for record in records.read(part) {
             let Record { key, value, mod_revision, .. } = record?;
             match decode(&key, &value) {

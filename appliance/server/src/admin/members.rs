@@ -54,7 +54,8 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
     }
     parse_node_name(name).map_err(|why| Status::bad_request(format!("the node name {name:?} {why}")))?;
 
-    let (cluster, author) = (api.cluster(), call.author()?);
+    let cluster = api.cluster();
+    let author = call.author()?;
     cluster.records.catch_up().await?;
     let old = cluster.records.members_local()?.into_iter().find(|member| member.name == name);
 

@@ -50,7 +50,10 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
 
 /// The warning about a site whose loss would stop all writes. With fewer than three voters, the loss of any voter does that.
 pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
-    let site = status.quorum_site.as_ref().filter(|_| status.voters().count() > 2)?;
+    let site = status.quorum_site.as_ref()?;
+    if status.voters().count() < 3 {
+        return None;
+    }
 
     Some(
         Message::from(format!(

@@ -92,12 +92,16 @@ fn table(hosts: &[RemovedHost], purges: bool) -> String {
         let state = if host.is_voter { format!("voter, {state}") } else { state };
 
         let mut row = vec![host.member.name.clone(), state];
-        row.extend(purges.then(|| host.own_rules.to_string()));
+        if purges {
+            row.push(host.own_rules.to_string());
+        }
         row
     };
 
     let mut headings = vec!["NAME", "STATE"];
-    headings.extend(purges.then_some("OWN RULES"));
+    if purges {
+        headings.push("OWN RULES");
+    }
     Table::new(&headings, hosts.iter().map(row).collect()).render()
 }
 

@@ -36,10 +36,17 @@ pub(crate) fn spec_of_token(
     args: &ProtectOptions,
     env: &mut Environment,
 ) -> Result<Option<ProtectSpec>, CommandError> {
+    let spec = options_spec(args, resolve_allowed(args, env)?);
+
+    Ok(if spec == ProtectSpec::default() { None } else { Some(spec) })
+}
+
+/// Looks up the names of services in `--allow`, and prints the notes about them.
+fn resolve_allowed(args: &ProtectOptions, env: &mut Environment) -> Result<Resolved, CommandError> {
     let allowed = Services::of_this_machine().resolve(&args.allow)?;
     allowed.notes.iter().for_each(|note| env.console.warn(note));
 
-    Ok(Some(options_spec(args, allowed)).filter(|spec| *spec != ProtectSpec::default()))
+    Ok(allowed)
 }
 
 fn options_spec(args: &ProtectOptions, allowed: Resolved) -> ProtectSpec {
@@ -58,8 +65,7 @@ fn options_spec(args: &ProtectOptions, allowed: Resolved) -> ProtectSpec {
 }
 
 pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let allowed = Services::of_this_machine().resolve(&args.options.allow)?;
-    allowed.notes.iter().for_each(|note| env.console.warn(note));
+    let allowed = resolve_allowed(&args.options, env)?;
 
     let mut spec = spec(args, allowed);
     let mut command = Command::new(env, CommandSpec::default())?;
