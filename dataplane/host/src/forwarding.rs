@@ -46,10 +46,25 @@ pub fn is_on_for_ipv6() -> bool {
 
 /// Whether the module br_netfilter sends the IPv4 packets of this bridge through the hooks for routed ones.
 pub fn filters_bridge(bridge: &interfaces::Interface) -> bool {
-    let for_all_bridges = fs::read_to_string("/proc/sys/net/bridge/bridge-nf-call-iptables");
+    bridge_setting("iptables").is_some_and(|for_all_bridges| for_all_bridges || bridge.calls_iptables)
+}
 
-    // The setting exists only while the module is loaded.
-    for_all_bridges.is_ok_and(|text| text.trim() != "0" || bridge.calls_iptables)
+/// Whether that module does so for IPv4 or IPv6 in any bridge that has a port.
+pub fn filters_any_bridge(all: &interfaces::Interfaces) -> bool {
+    let with_ports = all.values().filter_map(|port| all.get(port.port_of.as_ref()?));
+    let mut bridges = with_ports.filter(|interface| interface.kind == "bridge").peekable();
+    if bridges.peek().is_none() {
+        return false;
+    }
+
+    let Some(for_ipv4) = bridge_setting("iptables") else { return false };
+    for_ipv4 || bridge_setting("ip6tables") == Some(true) || bridges.any(|bridge| bridge.calls_iptables)
+}
+
+/// A setting of br_netfilter for all bridges. It exists only while the module is loaded.
+fn bridge_setting(name: &str) -> Option<bool> {
+    let text = fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{name}")).ok()?;
+    Some(text.trim() != "0")
 }
 
 /// The setting of one interface. Once `ip_forward` is set, each flag belongs to whoever has set it.

@@ -52,6 +52,12 @@ impl IpStatistics {
         }
     }
 
+    /// Whether a drop in this hook can escape them on a host with br_netfilter. A bridge calls these hooks before the IP stack has
+    /// counted the packet, and a packet between two of its ports is never counted.
+    pub(super) fn miss_bridged_drops(point: HookPoint) -> bool {
+        matches!(point, HookPoint::Prerouting | HookPoint::Forward)
+    }
+
     pub(super) fn entered(&self) -> i128 {
         let own = if self.cover(HookPoint::Output) { self.sum(&["OutRequests"]) } else { 0 };
         own + self.sum(&["InReceives", "ReasmOKs"])

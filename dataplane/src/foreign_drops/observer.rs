@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use appliance_host::forwarding::filters_any_bridge;
+use appliance_host::interfaces::Interfaces;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -36,6 +38,7 @@ pub(crate) struct Context {
     /// The name of our table.
     pub(crate) table: String,
     pub(crate) rule_names: watch::Receiver<RuleNames>,
+    pub(crate) interfaces: watch::Receiver<Option<Interfaces>>,
     /// Changes when a user asks for the dropped connections.
     pub(crate) queries: watch::Receiver<()>,
 }
@@ -213,8 +216,11 @@ impl Observer {
         // A falling number counts too, because its cause could hide as many drops.
         let lost = first.entered() - second.left() - denied..=second.entered() - first.left() - denied;
         let has_changed = self.lost_in_stack.update(lost).is_ne();
+        let filters_bridges = self.context.interfaces.borrow().as_ref().is_some_and(filters_any_bridge);
+
         for (span, purpose) in self.survey.uncounted() {
-            if has_changed || !first.cover(span.point) {
+            let may_be_bridged = filters_bridges && IpStatistics::miss_bridged_drops(span.point);
+            if has_changed || may_be_bridged || !first.cover(span.point) {
                 self.schedule.on_suspicion(now, span);
                 purposes.insert(purpose);
             }

@@ -176,6 +176,7 @@ pub async fn run(
     let context = observer::Context {
         table: options.table.clone(),
         rule_names: options.rule_names.subscribe(),
+        interfaces: interfaces.clone(),
         queries: options.drop_queries.clone(),
     };
     let observing = observer::run(context, options.first_packets.clone(), watch_sender);

@@ -1,6 +1,7 @@
 //! Tests that the reconciler finds the rules of other tables that drop first packets.
 
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use appliance_dataplane::Options;
@@ -136,6 +137,61 @@ fn scan_from_many_sources_hides_neither_a_named_port_nor_a_repeated_attempt() {
             }
         });
     });
+}
+
+/// With the module br_netfilter, a packet meets the hook in its bridge, before the IP statistics count it.
+fn check_drop_at_a_bridge(hook: &'static str, setting: &'static str, server: &'static str) {
+    inside(move |namespace, runtime| {
+        runtime.block_on(async {
+            let guest = Namespace::new();
+            namespace.run("ip link add br0 up type bridge mcast_snooping 0");
+            namespace.run(&format!("ip link add port0 up master br0 type veth peer eth0 netns {}", guest.name));
+            namespace.run("ip link add port1 up master br0 type veth peer other");
+            namespace.run("ip link set other up");
+
+            // Any packet for the host itself would change the statistics, and so start the search.
+            for link in ["br0", "other"] {
+                namespace.run(&format!("sysctl -qw net.ipv6.conf.{link}.disable_ipv6=1"));
+            }
+            guest.run("ip link set eth0 addrgenmode none up");
+            guest.run("ip address add 192.0.2.1/24 dev eth0");
+            guest.run("ip address add 2001:db8::1/64 dev eth0 nodad");
+
+            let address = server.parse::<SocketAddr>().unwrap();
+            guest.run(&format!("ip neighbour add {} lladdr 02:00:00:00:00:09 dev eth0", address.ip()));
+
+            // A test cannot load the module. Without it, these packets meet no hook.
+            if !Path::new("/proc/sys/net/bridge").exists() {
+                return eprintln!("skipped: the kernel has not loaded br_netfilter");
+            }
+            for name in ["iptables", "ip6tables"] {
+                namespace.run(&format!("sysctl -qw net.bridge.bridge-nf-call-{name}={}", u8::from(name == setting)));
+            }
+
+            let mut observed = Observed::start().await;
+            namespace.nft(&format!(
+                "table inet guard {{ chain bridged {{ type filter hook {hook} priority -300; udp dport 9 drop; }}; }}"
+            ));
+
+            let send_from_guest = || {
+                guest.enter();
+                send("[::]:0", address);
+                namespace.enter();
+            };
+            let [packet] = observed.attempts([server], send_from_guest).await;
+            assert_eq!(cause(&packet).0.chain, "bridged");
+        });
+    });
+}
+
+#[test]
+fn drop_at_a_bridge_is_found_before_routing() {
+    check_drop_at_a_bridge("prerouting", "iptables", "192.0.2.9:9");
+}
+
+#[test]
+fn drop_between_the_ports_of_a_bridge_is_found_over_ipv6() {
+    check_drop_at_a_bridge("forward", "ip6tables", "[2001:db8::9]:9");
 }
 
 /// Bans as fail2ban writes them with nft and with iptables, a ban behind a jump, and at port 4 a rule that is no ban.
