@@ -30,6 +30,7 @@ use crate::reconciler::listing::Listing;
 use crate::reconciler::live_trace::LiveTrace;
 use crate::reconciler::local_rules::LocalRules;
 use crate::reconciler::nat::NatHost;
+use crate::reconciler::save_timer::{BAN_SAVE_DELAY, SAVE_DELAY, SaveTimer};
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
@@ -48,10 +49,6 @@ const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const RETRY_FIRST: Duration = Duration::from_millis(100);
 /// The longest delay before a retry.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(10);
-/// The delay before a changed ruleset is saved, so that many changes cost one write.
-pub(super) const SAVE_DELAY: Duration = Duration::from_secs(2);
-/// The same if only the timed bans of a replica have changed.
-pub(super) const BAN_SAVE_DELAY: Duration = Duration::from_secs(60);
 /// How often the packets are counted that staged policies would have denied.
 pub(super) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 /// Changes and repairs wait for the count, and beside a busy table nft may never finish its listing.
@@ -125,9 +122,7 @@ pub(crate) struct ControlLoop<N> {
     state: State,
     /// When the next inputs are read at the earliest.
     next_change: Instant,
-    save_at: Option<Instant>,
-    /// How long the unsaved changes may wait.
-    save_delay: Duration,
+    save_timer: SaveTimer,
     staged: StagedCounts,
     /// When the packets for staged policies are counted; `None` without such policies.
     count_at: Option<Instant>,
@@ -176,8 +171,7 @@ impl<N: Nft> ControlLoop<N> {
             rule_names: options.rule_names,
             state: State::WaitingForSync,
             next_change: Instant::now(),
-            save_at: None,
-            save_delay: SAVE_DELAY,
+            save_timer: SaveTimer::default(),
             staged: StagedCounts::default(),
             count_at: None,
             refresh_interval: REFRESH_INTERVAL,
@@ -212,7 +206,7 @@ impl<N: Nft> ControlLoop<N> {
                 break;
             }
             let audit_at = self.recheck_at.into_iter().chain(self.refresh_at).min();
-            let (retry_at, save_at, count_at) = (self.retry_at(), self.save_at, self.count_at);
+            let (retry_at, save_at, count_at) = (self.retry_at(), self.save_timer.due(), self.count_at);
             let trial_ends_at = self.trials.ends_at();
             let wake = tokio::select! {
                 () = shutdown.clone() => break,
@@ -243,7 +237,7 @@ impl<N: Nft> ControlLoop<N> {
         if self.foreign_drops.end() && matches!(self.state, State::Enforced) {
             let _ = tokio::time::timeout(STOP_TIMEOUT, self.enforce()).await;
         }
-        if self.save_at.is_some() {
+        if self.save_timer.due().is_some() {
             self.save();
         }
         if let Some(writer) = self.writer.take() {
@@ -405,8 +399,8 @@ impl<N: Nft> ControlLoop<N> {
         let notes_changed = self.calculator.keep_bindings() || followed_changed;
         let is_unsaved = notes_changed || stored_changed;
         if is_unsaved {
-            self.record_revision(if has_only_bans && !notes_changed { BAN_SAVE_DELAY } else { SAVE_DELAY })
-                .await;
+            let delay = if has_only_bans && !notes_changed { BAN_SAVE_DELAY } else { SAVE_DELAY };
+            self.record_revision(delay).await;
         }
         self.trials.start(self.wanted.as_ref().map(|_| &self.calculator));
         let Some(wanted) = &self.wanted else { return };
@@ -461,8 +455,7 @@ impl<N: Nft> ControlLoop<N> {
         debug!("revision {} is in force", self.revision);
         self.state = State::Enforced;
         if self.writer.as_ref().is_some_and(RulesetWriter::is_save_needed) {
-            let due = Instant::now() + self.save_delay;
-            self.save_at = Some(self.save_at.map_or(due, |earlier| earlier.min(due)));
+            self.save_timer.on_enforced(Instant::now());
         }
         self.report_enforced();
         let has_staged = self.wanted.as_ref().is_some_and(|wanted| wanted.rendered.policies.has_staged());
@@ -517,9 +510,7 @@ impl<N: Nft> ControlLoop<N> {
 
     /// Notes a change that the kernel gets next, and that must be saved within `delay`.
     async fn record_revision(&mut self, delay: Duration) {
-        // An earlier change that is still unsaved keeps its shorter delay.
-        let is_waiting = self.save_at.is_some() || !matches!(self.state, State::Enforced);
-        self.save_delay = if is_waiting { self.save_delay.min(delay) } else { delay };
+        self.save_timer.on_change(delay);
 
         if let Some(writer) = &mut self.writer {
             writer.record_revision(self.durable_revision).await;
@@ -566,15 +557,18 @@ impl<N: Nft> ControlLoop<N> {
     }
 
     fn save(&mut self) {
-        self.save_at = None;
-        if let (Some(writer), Some(wanted), State::Enforced) = (&self.writer, &self.wanted, &self.state) {
-            let bindings = self.calculator.bindings().clone();
-            let mut chains = self.enforcer.digests();
-            // Those of a trial or a live trace are not saved.
-            chains.retain(|name, _| wanted.ruleset.chains.contains_key(name) && !samples::logs(name));
-            let ruleset = self.dns.with_followed(Cow::Borrowed(&wanted.ruleset));
-            writer.save(&ruleset, Notes { bindings, chains, dns: self.dns.notes() });
-        }
+        let (Some(writer), Some(wanted), State::Enforced) = (&self.writer, &self.wanted, &self.state) else {
+            return self.save_timer.on_skipped();
+        };
+
+        let bindings = self.calculator.bindings().clone();
+        let mut chains = self.enforcer.digests();
+        // Those of a trial or a live trace are not saved.
+        chains.retain(|name, _| wanted.ruleset.chains.contains_key(name) && !samples::logs(name));
+        let ruleset = self.dns.with_followed(Cow::Borrowed(&wanted.ruleset));
+
+        writer.save(&ruleset, Notes { bindings, chains, dns: self.dns.notes() });
+        self.save_timer.on_saved();
     }
 }
 
