@@ -15,10 +15,14 @@ fn check_warns_if_one_site_has_the_quorum() {
         for (number, site) in (1..).zip(sites) {
             let _ = ctl(&cluster, &format!("label node h{number} site={site} --overwrite")).success();
         }
-        ctl(&cluster, &format!("cluster check{flags}")).out.contains("If the site ams fails")
+
+        let check = ctl(&cluster, &format!("cluster check{flags}"));
+        assert!(!check.out.contains("site"), "the warning is no problem for scripts: {check:?}");
+        check.err.contains("if the site ams fails")
     };
 
     assert!(warns_with(["ams", "ams", "fra"], ""));
+    assert!(warns_with(["ams", "ams", "fra"], " --quiet"));
     assert!(!warns_with(["ams", "ams", "fra"], " --accept one-site"));
     assert!(warns_with(["ams", "ams", "fra"], " --accept two-voters"));
     assert!(!warns_with(["ams", "par", "fra"], ""));

@@ -57,7 +57,7 @@ pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
 
     Some(
         Message::from(format!(
-            "If the site {site} fails, the other sites have no quorum, and nobody can change their rules. "
+            "if the site {site} fails, the other sites have no quorum, and nobody can change their rules. "
         ))
         .then("Spread the voters over three sites with ")
         .mention("member promote")

@@ -65,10 +65,8 @@ pub(crate) async fn check(
     let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line)).collect();
     let alarms = Message::all_received(&status.alarm_parts, &status.alarms);
     let accepts_two_voters = accepted.contains(&Risk::TwoVoters);
-    let of_sites = Vec::from_iter(findings::of_sites(&status).filter(|_| !accepted.contains(&Risk::OneSite)));
     let problems =
-        [advice_for_check(&status, accepts_two_voters, env.now), of_sites, alarms, refused, of_reports]
-            .concat();
+        [advice_for_check(&status, accepts_two_voters, env.now), alarms, refused, of_reports].concat();
 
     match format {
         OutputFormat::Json | OutputFormat::Yaml => {
@@ -83,6 +81,13 @@ pub(crate) async fn check(
     if status.quorum && status.voters().count() == 2 && !accepts_two_voters {
         let hint = Message::from("If you have chosen two voters: ").ctl("cluster check --accept two-voters");
         env.console.err(hint.then("\n"));
+    }
+
+    // Scripts from before this warning rely on the exit status and the standard output of such a cluster. Cron mails it anyway.
+    if let Some(warning) = findings::of_sites(&status)
+        && !accepted.contains(&Risk::OneSite)
+    {
+        env.console.warn(warning);
     }
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
