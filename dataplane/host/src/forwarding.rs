@@ -46,7 +46,8 @@ pub fn is_on_for_ipv6() -> bool {
 
 /// Whether the module br_netfilter sends the IPv4 packets of this bridge through the hooks for routed ones.
 pub fn filters_bridge(bridge: &interfaces::Interface) -> bool {
-    bridge_setting("iptables").is_some_and(|for_all_bridges| for_all_bridges || bridge.calls_iptables)
+    bridge_setting("bridge-nf-call-iptables")
+        .is_some_and(|for_all_bridges| for_all_bridges || bridge.calls_iptables)
 }
 
 /// Whether that module does so for IPv4 or IPv6 in any bridge that has a port.
@@ -57,13 +58,15 @@ pub fn filters_any_bridge(all: &interfaces::Interfaces) -> bool {
         return false;
     }
 
-    let Some(for_ipv4) = bridge_setting("iptables") else { return false };
-    for_ipv4 || bridge_setting("ip6tables") == Some(true) || bridges.any(|bridge| bridge.calls_iptables)
+    let Some(for_ipv4) = bridge_setting("bridge-nf-call-iptables") else { return false };
+    let for_ipv6 = bridge_setting("bridge-nf-call-ip6tables") == Some(true);
+
+    for_ipv4 || for_ipv6 || bridges.any(|bridge| bridge.calls_iptables)
 }
 
 /// A setting of br_netfilter for all bridges. It exists only while the module is loaded.
 fn bridge_setting(name: &str) -> Option<bool> {
-    let text = fs::read_to_string(format!("/proc/sys/net/bridge/bridge-nf-call-{name}")).ok()?;
+    let text = fs::read_to_string(format!("/proc/sys/net/bridge/{name}")).ok()?;
     Some(text.trim() != "0")
 }
 
