@@ -248,6 +248,11 @@ impl<M: StateMachine> RaftCore<M> {
     /// Handles a message from another member. That member is notified only if its request is refused. It sees a
     /// committed command or change in its own log.
     pub(crate) fn step(&mut self, Incoming { from, payload }: Incoming) {
+        // The driver stops only after the whole batch of inputs. Until then, this member must not vote or acknowledge entries.
+        if self.diverged.is_some() {
+            return;
+        }
+
         self.membership.peers.received(from);
         match payload {
             IncomingPayload::Message(message) if self.is_read_of_replica(from, &message) => {

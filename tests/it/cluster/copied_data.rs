@@ -110,12 +110,22 @@ fn voter_replaces_an_older_copy_after_a_power_failure_when_the_quorum_allows_it(
 
     cluster.nodes[0].spawn();
     start_in_place_of(&cluster, 2, &mut copy);
+    write(&cluster, 0, "with-the-copy");
     cluster.nodes[2].spawn();
 
-    let check = || cluster.ctl(0, &["cluster", "check"]).out;
-    cluster.eventually("advice that keeps the quorum", check, |problems| {
-        problems.contains("the real h3 receives no policy") && !problems.contains("appliance reset")
-    });
+    // Usually a heartbeat tells the real host that it lacks acknowledged entries. If entries come first, it keeps its place.
+    let has_caught_up = || cluster.ctl(2, &["get", "globalnetworkset", "with-the-copy", "--stale"]).code == 0;
+    let check = || (has_caught_up(), cluster.ctl(0, &["cluster", "check"]).out);
+    let (keeps_its_place, _) =
+        cluster.eventually("advice that keeps the quorum", check, |(has_caught_up, problems)| {
+            *has_caught_up
+                || (problems.contains("the real h3 receives no policy")
+                    && !problems.contains("appliance reset"))
+        });
+    if keeps_its_place {
+        cluster.nodes[1].spawn();
+        return check_real_host_wins(&cluster, 2);
+    }
     check_wait_fails_for(&cluster, 2);
 
     cluster.nodes[1].spawn();
