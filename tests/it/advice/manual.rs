@@ -6,7 +6,7 @@ use appliance_tests::tree::root;
 
 use super::site::{Connections, Site, between};
 
-const INSTALLATION: &str = "docs/reference/details/installation.md";
+const INSTALLATION: &str = "docs/start/installation.md";
 
 /// The lines of a page that begin with this text, without a prompt.
 fn commands_in(page: &str, beginning: &str) -> String {

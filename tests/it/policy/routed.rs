@@ -146,7 +146,7 @@ fn router_example_of_the_documentation_filters_forwarded_traffic() {
          nft add rule ip foreign in ip daddr 172.17.0.1 tcp dport 8080 dnat to 198.51.100.2:443",
     );
     assert_eq!(output, "");
-    let page = include_str!("../../../docs/reference/details/forwarded-traffic.md");
+    let page = include_str!("../../../docs/everyday/forwarded-traffic.md");
     let (_, rest) = page.split_once("```yaml\n# router.yaml\n").expect("the example");
     let (example, _) = rest.split_once("```").expect("its end");
     let example = example.replace("node: my-host", "node: h1");

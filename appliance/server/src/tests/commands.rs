@@ -155,7 +155,7 @@ async fn refusal_names_the_role_that_is_needed() {
     }
 }
 
-/// The manual has these forms in `docs/reference/details/security.md`.
+/// The manual has these forms in `docs/team/security.md`.
 #[tokio::test]
 async fn operator_can_run_protect_unless_it_changes_the_failsafe_ports() {
     let api = protected().await;
