@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_resources::{Kind, manifest};
 use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::manual::console::{Block, Step, blocks};
-use appliance_tests::manual::{Page, READ_ONLY, pages};
+use appliance_tests::manual::{Page, READ_ONLY, pages, setup};
 use appliance_tests::netns::Lan;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::tree::root;
@@ -33,7 +34,7 @@ const BEHIND: [(&str, &str, Ipv4Addr); 4] = [
 ];
 
 /// Commands that only read. They are repeated, because a node reports a change a moment after it.
-const READS: [&str; 16] = [
+const READS: [&str; 17] = [
     "appliance status",
     "appliance report",
     "appliance suggest",
@@ -45,6 +46,7 @@ const READS: [&str; 16] = [
     "appliance endpoint show",
     "appliance cluster status",
     "appliance cluster check",
+    "appliance member list",
     "appliance ca status",
     "kubectl get",
     "curl ",
@@ -60,6 +62,11 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The pause before such a command is repeated, which leaves the CPU to the nodes.
 const READ_PAUSE: Duration = Duration::from_millis(200);
+
+/// Not every kernel that runs the tests has WireGuard, so the set-up of the recipes creates `wg0` as a VXLAN device. The pages
+/// show the name that a real host prints beside the port, which `tests/boot/wireguard` tests with the real module.
+const WIREGUARD_IN_TESTS: &str = "/udp (vxlan)";
+const WIREGUARD: &str = "/udp (wireguard)";
 
 /// The beginning of each join token.
 const TOKEN: &str = "at1.";
@@ -178,47 +185,55 @@ struct Network {
     machines: BTreeMap<String, Machine>,
     /// The join token that was printed last. Pages show only its beginning.
     token: String,
-    /// For `UPDATE_EXPECT`: the lines of the page that differ, and what the command has printed.
-    updates: Vec<(Range<usize>, String)>,
+    /// For `UPDATE_EXPECT`: the lines of each file that differ, and what the command has printed.
+    updates: BTreeMap<PathBuf, Vec<(Range<usize>, String)>>,
 }
 
 impl Network {
     /// Runs all blocks of a page, and stops at the first error.
     fn play(&mut self, page: &Page) -> Result<(), String> {
-        for (name, ..) in BEHIND.iter().filter(|(name, ..)| page.text.contains(&format!("\n{name}$ "))) {
+        let setup = setup::of(page);
+        let files = Vec::from_iter(std::iter::once(page).chain(&setup));
+        let has_prompt = |name: &str| files.iter().any(|file| file.text.contains(&format!("\n{name}$ ")));
+
+        for (name, ..) in BEHIND.iter().filter(|(name, ..)| has_prompt(name)) {
             self.machine(name);
         }
-        if page.text.contains("\nclient$ ssh ") {
+        if files.iter().any(|file| file.text.contains("\nclient$ ssh ")) {
             let server = self.machine(HOSTS[0].0);
             server.run_node("appliance run");
             server.serve_ssh();
         }
-        for block in blocks(&page.text).iter().filter(|block| !block.is_skipped()) {
+
+        let blocks = setup::blocks_in_order(page, setup.as_ref())?;
+        for (file, block) in blocks.iter().filter(|(_, block)| !block.is_skipped()) {
             let played = match block.language.as_str() {
-                "console" => block.steps().iter().try_for_each(|step| self.play_step(block, step)),
+                "console" => block.steps().iter().try_for_each(|step| self.play_step(file, block, step)),
                 "yaml" if block.text.iter().any(|line| line.contains("kind: ")) => self.save_manifest(block),
                 _ => Ok(()),
             };
-            played.map_err(|error| format!("{}:{}: {error}", page.path.display(), block.line))?;
+            played.map_err(|error| format!("{}:{}: {error}", file.path.display(), block.line))?;
         }
 
-        self.update(page);
+        for file in files {
+            self.update(file);
+        }
         self.check_ssh().map_err(|error| format!("{}: {error}", page.path.display()))
     }
 
     fn update(&self, page: &Page) {
-        if self.updates.is_empty() {
+        let Some(updates) = self.updates.get(&page.path) else {
             return;
-        }
+        };
 
         let mut lines: Vec<&str> = page.text.lines().collect();
-        for (range, printed) in self.updates.iter().rev() {
+        for (range, printed) in updates.iter().rev() {
             lines.splice(range.clone(), printed.trim_end().lines());
         }
         fs::write(root().join(&page.path), lines.join("\n") + "\n").expect("write the page");
     }
 
-    fn play_step(&mut self, block: &Block, step: &Step) -> Result<(), String> {
+    fn play_step(&mut self, file: &Page, block: &Block, step: &Step) -> Result<(), String> {
         let name = if step.host.is_empty() { HOSTS[0].0 } else { &step.host };
         let command = self.with_token(&step.command);
         let machine = self.machine(name);
@@ -239,7 +254,8 @@ impl Network {
         if is_updating()
             && let Some(last) = step.output.iter().rposition(|line| !line.is_empty())
         {
-            self.updates.push((step.output_start..step.output_start + last + 1, printed.text));
+            let lines = step.output_start..step.output_start + last + 1;
+            self.updates.entry(file.path.clone()).or_default().push((lines, printed.text));
             return Ok(());
         }
 
@@ -322,11 +338,12 @@ fn run_until_accepted(machine: &mut Machine, block: &Block, step: &Step, command
 
     let start = Instant::now();
     loop {
-        let printed = if step.has_terminal() || answer.is_some() {
+        let mut printed = if step.has_terminal() || answer.is_some() {
             machine.run_in_terminal(command, answer.unwrap_or("n"), last_line.map(String::as_str))
         } else {
             machine.run(command)
         };
+        printed.text = printed.text.replace(WIREGUARD_IN_TESTS, WIREGUARD);
 
         if !only_reads || is_accepted(block, step, &printed) || start.elapsed() > timeout {
             return printed;

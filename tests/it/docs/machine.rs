@@ -71,7 +71,7 @@ impl Machine {
 
     /// `ip netns exec` has created a mount namespace, so these mounts exist only here. `set -a` exports the variables of a page to
     /// its commands in a terminal. Python's web server looks up the name of its host, and would wait for DNS without the line in
-    /// `/etc/hosts`. It prints one line when it listens.
+    /// `/etc/hosts`. It prints one line when it listens. `serve PROGRAM PORT` starts another one.
     fn set_up(&mut self, name: &str) {
         let printed = self.run(&format!(
             "set -e
@@ -89,9 +89,10 @@ impl Machine {
              ln -s appliance /run/bin/calicoctl
              export PATH=/run/bin:{}:$PATH:/usr/sbin:/sbin HOME=$PWD/home
              ssh() {{ dbclient -y -y \"$@\" 2>&1 | grep -v '^dbclient:\\|^$'; return $PIPESTATUS; }}
+             serve() {{ http-server \"$@\" >/dev/null 2>&1 & until ss -Hltn sport $2 | grep -q .; do sleep 0.1; done; }}
              echo 'It works!' >web/index.html
              mkfifo serving
-             python3 -S -u -m http.server --directory web --bind :: 80 >serving 2>/dev/null &
+             http-server nginx 80 --directory web >serving 2>/dev/null &
              read <serving
              cd home
              set +e -a",
@@ -146,13 +147,15 @@ impl Machine {
     }
 
     /// Starts an SSH server at which root needs no password. The changed accounts exist only on this machine.
+    /// The server is dropbear, under the name of the program that most readers have.
     pub(super) fn serve_ssh(&mut self) {
         let started = self.run(
             "echo \"root::0:0::$HOME:/bin/bash\" >/run/passwd && mount --bind /run/passwd /etc/passwd &&
              echo root::1:::::: >/run/shadow && mount --bind /run/shadow /etc/shadow &&
              echo \"export PATH=$PATH LC_ALL=C.UTF-8 NO_COLOR=1\" >~/.bashrc &&
              dropbearkey -t ed25519 -f /run/host_key &&
-             { dropbear -F -B -r /run/host_key -P /run/dropbear.pid >/dev/null 2>&1 & } &&
+             ln -s $(command -v dropbear) /run/sshd &&
+             { /run/sshd -F -B -r /run/host_key -P /run/dropbear.pid >/dev/null 2>&1 & } &&
              until ss -Hltn sport 22 | grep -q .; do sleep 0.1; done",
         );
         assert_eq!(started.code, 0, "cannot start the SSH server: {started:?}");

@@ -25,11 +25,10 @@ fn reference_pages_are_current() {
         (path("stages"), stages_page::page()),
         (path("limits"), limits_page::page()),
     ]);
-    pages.extend(Kind::ALL.iter().map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
+    let kinds = Kind::ALL.iter().filter(|kind| has_page(**kind));
+    pages.extend(kinds.map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
 
-    // The pages with the rare cases of each guide are not generated.
-    let mut existing = markdown_files(Path::new(FOLDER));
-    existing.retain(|path| !path.starts_with("docs/reference/details"));
+    let existing = markdown_files(Path::new(FOLDER));
     let unknown: Vec<_> = existing.iter().filter(|path| !pages.contains_key(*path)).collect();
     assert!(unknown.is_empty(), "no kind has these pages, delete them: {unknown:#?}");
 
@@ -63,13 +62,22 @@ fn path(name: &str) -> PathBuf {
     Path::new(FOLDER).join(format!("{name}.md"))
 }
 
+/// Whether a host uses the objects of a kind. The hosts do not enforce a staged policy, but they count what it would deny.
+fn has_page(kind: Kind) -> bool {
+    kind.info().no_effect.is_none()
+        || matches!(kind, Kind::StagedGlobalNetworkPolicy | Kind::StagedNetworkPolicy)
+}
+
 /// The page with links to all others.
 fn index() -> String {
-    let row =
-        |kind: &&Kind| format!("| [{kind}]({}.md) | {} |\n", kind.singular(), kind_page::summary(**kind));
+    let name = |kind: Kind| match has_page(kind) {
+        true => format!("[{kind}]({}.md)", kind.singular()),
+        false => format!("{kind} ([example](examples/{}.yaml))", kind.singular()),
+    };
+    let row = |kind: &&Kind| format!("| {} | {} |\n", name(**kind), kind_page::summary(**kind));
     let table = |rows: String| format!("| kind | meaning |\n|---|---|\n{rows}\n");
     let (with_effect, without): (Vec<&Kind>, Vec<&Kind>) =
-        Kind::ALL.iter().partition(|kind| kind.info().no_effect.is_none());
+        Kind::ALL.iter().partition(|kind| has_page(**kind));
     let (policy, settings): (Vec<&Kind>, Vec<&Kind>) =
         with_effect.into_iter().partition(|kind| kind.info().writers == Writers::Operators);
     let rows = |kinds: Vec<&Kind>| table(kinds.iter().map(row).collect());
@@ -81,7 +89,7 @@ fn index() -> String {
          ## Settings and reports\n\n{}\
          ## Stored without an effect\n\n\
          These objects of Calico are stored and checked, so that the data of an existing Calico can move here. They have no\n\
-         effect on packets.\n\n{}",
+         effect on packets. `appliance ctl explain KIND` describes their fields.\n\n{}",
         rows(policy),
         rows(settings),
         rows(without).trim_end().to_owned() + "\n",

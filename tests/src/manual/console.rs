@@ -6,7 +6,7 @@
 //! * `<!-- test: variable: change {number}; {trial} -->`: these parts of the output differ between two runs, and all others must be equal.
 //!   `comparison.rs` lists the fields. Mark every revision, age, countdown and count of packets, because a slow machine changes them.
 //!
-//! A whole block inside a comment runs too. It prepares what the reader need not see, such as traffic or a wait.
+//! What the reader need not see, such as traffic or a wait, is in a file of its own; see `setup.rs`.
 
 use super::comparison::Marks;
 

@@ -3,6 +3,7 @@
 pub mod comparison;
 pub mod console;
 pub mod limits;
+pub mod setup;
 
 use std::fs;
 use std::path::{Path, PathBuf};
