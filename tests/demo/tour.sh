@@ -31,16 +31,21 @@ protect_hosts() {
 	wait_until 'the database' on client connect db1 5432
 	show client connect db1 5432
 
-	explain 'You can manage every host from any of them. These commands give each host a
-		label, and close the ports that you do not allow. SSH stays open.'
-	show web1 appliance protect web1 web2 --label role=web --allow http --yes --wait
+	explain 'You can manage every host from any of them. Rules refer to labels, so they also
+		apply to hosts that you add later. First allow HTTP for all web servers, so that
+		the site never stops.'
+	show web1 appliance allow http --to role=web
+
+	explain 'Now give each host its label, and close all ports without a rule. SSH stays
+		open. With --wait, a command ends only when the hosts enforce the change.'
+	show web1 appliance protect web1 web2 --label role=web --yes --wait
 	pause
 	show web1 appliance protect db1 --label role=db --yes --wait
 }
 
 allow_by_label() {
 	heading '2. Allow by label'
-	say 'One rule lets all web servers reach the database, also those that you add later.'
+	say 'One rule lets all web servers reach the database.'
 	show web1 appliance allow postgresql --from role=web --to role=db --wait
 	show web2 connect db1 5432
 	pause
