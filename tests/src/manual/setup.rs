@@ -17,7 +17,9 @@ const HEADING: &str = "## Before `";
 
 /// The set-up file of a page, if it has one.
 pub fn of(page: &Page) -> Option<Page> {
-    let path = Path::new(FOLDER).join(page.path.strip_prefix("docs").unwrap_or(&page.path));
+    // The two READMEs must not share a file, so only the pages in the folders below `docs` lose the prefix.
+    let below_docs = page.path.strip_prefix("docs").ok().filter(|path| path.components().count() > 1);
+    let path = Path::new(FOLDER).join(below_docs.unwrap_or(&page.path));
 
     root().join(&path).exists().then(|| Page { text: read(&path), path })
 }
