@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 
 /// The note for an administrator who lists or revokes credentials.
 pub fn unrecorded_note() -> Message {
-    Message::from("Certificates from before the upgrade to feature level 8 have no record. ")
+    Message::default()
+        .either(
+            "Certificates from before the upgrade to feature level 8 have no record. ",
+            "If this cluster has ever had a feature level below 8, the certificates from that time have no record. ",
+        )
         .then("They end only when they expire, or with their CA: ")
         .ctl("ca rotate")
 }

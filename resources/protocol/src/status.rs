@@ -133,9 +133,18 @@ impl ClusterStatus {
 
     /// Whether writes continue while this member restarts: the other voters that respond and are up to date are a majority.
     pub fn can_restart(&self, member: &MemberStatus) -> bool {
-        let follows = |voter: &&MemberStatus| self.is_reachable(voter) && !voter.diverged && !voter.lags();
-        let others = || self.voters().filter(|voter| voter.id != member.id).filter(follows).count();
+        let others = || self.working_voters().filter(|voter| voter.id != member.id).count();
         self.quorum && (member.role != MemberRole::Voter || others() >= self.quorum_size())
+    }
+
+    /// How many further voters can fail before writes stop.
+    pub fn spare_voters(&self) -> usize {
+        if self.quorum { self.working_voters().count().saturating_sub(self.quorum_size()) } else { 0 }
+    }
+
+    /// The voters that respond and are up to date.
+    fn working_voters(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.voters().filter(|voter| self.is_reachable(voter) && !voter.diverged && !voter.lags())
     }
 
     /// The members that are not reachable.

@@ -62,6 +62,8 @@ struct ExposureSpec {
     tiers: bool,
     /// Whether a response about one host says who has written each rule, and when it has last matched.
     audit: bool,
+    /// The tables of several hosts have only the ports on which programs listen. With this, they also have the rows of this port.
+    port: Option<u16>,
     /// With this, the response says only whether and why this address is blocked.
     address: Option<IpAddr>,
 }
@@ -147,6 +149,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             is_current,
             detail,
             has_tables,
+            port: spec.port,
             time_for_tables: Cell::new(TABLES_TIME_MAX),
             may_continue,
         };
@@ -260,6 +263,8 @@ struct Policy<'a> {
     detail: Detail,
     /// Whether each host gets its table of access.
     has_tables: bool,
+    /// A port whose rows each table keeps.
+    port: Option<u16>,
     /// The time that the tables of the earlier hosts have left.
     time_for_tables: Cell<Duration>,
     may_continue: &'a dyn Fn() -> bool,
@@ -344,6 +349,14 @@ impl Policy<'_> {
         }
         host.set_state(state);
         host.access = self.has_tables.then(|| self.table(tracer, host, inventory.as_ref()));
+
+        if self.has_tables
+            && matches!(self.detail, Detail::WithRules)
+            && let Some(protected) = tracer.as_if_protected(&host.name)
+        {
+            host.future_endpoint =
+                Exposure::of_ports(&protected, &host.name, &[], self.detail).endpoints.pop();
+        }
     }
 
     /// Who can reach what on a host. The table has no rows if the rules in its kernel are not known.
@@ -369,7 +382,13 @@ impl Policy<'_> {
 
         // The rows for the rules of all hosts together can be millions.
         if matches!(self.detail, Detail::WithoutRules | Detail::WithPaths) {
-            table.rows.retain(|row| row.has_server() || matches!(row.target.ports, Ports::AllOthers { .. }));
+            let is_wanted = |ports: &Ports| match *ports {
+                Ports::Range { first, last, .. } => {
+                    self.port.is_some_and(|port| (first..=last).contains(&port))
+                }
+                _ => matches!(ports, Ports::AllOthers { .. }),
+            };
+            table.rows.retain(|row| row.has_server() || is_wanted(&row.target.ports));
         }
         table
     }

@@ -44,6 +44,8 @@ pub(crate) struct ListOptions {
     pub(crate) commands: bool,
     /// For revisions: words that each must have in its commands, its objects, its author or its reason.
     pub(crate) search: Vec<String>,
+    /// For revisions: the host that each must concern.
+    pub(crate) host: Option<String>,
     /// For revisions: which changes of bans.
     pub(crate) bans: Option<BanFilter>,
 }
@@ -208,6 +210,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
         limit: limit.filter(|limit| *limit > 0),
         next,
         until: until.transpose()?,
+        host: query.get("host").map(|name| name.to_lowercase()),
         audit: query.flag("audit").unwrap_or(false),
         commands: query.flag("commands").unwrap_or(false),
         search: query.get("search").unwrap_or_default().split_whitespace().map(str::to_lowercase).collect(),

@@ -5,6 +5,7 @@ pub(crate) mod create;
 pub(crate) mod delete;
 pub(crate) mod delete_collection;
 pub(crate) mod get;
+mod host_filter;
 pub(crate) mod list;
 pub(crate) mod object_write;
 pub(crate) mod page;

@@ -2,9 +2,10 @@
 //!
 //! A list has the newest revision first. It contains the changes of objects, and with the parameter `audit` the administrative
 //! actions. The field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
-//! With `search`, a list has only the revisions with these words.
+//! With `search`, a list has only the revisions with these words, and with `host` only those that concern this host.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use appliance_cluster::records::audit::AuditRecord;
 use appliance_cluster::records::author::Provenance;
@@ -28,6 +29,7 @@ use http::StatusCode;
 use time::OffsetDateTime;
 use tokio::task::coop::consume_budget;
 
+use super::host_filter::HostFilter;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::continue_token::ContinueToken;
@@ -119,6 +121,11 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let before =
         options.next.as_ref().and_then(|token| token.after.parse().ok()).map_or(newest.next(), Revision);
     let limit = options.limit.unwrap_or(usize::MAX);
+    let policy = if options.host.is_some() { registry.policy().await? } else { Arc::default() };
+    let endpoint = options.host.as_ref().and_then(|name| policy.tracer.future_endpoint(name));
+    let host = options.host.as_ref().map(|name| HostFilter::new(name, &policy.tracer, endpoint.as_ref()));
+    let needs_change = options.commands || !options.search.is_empty() || options.host.is_some();
+
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
     for revision in
@@ -132,14 +139,14 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
                 .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
         }
         let mut spec = outline_spec(history, revision, &outline, options.audit)?;
-        if (options.commands || !options.search.is_empty())
-            && let Some(spec) = &mut spec
-            && let Some(change) = history.change(revision)?
-        {
+        let change = if needs_change && spec.is_some() { history.change(revision)? } else { None };
+        if let (Some(spec), Some(change)) = (&mut spec, &change) {
             let listed: BTreeSet<&Key> = outline.changes.iter().map(|change| &change.key).collect();
-            spec.commands = commands(&change, |key| listed.contains(key));
+            spec.commands = commands(change, |key| listed.contains(key));
         }
-        let spec = spec.filter(|spec| has_words(spec, &options.search));
+        let spec = spec
+            .filter(|spec| has_words(spec, &options.search))
+            .filter(|spec| host.as_ref().is_none_or(|host| host.is_concerned(spec, change.as_ref())));
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
@@ -159,7 +166,10 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
 fn has_words(spec: &RevisionSpec, words: &[String]) -> bool {
     let texts = || {
         let names = spec.changes.iter().map(|change| &change.name);
-        [&spec.author, &spec.person, &spec.reason].into_iter().chain(&spec.commands).chain(names)
+        [&spec.author, &spec.person, &spec.reason, &spec.action]
+            .into_iter()
+            .chain(&spec.commands)
+            .chain(names)
     };
 
     words.iter().all(|word| texts().any(|text| text.to_lowercase().contains(word)))

@@ -140,6 +140,9 @@ pub struct HostExposure {
     /// The last change of the settings with its failsafe ports, if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failsafe_change: Option<LastChange>,
+    /// Beside `access`, for one host without an endpoint: the endpoint that `protect` would give it, with its rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub future_endpoint: Option<EndpointExposure>,
     /// Who can reach what, if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<AccessTable>,

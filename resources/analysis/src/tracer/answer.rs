@@ -58,6 +58,8 @@ pub enum NoteKind {
     OnlyOwnRules,
     /// Our rules allow the connection, but another program drops it.
     ForeignDrop,
+    /// The client is a host whose labels would admit it if it were protected.
+    UnprotectedClient,
     /// Any other note.
     #[serde(other)]
     Other,

@@ -40,7 +40,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::host::nat::NatRule;
 use appliance_resources::nat::{Nat, admission};
 use appliance_resources::network::HostNetwork;
-use appliance_resources::protection::{end_observation, endpoint_key};
+use appliance_resources::protection::{self, end_observation, endpoint_key};
 use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey};
 
 pub(crate) use self::answer::steps;
@@ -142,6 +142,30 @@ impl Tracer {
     /// Whether a host has the endpoint of `protect`.
     pub(crate) fn is_protected(&self, node: &str) -> bool {
         self.object(&endpoint_key(node)).is_some()
+    }
+
+    /// The endpoint that `protect` would give to a host. `None` if the host has a HostEndpoint already.
+    pub fn future_endpoint(&self, node: &str) -> Option<AnyResource> {
+        let is_of_node = |object: &AnyResource| matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node);
+        if self.of_kind(Kind::HostEndpoint).any(is_of_node) {
+            return None;
+        }
+
+        let record = self.object(&ResourceKey::global(Kind::Node, node));
+        let labels = record.map(|record| record.meta().labels.clone()).unwrap_or_default();
+
+        // A host reports its addresses only once it has an endpoint.
+        let mut endpoint = protection::endpoint(node, labels);
+        endpoint.spec.expected_ips = self.addresses_of(node).iter().map(ToString::to_string).collect();
+        Some(endpoint.into())
+    }
+
+    /// The same cluster, in which a host without a HostEndpoint is protected. `None` for any other host.
+    pub fn as_if_protected(&self, node: &str) -> Option<Tracer> {
+        let objects = std::iter::once(self.future_endpoint(node)?).chain(protection::policies());
+        let missing = objects.filter(|object| self.object(&object.key()).is_none());
+
+        Some(self.with_changes(missing.map(|object| (object.key(), Some(object))).collect()))
     }
 
     /// The network of a host. `None` if the host has not described it.

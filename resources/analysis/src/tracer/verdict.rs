@@ -152,6 +152,37 @@ impl Tracer {
             answer.add_notes(self.vpn_note(route));
         }
         answer.remarks.extend(self.gateway_remark(route));
+        if question.each_rule {
+            answer.remarks.extend(self.client_remark(question, route));
+        }
+    }
+
+    /// Names a denied client that only lacks its protection. A label stands for the protected hosts that have it.
+    fn client_remark(&self, question: &Question, route: &Route<'_>) -> Option<Remark> {
+        if route.verdict() == Verdict::Allow {
+            return None;
+        }
+
+        let client = self.only_host_with(route.from)?;
+        let verdict = self.as_if_protected(client)?.verdict(question).ok()??;
+        let text = format!(
+            "{client} is not protected, and its labels count in rules only after `appliance protect {client}`"
+        );
+
+        (verdict == Verdict::Allow).then_some(Remark { kind: NoteKind::UnprotectedClient, text })
+    }
+
+    /// The protected hosts that would route the packet if the client used them as its gateway.
+    fn possible_routers(&self, route: &Route<'_>) -> Vec<&str> {
+        let is_unused = |node: &str| route.via.is_none() && route.hops.iter().all(|hop| hop.node != node);
+        let networks = self.topology.trusted_networks();
+
+        networks
+            .filter(|(node, network)| {
+                is_unused(node) && self.is_protected(node) && routes_between(network, route)
+            })
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Names a host that would masquerade a denied client. It is not known whether the client uses that host as its gateway.
@@ -193,11 +224,18 @@ impl Tracer {
     /// Adds the notes about what the verdict does not cover.
     fn note_limits(&self, answer: &mut Answer, route: &Route<'_>) {
         if answer.halves.is_empty() {
-            let note = |for_people| {
+            let routers = self.possible_routers(route);
+            let note = |for_people: &str| {
                 Message::default().either("not policed: no endpoint applies to this connection", for_people)
             };
             if route.hops.iter().any(|hop| self.is_protected(hop.node)) {
                 answer.note(NoteKind::Other, note("the connection needs no rule on this way"));
+            } else if let Some(first) = routers.first() {
+                let names = first_names(&routers, NAMED_MAX);
+                let text = format!(
+                    "assumed: the packet does not pass {names}; if that is its router, add `--via {first}`"
+                );
+                answer.note(NoteKind::Other, note(&text));
             } else {
                 answer.note(NoteKind::Unprotected, note("no protected host is on the way"));
             }
@@ -214,6 +252,15 @@ impl Tracer {
             answer.note(NoteKind::OnlyOwnRules, note);
         }
     }
+}
+
+/// Whether a host forwards packets, and has the two ends of the route behind different interfaces.
+fn routes_between(network: &HostNetwork, route: &Route<'_>) -> bool {
+    let leaves_elsewhere = |arriving| {
+        network.leaving(Some(arriving), route.from, route.to).into_iter().any(|leaving| leaving != arriving)
+    };
+
+    network.forwards(route.to) && network.arriving(route.from, route.to).into_iter().any(leaves_elsewhere)
 }
 
 /// Whether a host between the ends of the route would masquerade its client.

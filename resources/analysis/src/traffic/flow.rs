@@ -13,7 +13,7 @@ use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::live_trace;
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::packet::{ICMP, ICMP_V6};
+use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6};
 use appliance_resources::services::is_one_way;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -170,6 +170,9 @@ pub struct Filter {
     pub port: Option<u16>,
     /// The protocol number.
     pub protocol: Option<u8>,
+    /// Only echo requests, of IPv4 and of IPv6. Older nodes refuse this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ping: bool,
     /// A part of the text of the decision.
     pub policy: Option<String>,
     /// Whether scans are listed like other flows.
@@ -239,6 +242,14 @@ impl Key {
     /// `443/tcp`, `icmp type 8` or `protocol 47`.
     pub fn service(&self) -> String {
         service(self.protocol, self.port)
+    }
+
+    /// Whether the flow consists of echo requests.
+    pub fn is_ping(&self) -> bool {
+        matches!(
+            (self.protocol, u8::try_from(self.port)),
+            (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6))
+        )
     }
 
     /// Whether the flow works without any answer, as those of VRRP, OSPF and VXLAN do.
@@ -423,6 +434,7 @@ impl Filter {
             && self.address.is_none_or(|net| net.contains(&key.source) || net.contains(&key.destination))
             && self.port.is_none_or(|port| port == key.port && ![ICMP, ICMP_V6].contains(&key.protocol))
             && self.protocol.is_none_or(|protocol| protocol == key.protocol)
+            && (!self.ping || key.is_ping())
             && self.policy.as_ref().is_none_or(|text| decision.to_string().contains(text))
     }
 
@@ -431,9 +443,9 @@ impl Filter {
         self.scans || self.names_flows()
     }
 
-    /// Whether it asks for an address, a port, or a protocol without ports.
+    /// Whether it asks for an address, a port, ping, or a protocol without ports.
     pub fn names_flows(&self) -> bool {
-        self.address.is_some() || self.port.is_some() || self.protocol.is_some_and(has_no_ports)
+        self.address.is_some() || self.port.is_some() || self.ping || self.protocol.is_some_and(has_no_ports)
     }
 }
 

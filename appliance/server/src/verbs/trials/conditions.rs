@@ -191,7 +191,8 @@ fn remote_login(ssh_connection: &str) -> Result<TcpConnection, NoLogin> {
 }
 
 /// An open connection works under any policy, so it proves nothing.
-const TOO_OLD: &str = "This connection is older than the change. Log in again.";
+const TOO_OLD: &str = "This connection is older than the change. Log in again. \
+                       If you have just done so, OpenSSH has reused the old connection; add `-o ControlPath=none` to `ssh`.";
 
 /// Checks that this member can open new connections to the peer ports of a majority of the voters.
 async fn check_voters(cluster: &ClusterHandle) -> Result<(), String> {
