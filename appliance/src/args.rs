@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 
 use crate::config::flags::RunArgs;
@@ -18,6 +19,9 @@ use crate::setup::reset::ResetArgs;
 const CTL_ALIAS: &str = "calicoctl";
 
 const CTL: &str = "ctl";
+
+/// The exit status with which clap ends after an error.
+const USAGE_ERROR: u8 = 2;
 
 /// A firewall for this host and its cluster.
 #[derive(Debug, Parser)]
@@ -75,9 +79,20 @@ impl Args {
             line.extend(appliance_cli::understand(arguments)?);
         }
 
-        Args::try_parse_from(&line).map_err(|error| match is_ctl {
-            true => appliance_cli::usage_error(program, &line, &error),
-            false => error.exit(),
+        Args::try_parse_from(&line).map_err(|error| {
+            match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
+                _ if is_ctl => appliance_cli::usage_error(program, &line, &error),
+                // clap would suggest `reset` for most words that begin with "re".
+                (ErrorKind::InvalidSubcommand, Some(ContextValue::String(word))) => {
+                    let commands = <Args as clap::CommandFactory>::command();
+                    appliance_cli::unknown_command(
+                        word,
+                        commands.get_subcommands().map(clap::Command::get_name),
+                    );
+                    ExitCode::from(USAGE_ERROR)
+                }
+                _ => error.exit(),
+            }
         })
     }
 }

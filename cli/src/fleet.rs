@@ -95,5 +95,5 @@ pub(crate) async fn resolve(client: &Client, words: &[String]) -> Result<Vec<Str
 /// The objects of a kind.
 pub(crate) async fn list(client: &Client, kind: Kind) -> Result<Vec<Value>, ClientError> {
     let path = with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
-    Ok(object::items(&client.get(&path).await?).to_vec())
+    Ok(object::items(&client.without_warnings(client.get(&path)).await?).to_vec())
 }

@@ -42,6 +42,7 @@ use std::process::ExitCode;
 
 mod args;
 pub mod ban_queue;
+mod change_number;
 mod client;
 mod cluster_status;
 mod commands;
@@ -77,6 +78,7 @@ pub use environment::offline::{Offline, RestoreArgs, TriedModule};
 pub use environment::session::ssh_connection;
 pub use usage::help::{MAIN as MAIN_HELP, flag_name, full_flag_text};
 
+use appliance_resources::Message;
 use args::Command;
 use args::rules_file::SyncFile;
 use console::{Console, logging};
@@ -108,12 +110,20 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
             ExitCode::from(0)
         }
         usage::Usage::Error(text) => {
-            console.err(&text);
+            console.err(
+                usage::reply_to_guess(&usage::words_after_ctl(line), error)
+                    .map_or(text.into(), |reply| reply.then("\n")),
+            );
             let command = usage::command(line);
             let compares = command.as_deref() == Some("sync") && line.iter().any(|word| word == "--check");
             ExitCode::from(failure_code(if compares { Some("diff") } else { command.as_deref() }))
         }
     }
+}
+
+/// Prints the error for a word that is no command at all. `own` are the commands that the program has besides those of `ctl`.
+pub fn unknown_command<'a>(word: &str, own: impl IntoIterator<Item = &'a str>) {
+    Console::of_process(terminal::screens(None)).err(usage::unknown_command(word, own));
 }
 
 /// Whether `appliance WORD …` stands for `appliance ctl WORD …`. The word can be a flag or a command of `ctl` or of ufw, or a typing error
@@ -131,8 +141,10 @@ pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
         return Ok(arguments);
     };
 
-    if let Some(reply) = usage::of_other_firewall(&words) {
-        Console::of_process(terminal::screens(None)).err(format!("{reply}\n"));
+    if let Some(reply) =
+        usage::of_other_firewall(&words).map(Message::from).or_else(|| usage::reply_to_listing(&words))
+    {
+        Console::of_process(terminal::screens(None)).err(reply.then("\n"));
         return Err(ExitCode::from(failure_code(None)));
     }
     Ok(spellings::rewrite(words).into_iter().map(OsString::from).collect())

@@ -149,7 +149,8 @@ pub(crate) enum Cluster {
         appliance cluster status\n  \
         appliance cluster status -o wide\n  \
         appliance cluster status -o json\n\n\
-        Works on every member, also without a quorum. Exit status: 0 if the cluster has a quorum, otherwise 1.")]
+        It works on every host, also while the rules cannot be changed. `-o wide` adds the state of Raft: the leader, the voters and\n\
+        their logs. Exit status: 0 if the cluster has a quorum, so that the rules can be changed, otherwise 1.")]
     Status(OutputFlag),
     /// Print each problem of the cluster with its remedy: exit status 0 none, 1 a problem or an error
     #[command(after_help = "Examples:\n  \
@@ -430,7 +431,7 @@ pub(crate) struct Recover {
 /// `node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
-    /// Show whether the local node runs, its connections to other members, and its endpoints
+    /// Show whether the local node runs and its cluster is healthy; -o plain lists its connections and endpoints
     Status,
     /// Check whether the kernel of this host has what the enforcement needs
     Checksystem {

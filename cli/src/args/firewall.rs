@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use super::cluster::OutputFlag;
 use super::headings::{CHECKS, FORWARDING, LISTS, MORE, PROGRAMS, TRIAL};
 use super::label;
+use super::port_filter::PortFilter;
 use super::protect_options::ProtectOptions;
 use super::trial::{TRIAL_FLAGS, TrialFlags};
 use super::write::DryRun;
@@ -414,16 +415,22 @@ pub(crate) struct Unblock {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  appliance status\n  appliance status db1 -o wide\n  appliance status role=web\n  appliance status --all\n\n\
-    `-o wide` lists all rules and blocks. For the members and their quorum, see `cluster status`."
+    after_help = "Examples:\n  appliance status\n  appliance status db1 -o wide\n  appliance status role=web\n  appliance status --all\n  appliance status 5432 --all\n\n\
+    `-o wide` lists all rules and blocks. `cluster status` shows whether the cluster is healthy."
 )]
 pub(crate) struct Status {
-    /// Hosts or labels, or an address to see whether and why it is blocked [default: this host]
+    /// Hosts or labels, a port, or an address to see whether and why it is blocked [default: this host]
     #[arg(value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
     /// One line for each host, those with problems first
-    #[arg(long, conflicts_with = "hosts")]
+    #[arg(long)]
     pub(crate) all: bool,
+    /// Show only who can reach this port: 5432, 53/udp, https or ping
+    #[arg(long, value_name = "PORT", value_parser = PortFilter::parse)]
+    pub(crate) port: Option<PortFilter>,
+    /// Show the status again every two seconds
+    #[arg(short = 'w', long)]
+    pub(crate) watch: bool,
     #[command(flatten)]
     pub(crate) format: OutputFlag,
 }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::headings::{CHECKS, MORE, TRIAL, YAML};
 use super::{Input, PruneFlags};
+use crate::change_number::ChangeNumber;
 use crate::duration;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct History {
-    /// `bans` for all bans, or an address for its own
+    /// A host, the number of one change, `bans` for all bans, or an address for its own bans
     ///
     /// With YAML, it can also be a kind, or a kind and a name
     #[arg(value_name = "WHAT")]
@@ -19,6 +20,9 @@ pub(crate) struct History {
     /// Only the changes since this time or number: 2026-12-24, 2026-12-24T18:00:00Z, 7d, 4711
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
+    /// Only the changes with all these words in their commands, their reason or their author
+    #[arg(long, value_name = "TEXT", alias = "grep")]
+    pub(crate) search: Option<String>,
     /// Only the changes of this user, or of this person behind sudo
     #[arg(long, value_name = "NAME")]
     pub(crate) author: Option<String>,
@@ -78,7 +82,7 @@ pub(crate) struct Rollback {
 pub(crate) struct Undo {
     /// The number of the change, as `history` lists it [default: the last one by a user]
     #[arg(value_name = "CHANGE")]
-    pub(crate) revision: Option<u64>,
+    pub(crate) revision: Option<ChangeNumber>,
     #[command(flatten)]
     pub(crate) restore: RestoreFlags,
 }
@@ -95,6 +99,9 @@ pub(crate) struct RestoreFlags {
     /// Make the change at once, without a trial
     #[arg(long)]
     pub(crate) now: bool,
+    /// Accepted as in other commands; the change is still a trial, unless you add --now
+    #[arg(short = 'y', long = "yes", hide = true)]
+    _yes: bool,
     /// With --now: wait until every host has reported that it enforces the change
     #[arg(long)]
     pub(crate) wait: bool,

@@ -9,6 +9,7 @@ pub(crate) mod firewall;
 mod headings;
 mod history;
 pub(crate) mod nat;
+pub(crate) mod port_filter;
 pub(crate) mod protect_options;
 mod read;
 pub(crate) mod rules_file;
@@ -108,6 +109,9 @@ pub(crate) struct GeneralFlags {
     /// Print only JSON. After a change, it has the fields changed, difference, warnings and revision
     #[arg(long, global = true)]
     pub(crate) json: bool,
+    /// Print a long view at once, and not in the pager [env: APPLIANCE_PAGER, PAGER]
+    #[arg(long, global = true)]
+    pub(crate) no_pager: bool,
     /// What `-o pretty` and `-o plain` stand for
     #[arg(long, global = true, value_name = "FORM", hide = true)]
     pub(crate) output_form: Option<Form>,
@@ -274,8 +278,11 @@ pub(crate) enum Command {
         override_usage = "appliance history [WHAT] [OPTIONS]",
         after_help = "Examples:\n  \
         appliance history\n  \
+        appliance history db1\n  \
+        appliance history 38\n  \
+        appliance history --search 5432\n\n  \
         appliance history --author ana --since 7d\n\n  \
-        # The changes of one object in YAML, and one change with all details\n  appliance history gnp allow-http\n  appliance get revision 4711 -o yaml\n\n\
+        # The changes of one object in YAML, and one change as YAML\n  appliance history gnp allow-http\n  appliance history 4711 -o yaml\n\n\
         Give a reason for a change with --reason. The history has at least the last 10000 changes of rules."
     )]
     History(History),
@@ -502,6 +509,22 @@ impl Command {
                 | Convert(_)
         ) || matches!(self, Describe(_) | Blame(_) | Explain(_) | Endpoint(_) | Datastore(_) | Completion(_))
             || matches!(self, Diff(diff) if !diff.impact)
+    }
+
+    /// Whether the command shows one view, which can be longer than the terminal.
+    pub(crate) fn is_paged(&self) -> bool {
+        match self {
+            Command::Status(args) => !args.watch,
+            Command::Drops(traffic::Drops { filter }) | Command::Flows(traffic::Flows { filter }) => {
+                !filter.watch
+            }
+            Command::History(_) | Command::Report(_) | Command::Services(_) | Command::Unused(_) => true,
+            Command::Cluster(cluster::Cluster::Status(_))
+            | Command::Member(cluster::Member::List(_))
+            | Command::Token(cluster::Token::List(_))
+            | Command::Credential(cluster::Credential::List(_)) => true,
+            _ => false,
+        }
     }
 
     /// Whether the command has `--sever`.

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use appliance_planner::ports::Ports;
-use appliance_resources::{ProtocolName, parse_net};
+use appliance_resources::parse_net;
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
 use super::cluster::OutputFlag;
 use super::headings::MORE;
+use super::port_filter::PortFilter;
 use super::trial::TrialFlags;
 use crate::duration;
-use crate::services::{self, Services};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -43,7 +42,7 @@ pub(crate) struct FlowFlags {
     /// The same as HOST
     #[arg(long, value_name = "HOST", value_delimiter = ',', hide = true)]
     pub(crate) host: Vec<String>,
-    /// On a terminal, also list scans, broadcasts and blocked addresses
+    /// On a terminal, also list scans, broadcasts, blocked addresses and the cluster's own connections
     #[arg(long)]
     pub(crate) all: bool,
     /// How far back to look, at most 1h
@@ -52,10 +51,10 @@ pub(crate) struct FlowFlags {
     /// Only flows from or to this address or network
     #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub(crate) address: Option<IpNet>,
-    /// Only flows to this port: 5432, 53/udp or https
+    /// Only flows to this port: 5432, 53/udp, https or ping
     ///
     /// It can also be a protocol: vrrp, esp, ah, gre, ospf, igmp, proto/NUMBER
-    #[arg(long, value_name = "PORT", value_parser = port)]
+    #[arg(long, value_name = "PORT", value_parser = PortFilter::parse)]
     pub(crate) port: Option<PortFilter>,
     /// Only flows with this verdict: allow, deny or would-deny
     #[arg(
@@ -77,18 +76,11 @@ pub(crate) struct FlowFlags {
     #[arg(long, value_name = "COUNT", default_value = "30", value_parser = clap::value_parser!(u16).range(1..=2_000))]
     #[arg(help_heading = MORE)]
     pub(crate) limit: u16,
-    /// Go on, and print each flow again when it has new packets
-    #[arg(short = 'w', long)]
+    /// Go on, and print each flow again when it has new packets (also -f, --follow)
+    #[arg(short = 'w', long, short_alias = 'f', alias = "follow")]
     pub(crate) watch: bool,
     #[command(flatten)]
     pub(crate) format: OutputFlag,
-}
-
-/// A port, a protocol, or both.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PortFilter {
-    pub(crate) port: Option<u16>,
-    pub(crate) protocol: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -164,42 +156,4 @@ fn address(text: &str) -> Result<IpNet, String> {
     parse_net(text).map(|net| net.trunc()).ok_or_else(|| {
         "must be an address or a network; for a host, write its name without --address".to_owned()
     })
-}
-
-fn port(text: &str) -> Result<PortFilter, String> {
-    fixed_port(text).or_else(|why| {
-        let Ok(resolved) = Services::of_this_machine().resolve(&[text.to_owned()]) else { return Err(why) };
-        match resolved.ports[..] {
-            [Ports::Range { first, last, protocol }] if first == last => {
-                Ok(PortFilter { port: Some(first), protocol: protocol.map(ProtocolName::number) })
-            }
-            _ if resolved.comments.is_empty() => Err(why),
-            _ => Err(format!("it stands for {}; name one of these ports", services::list(&resolved.ports))),
-        }
-    })
-}
-
-/// A number, a protocol or a built-in name.
-fn fixed_port(text: &str) -> Result<PortFilter, String> {
-    let text = text.to_lowercase();
-    if let Some(protocol) = appliance_resources::services::protocol_number(&text) {
-        return Ok(PortFilter { port: None, protocol: Some(protocol) });
-    }
-    let (name, protocol) =
-        text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
-    let known = appliance_resources::services::services().find(|(known, _)| *known == name);
-    let number = known.map_or(name, |(_, ports)| ports).split('/').next().unwrap_or_default().parse().ok();
-    let find = |text: &str| {
-        ProtocolName::ALL
-            .iter()
-            .find(|known| known.as_str().eq_ignore_ascii_case(text))
-            .map(|known| Some(known.number()))
-    };
-    number
-        .zip(protocol.map_or(Some(None), find))
-        .map(|(port, protocol)| PortFilter { port: Some(port), protocol })
-        .ok_or_else(|| {
-            "must be one port, such as 5432, 53/udp or https, or a protocol, such as vrrp or proto/103"
-                .to_owned()
-        })
 }

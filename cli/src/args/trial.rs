@@ -40,9 +40,10 @@ pub(crate) enum Trial {
     #[command(after_help = "Examples:\n  appliance trial status")]
     Status(TrialShow),
     /// Keep the change of a trial
-    #[command(after_help = "Examples:\n  appliance trial confirm\n\n\
+    #[command(after_help = "Examples:\n  appliance trial confirm\n\n  \
+        # The same in one word\n  appliance confirm\n\n\
         Log in again before you confirm. An open connection works under any rules, so it does not prove that you can still\n\
-        log in.")]
+        log in. If OpenSSH shares its connections (ControlMaster), log in with `ssh -o ControlPath=none`.")]
     Confirm(TrialConfirm),
     /// Revert the change of a trial now
     Abort(TrialName),

@@ -137,6 +137,16 @@ impl Client {
         self.attempt(Method::GET, path, None, Retry::once_each(self.transport.servers())).await
     }
 
+    /// Discards the warnings of some requests. A command that only looks up names must not warn that it has read the stored policy.
+    pub(crate) async fn without_warnings<T>(&self, requests: impl Future<Output = T>) -> T {
+        let earlier = self.warnings.withdraw();
+        let result = requests.await;
+
+        self.warnings.withdraw();
+        self.warnings.add(earlier.into_iter());
+        result
+    }
+
     /// POSTs a new object to its collection.
     pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
         self.request(Method::POST, path, Some(object)).await

@@ -61,16 +61,22 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
         .members
         .iter()
         .find(|member| member.role == MemberRole::Learner && status.is_reachable(member));
-    let risk = Message::from(match status.voters().count() {
-        1 if learner.is_some() => {
-            "There is only one voter. If it fails, writes stop and recent changes can be lost."
-        }
-        2 => "There are only two voters. If one fails, writes stop.",
+    let risk = match status.voters().count() {
+        1 if learner.is_some() => Message::default().either(
+            "There is only one voter. If it fails, writes stop and recent changes can be lost.",
+            "Only one host votes. If it fails, nobody can change the rules, and recent changes can be lost.",
+        ),
+        2 => Message::default().either(
+            "There are only two voters. If one fails, writes stop.",
+            "Only two hosts vote. If one of them fails, nobody can change the rules.",
+        ),
         _ => return None,
-    });
+    };
 
     Some(match learner {
-        Some(learner) => risk.then(" Add a voter: ").ctl(format!("member promote {}", learner.name)),
+        Some(learner) => risk
+            .either(" Add a voter: ", " Let another host vote: ")
+            .ctl(format!("member promote {}", learner.name)),
         None => risk.then(" Add a third host: ").ctl("token create"),
     })
 }
@@ -88,8 +94,12 @@ fn advice_feature_level(status: &ClusterStatus) -> Option<Message> {
     let below = members_below_highest_level(status).join(", ");
     let level = status.feature_level.unwrap_or(0);
     (!below.is_empty()).then(|| {
-        Message::from(format!("Upgrade {below}: until then the cluster stays at feature level {level} "))
-            .then("and refuses objects that need more. If these hosts are switched off: ")
+        Message::from(format!("Upgrade {below}: until then the cluster "))
+            .either(
+                format!("stays at feature level {level} and refuses objects that need more"),
+                "refuses rules that need the newer version",
+            )
+            .then(". If these hosts are switched off: ")
             .ctl("cluster raise-feature-level")
     })
 }
@@ -97,24 +107,39 @@ fn advice_feature_level(status: &ClusterStatus) -> Option<Message> {
 fn advice_on_replica(status: &ClusterStatus) -> Message {
     let group = status.members.iter().filter(|member| member.is_in_group());
     let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
-    Message::from(format!("NO QUORUM: {} is a replica and reaches no leader, ", status.answering_name()))
+    let name = status.answering_name();
+
+    Message::default()
+        .either(
+            format!("NO QUORUM: {name} is a replica and reaches no leader, "),
+            format!("{name} gets no answer from the cluster, "),
+        )
         .then("so it does not know which hosts run. Run ")
         .mention("cluster status")
-        .then(format!(" on a voter or learner: {}. ", names.join(", ")))
+        .either(" on a voter or learner: ", " on one of these hosts: ")
+        .then(format!("{}. ", names.join(", ")))
         .then(what_works_without_quorum())
 }
 
 fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
     let (reachable, all, needed) = (status.reachable_voters(), status.voters().count(), status.quorum_size());
-    let summary = Message::from(format!("NO QUORUM: {reachable} of {all} voters are reachable from here, "))
-        .then(format!("{needed} are needed. Writes are not possible. "))
-        .then(what_works_without_quorum());
+    let released = format!(
+        "NO QUORUM: {reachable} of {all} voters are reachable from here, {needed} are needed. Writes are not possible. "
+    );
+    let for_people = format!(
+        "A change of the rules needs {needed} of the {all} hosts that vote, and this host reaches {reachable}. "
+    );
+    let summary = Message::default().either(released, for_people).then(what_works_without_quorum());
+
     if reachable >= needed {
         return vec![
             summary,
-            "There may be an election: check again in a few seconds. If the quorum does not return, the members cannot \
-             connect to each other: check port 2380 between the hosts, in both directions."
-                .into(),
+            Message::default()
+                .either(
+                    "There may be an election: check again in a few seconds. If the quorum does not return, the members",
+                    "Check again in a few seconds, because the hosts may be reorganising. If nothing changes, they",
+                )
+                .then(" cannot connect to each other: check port 2380 between the hosts, in both directions."),
         ];
     }
     let lost: Vec<String> =
@@ -143,7 +168,7 @@ fn what_works_without_quorum() -> Message {
     Message::from("All hosts keep enforcing their ")
         .either("policy", "rules")
         .then(", and ")
-        .mention("get --stale")
+        .either("`appliance ctl get --stale`", "`appliance status`")
         .then(" still works.")
 }
 
@@ -162,9 +187,10 @@ fn contact(member: &MemberStatus) -> String {
 fn advice_missing(member: &MemberStatus) -> Message {
     let failure = member.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default();
     Message::from(format!("{} is not reachable ({}{failure}): ", member.name, contact(member)))
-        .then("run `systemctl start appliance` there. If it is lost permanently: ")
+        .then("run `systemctl start appliance` there. If it is lost permanently")
+        .either(": ", ", remove it before you add another host: ")
         .ctl(format!("member remove {}", member.name))
-        .then(", then add another host.")
+        .either(", then add another host.", "")
 }
 
 /// Whether the operator gets advice about this member.
@@ -176,10 +202,13 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
     let name = &member.name;
     let mut advice = Vec::new();
     if member.diverged {
-        advice.push(Message::from(format!(
-            "The data of {name} differs from the leader's, so it serves no requests. It fetches a new copy automatically \
-             as soon as there is a quorum without it; its log shows the progress."
-        )));
+        advice.push(
+            Message::from(format!("The data of {name} differs from "))
+                .either("the leader's", "that of the other hosts")
+                .then(", so it serves no requests. It fetches a new copy automatically as soon as ")
+                .either("there is a quorum", "the cluster works")
+                .then(" without it; its log shows the progress."),
+        );
     }
     match &member.enforcement {
         Some(state) if *state == Disarmed => advice.push(
@@ -190,10 +219,10 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
         // An alarm names all such hosts, and the command for them.
         Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
-            .push(
-                Message::from(format!("{name} reports {state}. For the reason: "))
-                    .ctl(format!("get nodereport {name} -o yaml")),
-            ),
+            .push(Message::from(format!("{name} reports {state}. For the reason: ")).either(
+                format!("appliance ctl get nodereport {name} -o yaml"),
+                format!("`appliance status {name}`"),
+            )),
         _ => {}
     }
     match certificate_left(member, now).map(|left| left.whole_days()) {
@@ -209,10 +238,15 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
         _ => {}
     }
     if member.lags() && member.reachable {
+        let lag = member.lag.unwrap_or(0);
         advice.push(
-            Message::from(format!("{name} lags by {} log entries. ", member.lag.unwrap_or(0)))
+            Message::default()
+                .either(
+                    format!("{name} lags by {lag} log entries. "),
+                    format!("{name} is {lag} changes behind the other hosts. "),
+                )
                 .then("If this does not decrease, its disk or its network is too slow. ")
-                .then("To take it out of the quorum: ")
+                .either("To take it out of the quorum: ", "To stop it from voting: ")
                 .ctl(format!("member demote {name}")),
         );
     }

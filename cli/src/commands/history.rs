@@ -2,21 +2,25 @@
 
 use std::net::IpAddr;
 
+use appliance_planner::text::quoted;
 use appliance_resources::expiry::EARLIEST;
-use appliance_resources::{Kind, Revision};
+use appliance_resources::{Kind, Message, ResourceKey, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;
 
 use crate::args::History;
-use crate::commands::past::{Revisions, Subject, parse_time};
+use crate::change_number::ChangeNumber;
+use crate::client::api_path::{object_path, with_query};
+use crate::commands::past::{Revisions, Subject, parse_time, revision_of};
 use crate::commands::{get, kind};
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::Format;
 use crate::output::table::Table;
 use crate::response::decode;
-use crate::views;
+use crate::{fleet, views};
 
 /// The number of revisions without `--limit` and `--since`.
 const LIMIT: usize = 20;
@@ -37,7 +41,15 @@ enum Age {
 pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
     let is_table = matches!(format, Format::Table | Format::Wide);
+    if let [word] = &args.words[..]
+        && let Ok(number) = word.parse()
+    {
+        return show_one(number, args, &format, env).await;
+    }
+
+    let host = find_host(&args.words, env).await?;
     let subject = match &args.words[..] {
+        _ if host.is_some() => Subject::Edits,
         // Programs that read the history get all of it.
         [] if is_table => Subject::Edits,
         [word] if word == "bans" => Subject::Bans(None),
@@ -58,6 +70,8 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         && args.author.is_none();
     history.with_commands = args.commands || !is_table || screen.is_some();
     history.is_stale = args.stale;
+    history.host = host;
+    history.search.clone_from(&args.search);
     while revisions.len() <= limit
         && let Some(object) = history.next().await.map_err(|error| error.advising_stale("history"))?
     {
@@ -80,7 +94,13 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     revisions.truncate(limit);
     if let Some(screen) = screen {
         let revisions: Vec<Revision> = revisions.iter().map(read_revision).collect();
-        env.console.show(views::history::render(screen, &revisions, env.now.into(), format == Format::Wide));
+        env.console.show(views::history::render(
+            screen,
+            &revisions,
+            history.current,
+            env.now.into(),
+            format == Format::Wide,
+        ));
     } else if args.commands && is_table {
         env.console.out(&table_of_commands(&revisions));
     } else {
@@ -90,6 +110,58 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         env.console.err("There are older changes: use a higher --limit.\n");
     }
     Ok(ExitStatus::Success)
+}
+
+/// `history NUMBER`.
+async fn show_one(
+    number: ChangeNumber,
+    args: &History,
+    format: &Format,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let number = revision_of(&client, number).await?;
+    let path = object_path(&ResourceKey::global(Kind::Revision, number.to_string()));
+    let path = with_query(&path, &[("resourceVersion", args.stale.then_some("0"))]);
+
+    let object = client.get(&path).await.map_err(|error| match error {
+        ClientError::Api(api) if api.code == 404 => {
+            let message = Message::from(format!(
+                "the history has no change {number}. To search for it as a port or a text: "
+            ));
+            message.ctl(format!("history --search {number}")).into()
+        }
+        error => CommandError::from(error).advising_stale(&format!("history {number}")),
+    })?;
+
+    match (format, env.console.screen()) {
+        (Format::Table | Format::Wide, Some(screen)) => {
+            env.console.show(views::history::of_one(screen, &read_revision(&object), env.now.into()));
+        }
+        (Format::Table | Format::Wide, None) => env.console.out(&table_of_commands(&[object])),
+        _ => env.console.out(&get::render_list(format, Kind::Revision, vec![object])?),
+    }
+    Ok(ExitStatus::Success)
+}
+
+/// The host that the only word names. A kind keeps its meaning, even if a host has the same name.
+async fn find_host(words: &[String], env: &mut Environment) -> Result<Option<String>, CommandError> {
+    let [word] = words else { return Ok(None) };
+    let Err(as_kind) = kind(word) else { return Ok(None) };
+    if word == "bans" || word.contains('/') || word.parse::<IpAddr>().is_ok() {
+        return Ok(None);
+    }
+
+    let name = word.to_lowercase();
+    if fleet::hosts(&env.client()?).await?.contains_key(&name) {
+        return Ok(Some(name));
+    }
+
+    let for_people = format!(
+        "no host has the name {word}. To search for this text: `appliance history --search {}`",
+        quoted(word)
+    );
+    Err(Message::default().either(as_kind.to_string(), for_people).into())
 }
 
 /// A node up to 0.5.0 marks a join only by the text of its action, and without the mark the view would hide it.

@@ -35,6 +35,7 @@ pub(crate) mod past;
 mod patch;
 mod plan;
 mod prune;
+mod repeat;
 mod rollback;
 mod sever;
 mod stored;

@@ -7,6 +7,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::change_number::{self, ChangeNumber};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::duration;
@@ -27,8 +28,8 @@ pub(crate) async fn find_revision(
     wanted: &str,
     env: &mut Environment,
 ) -> Result<u64, CommandError> {
-    if let Ok(revision) = wanted.parse() {
-        return Ok(revision);
+    if let Ok(number) = wanted.parse() {
+        return revision_of(client, number).await;
     }
     let time = parse_time(wanted, env.now)?;
     let until = time.format(&Rfc3339).map_err(|error| format!("{wanted}: {error}"))?;
@@ -40,6 +41,22 @@ pub(crate) async fn find_revision(
     let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
     env.console.err(format!("Using revision {number} of {made}.\n"));
     Ok(number)
+}
+
+/// Only the short form of a number needs a request.
+pub(crate) async fn revision_of(client: &Client, number: ChangeNumber) -> Result<u64, CommandError> {
+    let digits = match number {
+        ChangeNumber::Full(revision) => return Ok(revision),
+        ChangeNumber::LastDigits(digits) => digits,
+    };
+
+    let list = list_revisions(client, &[("limit", Some("1"))]).await?;
+    let revision = change_number::complete(digits, current_revision(&list));
+    Ok(revision.ok_or_else(|| format!("no change ends with the digits {digits:06}"))?)
+}
+
+fn current_revision(list: &Value) -> u64 {
+    text(list, "/metadata/resourceVersion").parse().unwrap_or_default()
 }
 
 /// Parses a time, the beginning of a day in UTC, or a duration before now.
@@ -76,6 +93,12 @@ pub(crate) struct Revisions<'a> {
     pub(crate) with_commands: bool,
     /// Whether the node reads its own copy, which needs no quorum.
     pub(crate) is_stale: bool,
+    /// The host that each revision must concern.
+    pub(crate) host: Option<String>,
+    /// The words that each revision must have.
+    pub(crate) search: Option<String>,
+    /// The revision of the store, once a page was read.
+    pub(crate) current: u64,
     /// The size of the first page, if the caller will probably need only few revisions. A single revision can have
     /// thousands of changes.
     pub(crate) first_page: Option<usize>,
@@ -104,6 +127,9 @@ impl Revisions<'_> {
             bans,
             with_commands: false,
             is_stale: false,
+            host: None,
+            search: None,
+            current: 0,
             first_page: None,
             page: Vec::new().into_iter(),
             token: Some(String::new()),
@@ -121,10 +147,13 @@ impl Revisions<'_> {
                 ("fieldSelector", self.field_selector.as_deref()),
                 ("resourceVersion", (self.is_stale && token.is_empty()).then_some("0")),
                 ("bans", self.bans.as_deref()),
+                ("host", self.host.as_deref()),
+                ("search", self.search.as_deref()),
                 ("audit", self.field_selector.is_none().then_some("true")),
             ];
             let list = list_revisions(self.client, &query).await?;
             self.token = Some(text(&list, "/metadata/continue")).filter(|token| !token.is_empty());
+            self.current = current_revision(&list);
             self.page = Vec::from(object::items(&list)).into_iter();
         }
         Ok(self.page.next())

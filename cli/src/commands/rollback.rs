@@ -7,6 +7,7 @@ use appliance_resources::{Kind, Revision};
 
 use crate::args::trial::TrialFlags;
 use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
+use crate::change_number::ChangeNumber;
 use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
 use crate::commands::gate::{Choice, WriteKind, WriteMode};
@@ -49,7 +50,8 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
 
 pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let revision = match args.revision {
-        Some(revision) => revision,
+        Some(ChangeNumber::Full(revision)) => revision,
+        Some(short) => past::revision_of(&env.client()?, short).await?,
         None => last_change(&env.client()?, env).await?,
     };
     restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, Shown::Commands, env).await

@@ -9,36 +9,38 @@
 //! people, and is wrapped on a terminal.
 //!
 //! [`progress`] is the line that a terminal shows during a wait, [`outcome`] collects the result for `--json`, and [`logging`] prints the
-//! lines of `--log-level`.
+//! lines of `--log-level`. A long view goes to the [`pager`].
 
 pub(crate) mod logging;
 pub(crate) mod outcome;
+pub(crate) mod pager;
 pub(crate) mod progress;
+mod warnings;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::Message;
 use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::message::Flag;
 
 use crate::console::outcome::{Outcome, WayBack};
+use crate::console::pager::Pager;
 use crate::console::progress::Progress;
-use crate::error::origin::Origins;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{json, printable};
 use crate::views::page::Page;
 use crate::views::screen::Screen;
 
-/// Upper limit for different warnings of one command.
-const WARNINGS_MAX: usize = 64;
+pub(crate) use self::warnings::Warnings;
 
 /// Escape sequences of a VT100.
 const SAVE_CURSOR: &str = "\x1b7";
 const RESTORE_CURSOR: &str = "\x1b8";
 const ERASE_PREVIOUS_LINE: &str = "\x1b[A\r\x1b[K";
+const ERASE_LINE: &str = "\x1b[2K";
+const ERASE_BELOW: &str = "\x1b[J";
+const CURSOR_HOME: &str = "\x1b[H";
 
 /// The two output streams of a command.
 pub(crate) struct Console {
@@ -52,6 +54,10 @@ pub(crate) struct Console {
     /// Standard output is a terminal.
     pub(crate) terminal: bool,
     pub(crate) screens: Screens,
+    /// Only a command that shows one view and ends has a pager.
+    pub(crate) pager: Option<Pager>,
+    /// While a watch prepares its next picture, both streams go here.
+    frame: Option<String>,
     /// Errors and warnings lose their hints about these flags.
     pub(crate) lacking_flags: &'static [Flag],
     /// Whether the command shows a plan, so that the warnings which repeat its rows are left out.
@@ -104,6 +110,8 @@ impl Console {
             collects_output: false,
             terminal: false,
             screens: Screens::PIPES,
+            pager: None,
+            frame: None,
             lacking_flags: &[],
             omits_plan_warnings: false,
             omitted_warnings: Vec::new(),
@@ -144,7 +152,30 @@ impl Console {
     /// Prints a view to standard output.
     pub(crate) fn show(&mut self, page: Page) {
         self.print_warnings();
-        self.print_out(&page.finish());
+
+        let text = page.finish();
+        let pager = self.pager.as_ref().filter(|pager| pager.is_needed_for(&text));
+        if !pager.is_some_and(|pager| self.progress.interrupt(|| pager.show(&text))) {
+            self.print_out(&text);
+        }
+    }
+
+    /// Collects all output for one picture of a watch. The warnings of the previous picture can appear again.
+    pub(crate) fn begin_frame(&mut self) {
+        self.warnings.forget();
+        self.frame = Some(String::new());
+    }
+
+    /// Returns what was collected, and prints to the streams again.
+    pub(crate) fn take_frame(&mut self) -> String {
+        self.print_warnings();
+        self.frame.take().unwrap_or_default()
+    }
+
+    /// Replaces the contents of the screen. The old lines are overwritten one by one, because a cleared screen would flicker.
+    pub(crate) fn redraw<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
+        let lines: String = lines.map(|line| format!("{ERASE_LINE}{line}\n")).collect();
+        self.print_out(&format!("{CURSOR_HOME}{lines}{ERASE_BELOW}"));
     }
 
     /// Replaces the line above the cursor, which stays where the user types.
@@ -154,6 +185,10 @@ impl Console {
 
     /// Flushes, so that the rows of a watch appear at once.
     fn print_out(&mut self, text: &str) {
+        if let Some(frame) = &mut self.frame {
+            return frame.push_str(text);
+        }
+
         match &mut self.sink {
             Sink::Process => {
                 let mut stdout = io::stdout().lock();
@@ -310,6 +345,10 @@ impl Console {
     }
 
     fn write_err(&mut self, text: &str) {
+        if let Some(frame) = &mut self.frame {
+            return frame.push_str(text);
+        }
+
         match &mut self.sink {
             Sink::Process => {
                 let print = || io::stderr().lock().write_all(text.as_bytes());
@@ -362,73 +401,6 @@ fn without_control_characters(text: &str) -> Cow<'_, str> {
     match text.contains(is_unsafe) {
         true => Cow::Owned(text.replace(is_unsafe, " ")),
         false => Cow::Borrowed(text),
-    }
-}
-
-/// Warnings that are not printed yet. All clones share one list.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Warnings(Arc<Mutex<WarningList>>);
-
-#[derive(Debug, Default)]
-struct WarningList {
-    known: BTreeSet<String>,
-    unprinted: Vec<Message>,
-    /// The texts that the command prints itself.
-    ignored: BTreeSet<String>,
-    /// The texts whose cause a later write can remove.
-    of_state: BTreeSet<String>,
-    origins: Origins,
-}
-
-impl Warnings {
-    /// Adds the texts that are new.
-    pub(crate) fn add(&self, warnings: impl Iterator<Item = impl Into<Message>>) {
-        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for warning in warnings.map(Into::into) {
-            let text = warning.to_string();
-            if list.known.len() < WARNINGS_MAX && !list.ignored.contains(&text) && list.known.insert(text) {
-                list.unprinted.push(warning);
-            }
-        }
-    }
-
-    /// Notes that a later write can remove the cause of these warnings.
-    pub(crate) fn mark_as_state(&self, texts: impl Iterator<Item = String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).of_state.extend(texts);
-    }
-
-    pub(crate) fn is_of_state(&self, text: &str) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).of_state.contains(text)
-    }
-
-    /// Removes the texts that are not printed yet. They can be added again.
-    pub(crate) fn withdraw(&self) -> Vec<Message> {
-        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let texts = std::mem::take(&mut list.unprinted);
-        texts.iter().for_each(|text| {
-            list.known.remove(&text.to_string());
-        });
-        texts
-    }
-
-    /// Does not print these warnings, because the command has calculated and printed them itself.
-    pub(crate) fn ignore(&self, texts: impl Iterator<Item = String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).ignored.extend(texts);
-    }
-
-    /// From now on, a warning about one of these objects ends with its file and line.
-    pub(crate) fn set_origins(&self, origins: Origins) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).origins = origins;
-    }
-
-    /// The text as it will be printed.
-    fn located(&self, text: Message) -> Message {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).origins.locate(text)
-    }
-
-    fn take(&self) -> Vec<Message> {
-        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut list.unprinted).into_iter().map(|text| list.origins.locate(text)).collect()
     }
 }
 

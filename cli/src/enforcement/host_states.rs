@@ -42,5 +42,7 @@ pub(crate) fn of_report(report: &Value, endpoints: &[Value]) -> Option<HostState
 pub(crate) async fn reports_and_endpoints(client: &Client) -> Result<(Value, Value), ClientError> {
     let path = |kind| with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
     let reports = client.get_without_retry(&path(Kind::NodeReport)).await?;
-    Ok((reports, client.get_without_retry(&path(Kind::HostEndpoint)).await?))
+    let endpoints = client.without_warnings(client.get_without_retry(&path(Kind::HostEndpoint))).await?;
+
+    Ok((reports, endpoints))
 }

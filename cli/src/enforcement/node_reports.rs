@@ -6,9 +6,10 @@ use std::ops::Deref;
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::MemberStatus;
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::{
-    EndpointReport, EndpointState, EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialReport,
-    TrialState, UncoveredInterface,
+    EndpointReport, EndpointState, EnforcementState, Kind, Message, NodeReportStatus, ResourceKey,
+    TrialReport, TrialState, UncoveredInterface,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -90,14 +91,19 @@ pub(crate) struct NotEnforced {
     pub(crate) object: String,
     node: String,
     reason: String,
+    /// Whether it is the endpoint of `protect` for a host that is no member, usually after its removal.
+    is_left_over: bool,
 }
 
 impl NotEnforced {
     /// The node of this endpoint is not a member, so no node reports the endpoint.
     pub(crate) fn without_member(object: String, endpoint: &Value) -> NotEnforced {
+        let node = node_of(endpoint);
+
         NotEnforced {
+            is_left_over: object == endpoint_key(node).to_string(),
             object,
-            node: node_of(endpoint).to_string(),
+            node: node.to_string(),
             reason: "the cluster has no member with this name".to_string(),
         }
     }
@@ -118,13 +124,22 @@ impl fmt::Display for NotEnforced {
 const NODES_MAX: usize = 3;
 
 /// One line for each object and reason, with the nodes.
-pub(crate) fn lines(found: &[NotEnforced]) -> Vec<String> {
+pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
     let mut nodes: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for NotEnforced { object, node, reason } in found {
+    for NotEnforced { object, node, reason, .. } in found {
         nodes.entry((object, reason)).or_default().push(node);
     }
     let line = |((object, reason), nodes): ((&str, &str), Vec<&str>)| {
-        format!("{object} on {}: {reason}", first_names(nodes, NODES_MAX))
+        let line = format!("{object} on {}: {reason}", first_names(&nodes, NODES_MAX));
+        let Some(host) =
+            found.iter().find(|one| one.object == object && one.is_left_over).map(|one| &one.node)
+        else {
+            return line.into();
+        };
+
+        let remedy = format!("If it is gone for good: `appliance member remove {host} --purge`");
+        Message::default()
+            .either(line, format!("the protection of {host}, which is no member of the cluster. {remedy}"))
     };
     nodes.into_iter().map(line).collect()
 }
@@ -140,7 +155,12 @@ pub(crate) fn not_enforced(reports: &[Report]) -> Vec<NotEnforced> {
             .iter()
             .map(|refusal| (object_id(&refusal.kind, None, &refusal.name), &refusal.reason));
         for (object, reason) in failed.chain(refused) {
-            found.push(NotEnforced { object, node: report.node.clone(), reason: reason.clone() });
+            found.push(NotEnforced {
+                object,
+                node: report.node.clone(),
+                reason: reason.clone(),
+                is_left_over: false,
+            });
         }
     }
     found.sort();
@@ -159,7 +179,11 @@ pub(crate) fn unreported_endpoints(
         match members.iter().find(|member| member.name == unreported.node) {
             None => Some(unreported),
             Some(member) if member.enforcement == Some(OpenEnum::Known(EnforcementState::Disabled)) => {
-                Some(NotEnforced { reason: "the node runs with --no-enforce".to_string(), ..unreported })
+                Some(NotEnforced {
+                    reason: "the node runs with --no-enforce".to_string(),
+                    is_left_over: false,
+                    ..unreported
+                })
             }
             Some(_) => None,
         }
@@ -211,13 +235,14 @@ mod tests {
     #[test]
     fn object_that_many_nodes_refuse_has_one_line() {
         let refused = |node: usize| NotEnforced {
+            is_left_over: false,
             object: "Tier(t)".to_string(),
             node: format!("n{node}"),
             reason: "odd".to_string(),
         };
         let refused: Vec<NotEnforced> = (1..=5).map(refused).collect();
-        assert_eq!(lines(&refused), ["Tier(t) on n1, n2, n3 and 2 more: odd"]);
-        assert_eq!(lines(&refused[..1]), ["Tier(t) on n1: odd"]);
+        assert_eq!(lines(&refused), [Message::from("Tier(t) on n1, n2, n3 and 2 more: odd")]);
+        assert_eq!(lines(&refused[..1]), [Message::from("Tier(t) on n1: odd")]);
     }
 
     #[test]

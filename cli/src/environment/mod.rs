@@ -100,6 +100,9 @@ impl Environment {
         let form = if copies_calicoctl { Some(Form::Plain) } else { args.general.output_form };
 
         let mut console = Console::of_process(terminal::screens(form));
+        if args.command.as_ref().is_some_and(Command::is_paged) && !args.general.no_pager {
+            console.pager = terminal::pager();
+        }
         if let Err(problem) = terminal::form_of_variable() {
             console.warn(&problem);
         }

@@ -7,10 +7,14 @@ use rustix::termios::tcgetwinsize;
 
 use crate::args::Form;
 use crate::console::Screens;
+use crate::console::pager::Pager;
 use crate::views::screen::{Screen, UNLIMITED};
 
 /// Chooses the form where no flag does.
 const FORM_VARIABLE: &str = "APPLIANCE_OUTPUT";
+
+/// The first of these that is set names the pager.
+const PAGER_VARIABLES: [&str; 2] = ["APPLIANCE_PAGER", "PAGER"];
 
 /// The dashboard sets this for its commands, because a person reads their result although it is JSON.
 pub(crate) const PAGE_VARIABLE: &str = "APPLIANCE_FOR_PAGE";
@@ -52,12 +56,31 @@ pub(crate) fn has_cursor() -> bool {
     variable("TERM").is_none_or(|name| name != "dumb")
 }
 
+/// The height of the terminal, if standard output is one that can move its cursor.
+pub(crate) fn rows() -> Option<usize> {
+    let size = tcgetwinsize(io::stdout()).ok().filter(|_| has_cursor())?;
+    Some(usize::from(size.ws_row)).filter(|rows| *rows > 0)
+}
+
+/// The pager, unless the user has switched it off or cannot type.
+pub(crate) fn pager() -> Option<Pager> {
+    let command = PAGER_VARIABLES.into_iter().find_map(|name| std::env::var(name).ok());
+    let is_off = command.as_ref().is_some_and(|command| ["", "cat"].contains(&command.trim()));
+    if is_off || !io::stdin().is_terminal() {
+        return None;
+    }
+
+    Some(Pager { command, rows: rows()?, has_less_options: variable("LESS").is_some() })
+}
+
 pub(crate) fn screen(stream: impl AsFd + IsTerminal) -> Screen {
     let of_window = tcgetwinsize(&stream).ok().map(|size| usize::from(size.ws_col));
     let of_variable = || variable("COLUMNS")?.parse::<usize>().ok().filter(|width| *width > 0);
     let width = of_window.filter(|width| *width > 0).or_else(of_variable).unwrap_or(UNLIMITED);
 
-    let supports_colour = stream.is_terminal() && anstyle_query::term_supports_color();
+    let supports_colour = stream.is_terminal()
+        && anstyle_query::term_supports_color()
+        && anstyle_query::clicolor() != Some(false);
     let has_colour = !anstyle_query::no_color() && (supports_colour || anstyle_query::clicolor_force());
 
     let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(variable).unwrap_or_default();

@@ -160,21 +160,35 @@ pub(crate) fn network_facts(
 fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
     let mut lines = Vec::new();
     if forwarding.is_closed || !forwarding.paths.is_empty() {
-        let mut exceptions = BTreeSet::new();
-        for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
-        {
-            exceptions.insert(path.to_string());
-        }
-        let mut state = if forwarding.is_closed { "closed" } else { "open" }.to_owned();
-        if !exceptions.is_empty() {
-            state += &format!(", except {}", first_names(exceptions, limit));
-        }
-        lines.push(Fact::new(FactKind::Forwarding, state));
+        lines.push(Fact::new(FactKind::Forwarding, forwarding_state(forwarding, limit)));
     }
     if !forwarding.guest_bridges.is_empty() {
         lines.push(Fact::new(FactKind::GuestBridges, first_names(&forwarding.guest_bridges, limit)));
     }
     lines
+}
+
+/// The same setting for a view that has named it already. `None` if no path differs from it.
+pub(crate) fn forwarding_note(host: &HostExposure, limit: impl Fn(usize) -> usize) -> Option<Fact> {
+    let forwarding =
+        host.exposure.forwarding.as_ref().filter(|forwarding| !exceptions(forwarding).is_empty())?;
+    let state = forwarding_state(forwarding, limit(INTERFACES_MAX));
+
+    Some(Fact::new(FactKind::Note, format!("forwarded connections are {state}")))
+}
+
+fn forwarding_state(forwarding: &Forwarding, limit: usize) -> String {
+    let state = if forwarding.is_closed { "closed" } else { "open" };
+
+    match exceptions(forwarding) {
+        paths if paths.is_empty() => state.to_owned(),
+        paths => format!("{state}, except {}", first_names(paths, limit)),
+    }
+}
+
+fn exceptions(forwarding: &Forwarding) -> BTreeSet<String> {
+    let paths = forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed);
+    paths.map(ToString::to_string).collect()
 }
 
 fn nat_lines(rules: &[ListedNat], limit: usize) -> Vec<Fact> {

@@ -2,6 +2,7 @@
 //!
 //! A printer chooses its layout and its colours by the type of a row, and never by its words. Nothing here uses a printer.
 
+pub(crate) mod ca;
 pub(crate) mod duration;
 pub(crate) mod fact;
 pub(crate) mod host;
@@ -16,4 +17,5 @@ pub(crate) mod reason;
 pub(crate) mod report;
 pub(crate) mod rule_cells;
 pub(crate) mod service_lines;
+pub(crate) mod token;
 pub(crate) mod trace;

@@ -35,6 +35,8 @@ pub(crate) struct PortRow<'a> {
     pub(crate) is_standard: bool,
     /// The row of the node that it shows.
     pub(crate) source: Option<&'a AccessRow>,
+    /// For a row of rules without clients: the protocol and the first port of these rules.
+    first_port: Option<(u8, u16)>,
     /// The rows are sorted by this number.
     position: u32,
 }
@@ -67,7 +69,8 @@ struct Reader<'a> {
 pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bool) -> Vec<PortRow<'a>> {
     let reader = Reader::new(host, table, is_wide);
 
-    let mut rows = Vec::from_iter(incoming(table).filter_map(|row| reader.row(row)));
+    let mut rows =
+        Vec::from_iter(incoming(table).map(|row| reader.row(row)).filter(|row| reader.is_listed(row)));
     if !is_complete(table) {
         reader.add_unknown_services(&mut rows);
     }
@@ -82,6 +85,37 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
     if !is_wide {
         rows.dedup_by(|next, row| row.absorb_udp(next));
     }
+    rows
+}
+
+/// The rows about one port, of which there is at least one. `port` is the type of an ICMP message, and 0 for a protocol without ports.
+pub(crate) fn of_port(host: &HostExposure, protocol: u8, port: u16, is_wide: bool) -> Vec<PortRow<'_>> {
+    let Some(table) = &host.access else { return Vec::new() };
+    let reader = Reader::new(host, table, is_wide);
+    let name = match protocol {
+        ICMP => Ports::Ping,
+        _ if WITH_PORTS.contains(&protocol) => Ports::Range { protocol, first: port, last: port },
+        _ => Ports::Protocol { protocol },
+    };
+
+    let mut rows = Vec::new();
+    for source in incoming(table).filter(|row| row.target.ports.contains(protocol, port)) {
+        let mut row = reader.row(source);
+        if is_for_all_others(source) && source.target.at.is_all() {
+            row.port = name.to_string();
+        }
+        rows.push(row);
+    }
+
+    if rows.is_empty() {
+        let unknown = reader.row_without_clients(name.to_string(), port);
+        rows.push(PortRow { clients: NOT_KNOWN.to_owned(), state: PortState::Unknown, ..unknown });
+    }
+
+    // A rule for the port that decides nothing is often the reason for the question.
+    let is_idle_rule =
+        |row: &PortRow<'_>| row.state == PortState::Idle && row.first_port == Some((protocol, port));
+    rows.extend(of(host, table, true).into_iter().filter(is_idle_rule));
     rows
 }
 
@@ -145,20 +179,25 @@ impl<'a> Reader<'a> {
         Reader { host, table, is_wide, is_unprotected, rules, general, has_open_rest }
     }
 
-    /// `None` for closed ports that neither a program nor a rule uses, unless they would look like a part of an open row.
-    fn row(&self, row: &'a AccessRow) -> Option<PortRow<'a>> {
+    /// Closed ports that neither a program nor a rule uses are left out, unless they would look like a part of an open row.
+    fn is_listed(&self, row: &PortRow<'_>) -> bool {
+        !row.is_unused() || self.has_open_rest || row.source.is_some_and(|source| self.has_own_rule(source))
+    }
+
+    fn has_own_rule(&self, row: &AccessRow) -> bool {
+        causes(row).any(|cause| is_rule_of_user(cause) && self.is_own(row, cause))
+    }
+
+    fn row(&self, row: &'a AccessRow) -> PortRow<'a> {
         let AccessRow { target, access } = row;
-        let has_own_rule = causes(row).any(|cause| is_rule_of_user(cause) && self.is_own(row, cause));
 
         let is_bypassed = access.admitted.is_nobody() && access.detour().is_some();
         let state = if access.passing().any(is_unfiltered) || is_bypassed {
             PortState::Unfiltered
         } else if !access.admitted.is_nobody() {
             PortState::Open
-        } else if has_own_rule || row.has_server() || self.has_open_rest {
-            PortState::Closed
         } else {
-            return None;
+            PortState::Closed
         };
 
         let mut port = self.text(target);
@@ -166,20 +205,21 @@ impl<'a> Reader<'a> {
             port += " to other addresses";
         }
 
-        Some(PortRow {
+        PortRow {
             port,
             program: self.program(row),
             clients: self.clients(row),
             state,
             reasons: self.reasons(row),
-            is_standard: !has_own_rule && self.is_standard(row),
+            is_standard: !self.has_own_rule(row) && self.is_standard(row),
             source: Some(row),
+            first_port: None,
             position: match target.ports {
                 Ports::Range { first, .. } => first.into(),
                 Ports::AllOthers { .. } => u32::MAX,
                 _ => 0,
             },
-        })
+        }
     }
 
     fn text(&self, value: &impl std::fmt::Display) -> String {
@@ -327,7 +367,7 @@ impl<'a> Reader<'a> {
         for open in &exposure.failsafes {
             let ports = Ports::Range { protocol: open.protocol, first: open.port, last: open.port };
             let reason = Reason::of_failsafe(self.host, &ports, exposure.purpose_of(open));
-            self.add_without_clients(rows, ports.to_string(), open.port, reason);
+            self.add_without_clients(rows, ports.to_string(), (open.protocol, open.port), reason);
         }
     }
 
@@ -366,15 +406,25 @@ impl<'a> Reader<'a> {
                 reason.problem =
                     Some(if stays_open { STAYS_OPEN } else { "no effect at present" }.to_owned());
             }
-            self.add_without_clients(rows, ports_text(&group), port, reason);
+            self.add_without_clients(rows, ports_text(&group), (protocol, port), reason);
         }
     }
 
-    fn add_without_clients(&self, rows: &mut Vec<PortRow<'a>>, port: String, first: u16, reason: Reason) {
+    fn add_without_clients(
+        &self,
+        rows: &mut Vec<PortRow<'a>>,
+        port: String,
+        first: (u8, u16),
+        reason: Reason,
+    ) {
         match rows.iter_mut().find(|row| row.source.is_none() && !row.is_standard && row.port == port) {
             Some(row) if row.reasons.last() == Some(&reason) => {}
             Some(row) => row.reasons.push(reason),
-            None => rows.push(PortRow { reasons: vec![reason], ..self.row_without_clients(port, first) }),
+            None => rows.push(PortRow {
+                reasons: vec![reason],
+                first_port: Some(first),
+                ..self.row_without_clients(port, first.1)
+            }),
         }
     }
 
@@ -388,6 +438,7 @@ impl<'a> Reader<'a> {
             reasons: Vec::new(),
             is_standard: false,
             source: None,
+            first_port: None,
             position: first.into(),
         }
     }
@@ -397,6 +448,11 @@ impl<'a> PortRow<'a> {
     /// The row of the node, if it has this port.
     pub(crate) fn source_with(&self, protocol: u8, port: u16) -> Option<&'a AccessRow> {
         self.source.filter(|source| source.target.ports.contains(protocol, port))
+    }
+
+    /// Whether its ports are closed, and no program listens there.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.state == PortState::Closed && !self.source.is_some_and(AccessRow::has_server)
     }
 
     /// Whether the row is only about DHCP, IGMP or the DNS of guests.

@@ -27,7 +27,7 @@ pub(crate) fn status(
     let advice = advice(status, now);
     let problems = [("Alarms", &alarms[..]), ("Not enforced", refused), ("What to do", &advice)];
 
-    let mut text = summary(status).then("\n").then(members_with_summary(status, now, wide).render());
+    let mut text = details(status, now, wide);
     for (title, lines) in [("Notes", &notes[..])].into_iter().chain(problems) {
         if !lines.is_empty() {
             text += format!("{title}:\n");
@@ -38,6 +38,11 @@ pub(crate) fn status(
         text += "No problems found.\n";
     }
     text
+}
+
+/// The state of Raft, and that of each member.
+pub(crate) fn details(status: &ClusterStatus, now: OffsetDateTime, wide: bool) -> Message {
+    summary(status).then("\n").then(members_with_summary(status, now, wide).render())
 }
 
 /// Each message gets one line, whatever a host has reported.

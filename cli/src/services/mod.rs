@@ -161,6 +161,14 @@ impl Services {
         specs
     }
 
+    /// The name itself if this machine has such a profile, or else the usual ports of a well-known one.
+    pub(crate) fn profile_or_its_ports(&self, name: &str) -> Option<String> {
+        if !self.candidates(name).is_empty() {
+            return Some(name.to_owned());
+        }
+        usual_ports(name).map(str::to_owned)
+    }
+
     /// The items in the arguments that only a profile can explain.
     pub(crate) fn other_names<'a>(&self, arguments: &'a [String]) -> Vec<&'a str> {
         let items = Ports::parse_items(arguments, &self.system).into_iter();
@@ -270,8 +278,7 @@ impl Services {
         }
 
         let key = key(name);
-        let usual = USUAL_PROFILES.iter().find(|(_, names)| names.contains(&key.as_str()));
-        let advice = if let Some((ports, _)) = usual {
+        let advice = if let Some(ports) = usual_ports(name) {
             format!(
                 "{name:?} is no profile of this machine; it usually stands for {ports}, so write these ports"
             )
@@ -367,6 +374,11 @@ impl Resolved {
         notes.retain(|note| !self.notes.contains(note));
         self.notes.extend(notes);
     }
+}
+
+fn usual_ports(profile: &str) -> Option<&'static str> {
+    let key = key(profile);
+    USUAL_PROFILES.iter().find(|(_, names)| names.contains(&key.as_str())).map(|(ports, _)| *ports)
 }
 
 fn is_built_in(name: &str) -> bool {

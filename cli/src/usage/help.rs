@@ -28,7 +28,8 @@ Usage: appliance COMMAND
   block, unblock       Drop everything from an address, on all hosts
   port-forward         Send a port to another machine; see also `masquerade`
   drops, flows, trace  Show denied connections, all of them, or the fate of one
-  history, undo, trial List changes, take one back, or confirm one on trial
+  history, undo        List changes or take one back; `confirm` keeps a trial
+  cluster, dashboard   Check the cluster with `cluster status`; open a web page
   token create, join   Add a host: the first prints the line to run on it
   label                Name hosts for rules: appliance label web1 role=web
   disarm, arm          Open this host for some minutes, or close it again

@@ -1,8 +1,9 @@
 //! Turns clap's errors into calicoctl's: one line on standard error, without the usage text.
 //!
 //! [`help`] writes the help. [`spellings`] accepts the forms that people try first, and [`ufw`] answers a command of ufw with our form of it.
-//! [`nat`] does the same for the ways to ask for NAT.
+//! [`nat`] does the same for the ways to ask for NAT, and [`guesses`] for all other words that people try.
 
+mod guesses;
 pub(crate) mod help;
 mod nat;
 pub(crate) mod spellings;
@@ -11,6 +12,7 @@ mod ufw;
 use std::ffi::OsString;
 
 use appliance_planner::suggestion::closest;
+use appliance_resources::Message;
 use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
@@ -51,6 +53,22 @@ const UFW: [(&str, &str); 15] = [
     ("insert", "allow PORT"),
     ("prepend", "allow PORT"),
     ("rule", "allow PORT"),
+];
+
+/// These commands delete data, end connections or open a host, so a word that only resembles one of them must not lead there.
+const NEVER_SUGGESTED: [&str; 12] = [
+    "reset",
+    "disarm",
+    "unprotect",
+    "recover",
+    "leave",
+    "delete",
+    "sever",
+    "rollback",
+    "remove",
+    "restore",
+    "reseed",
+    "revoke",
 ];
 
 /// What to print when clap returns no arguments.
@@ -94,7 +112,7 @@ pub(crate) fn describe(program: &str, error: &clap::Error) -> Usage {
         ErrorKind::InvalidSubcommand => {
             let word = context(ContextKind::InvalidSubcommand).unwrap_or_default();
             let of_ufw = UFW.iter().find(|(theirs, _)| *theirs == word).map(|(_, ours)| *ours);
-            let hint = hint(of_ufw.or(closest(word, suggested(ContextKind::SuggestedSubcommand))));
+            let hint = hint(of_ufw.or(similar_command(word, suggested(ContextKind::SuggestedSubcommand))));
             format!("unknown command \"{word}\" for \"{program}\"{hint}")
         }
         _ => first_line(&error.render().to_string()),
@@ -104,12 +122,17 @@ pub(crate) fn describe(program: &str, error: &clap::Error) -> Usage {
 
 /// The help that a command line asks for.
 pub(crate) fn help_for(screen: Screen, line: &[OsString]) -> Page {
-    let words = line.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let words: Vec<String> = words.skip_while(|word| word == "ctl").collect();
+    let words = words_after_ctl(line);
 
     let length = if words.iter().any(|word| word == "-h") { Length::Short } else { Length::Full };
     let from_command: Vec<&str> = words[command_position(&words)..].iter().map(String::as_str).collect();
     help::render(screen, &from_command, length)
+}
+
+/// The arguments in a command line that begins with `appliance ctl` or `calicoctl`.
+pub(crate) fn words_after_ctl(line: &[OsString]) -> Vec<String> {
+    let words = line.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
+    words.skip_while(|word| word == "ctl").collect()
 }
 
 /// Whether a word is a flag or a command here or in ufw, or a typing error in a command.
@@ -120,7 +143,7 @@ pub(crate) fn is_command(word: &str) -> bool {
         .strip_prefix("--")
         .is_some_and(|name| ctl.get_arguments().any(|own| own.get_long() == Some(name)));
 
-    if nat::can_begin(word) {
+    if nat::can_begin(word) || guesses::can_begin(word) {
         return true;
     }
     if word.starts_with('-') {
@@ -136,6 +159,39 @@ pub(crate) fn of_other_firewall(words: &[String]) -> Option<String> {
     let words = Vec::from_iter(words.iter().map(String::as_str));
 
     nat::translate(&words, position).or_else(|| ufw::translate(&words[position..]))
+}
+
+/// The reply to a guessed command or flag, which the parser has refused with this error. `words` are those after `ctl`.
+pub(crate) fn reply_to_guess(words: &[String], error: &clap::Error) -> Option<Message> {
+    let from_command = Vec::from_iter(words[command_position(words)..].iter().map(String::as_str));
+
+    match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::InvalidSubcommand, _) => guesses::of_command(&from_command),
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => {
+            guesses::of_flag(from_command.first().unwrap_or(&""), flag)
+        }
+        _ => None,
+    }
+}
+
+/// The reply to `block list` and `allow list`. The parser would take the second word for an address or a port.
+pub(crate) fn reply_to_listing(words: &[String]) -> Option<Message> {
+    let from_command = Vec::from_iter(words[command_position(words)..].iter().map(String::as_str));
+    let is_listing = matches!(from_command[..], ["block" | "allow" | "deny", "list" | "ls"]);
+
+    is_listing.then(|| guesses::of_command(&from_command)).flatten()
+}
+
+/// The error for a word that is no command of `ctl`, and none of the `own` commands of the program.
+pub(crate) fn unknown_command<'a>(word: &str, own: impl IntoIterator<Item = &'a str>) -> String {
+    match similar_command(word, own) {
+        None => format!("unknown command \"{word}\". To list the commands: appliance --help\n"),
+        similar => format!("unknown command \"{word}\" for \"appliance\"{}\n", hint(similar)),
+    }
+}
+
+fn similar_command<'a>(word: &str, commands: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    closest(word, commands.into_iter().filter(|command| !NEVER_SUGGESTED.contains(command)))
 }
 
 /// The number of words before the command.
@@ -199,6 +255,8 @@ mod tests {
         check(&["allow", "--form"], "unknown flag: --form\n\nDid you mean this?\n\t--from\n");
         check(&["member", "rename"], "unknown command \"rename\" for \"calicoctl\"");
         check(&["repair"], "unknown command \"repair\" for \"calicoctl\"");
+        check(&["server"], "unknown command \"server\" for \"calicoctl\"");
+        check(&["lease"], "unknown command \"lease\" for \"calicoctl\"");
         check(&["patch", "hep", "a"], "the following required arguments were not provided: --patch <JSON>");
         check(
             &["patch", "hep", "a", "-p", "{}", "-t", "x"],

@@ -8,8 +8,13 @@ use super::command_position;
 use crate::args::Calicoctl;
 
 /// Words that stand for another command.
-pub(super) const ALIASES: [(&str, &str); 4] =
-    [("rules", "status -o wide"), ("hosts", "status --all"), ("logs", "drops"), ("log", "drops")];
+pub(super) const ALIASES: [(&str, &str); 5] = [
+    ("rules", "status -o wide"),
+    ("hosts", "status --all"),
+    ("logs", "drops"),
+    ("log", "drops"),
+    ("confirm", "trial confirm"),
+];
 
 /// The commands that make a trial by themselves, with its duration. The parser accepts the other flags of a trial only beside one.
 const OWN_TRIALS: [(&str, &str); 3] = [("protect", "2m"), ("import", "2m"), ("suggest", "5m")];
@@ -171,6 +176,7 @@ mod tests {
             ("app info Samba", "services Samba"),
             ("--socket s hosts", "--socket s status --all"),
             ("logs db1 -w", "drops db1 -w"),
+            ("confirm t-1 --at-console", "trial confirm t-1 --at-console"),
             ("--json status db1", "status db1 -o json"),
             ("-o json trial status", "trial status -o json"),
             ("-o pretty history", "--output-form=pretty history"),

@@ -1,11 +1,11 @@
 //! `drops` and `flows`: the connections that matter in a table, and one line for the noise of the network.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use appliance_analysis::traffic::{Description, Direction, Flow, HostTraffic, Outcome};
+use appliance_resources::packet::TCP;
 use appliance_resources::packet::check::Check;
-use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6};
 
 use super::page::{INDENT, Page, Span};
 use super::port_runs::{self, Run};
@@ -18,23 +18,35 @@ use super::words::{age, duration, many, number};
 const REMEDIES_MAX: usize = 3;
 
 /// What the reader has asked for.
-#[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     /// Whether the allowed flows are listed too.
     pub(crate) has_allowed: bool,
-    /// Whether broadcasts and blocked addresses are listed.
+    /// Whether broadcasts, blocked addresses and the cluster's own connections are listed.
     pub(crate) has_noise: bool,
+    /// The addresses and ports at which the members connect to each other.
+    pub(crate) cluster_servers: BTreeSet<SocketAddr>,
     pub(crate) is_wide: bool,
     pub(crate) rows_max: usize,
 }
 
 impl Wanted {
     pub(crate) fn lists(&self, flow: &Flow) -> bool {
-        self.has_noise || !(flow.is_broadcast || flow.decision.is(Check::Blocked))
+        self.has_noise || !(flow.is_broadcast || flow.decision.is(Check::Blocked) || self.is_of_cluster(flow))
+    }
+
+    /// Whether a flow is an allowed connection between two members. A stranger at a port of the cluster is worth a row.
+    fn is_of_cluster(&self, flow: &Flow) -> bool {
+        let server = SocketAddr::new(flow.key.destination, flow.key.port);
+        let is_from_member = self.cluster_servers.iter().any(|member| member.ip() == flow.key.source);
+
+        flow.decision.verdict == Outcome::Allow
+            && flow.key.protocol == TCP
+            && is_from_member
+            && self.cluster_servers.contains(&server)
     }
 }
 
-pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> Page {
+pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: &Wanted) -> Page {
     let mut page = Page::new(screen);
     let (listed, hidden): (Vec<&Flow>, Vec<&Flow>) =
         traffic.flows.iter().partition(|flow| wanted.lists(flow));
@@ -86,7 +98,7 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: Wanted) -> P
 }
 
 /// One line for each flow, for a watch.
-pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: Wanted) -> Page {
+pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: &Wanted) -> Page {
     let mut page = Page::new(screen);
     for flow in flows.iter().filter(|flow| wanted.lists(flow)) {
         let mut spans = vec![Span::plain(format!("{} to {}, {}: ", client(flow), server(flow), port(flow)))];
@@ -96,7 +108,7 @@ pub(crate) fn lines(screen: Screen, flows: &[Flow], wanted: Wanted) -> Page {
     page
 }
 
-fn row(page: &Page, run: &Run, wanted: Wanted) -> Vec<Cell> {
+fn row(page: &Page, run: &Run, wanted: &Wanted) -> Vec<Cell> {
     let flow = &run.flow;
     let description = &flow.description;
 
@@ -138,9 +150,9 @@ fn ports(run: &Run) -> String {
 }
 
 pub(super) fn port(flow: &Flow) -> String {
-    match (flow.key.protocol, u8::try_from(flow.key.port)) {
-        (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6)) => "ping".to_owned(),
-        (_, Ok(0)) => flow.description.service.clone().unwrap_or_else(|| flow.key.service()),
+    match flow.key.port {
+        _ if flow.key.is_ping() => "ping".to_owned(),
+        0 => flow.description.service.clone().unwrap_or_else(|| flow.key.service()),
         _ => flow.key.service(),
     }
 }
@@ -180,9 +192,12 @@ fn why(page: &Page, flow: &Flow, names_verdict: bool) -> Cell {
 }
 
 /// The parts of the line about what is not listed.
-fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: Wanted) -> Vec<String> {
-    let blocked: BTreeSet<_> =
-        hidden.iter().filter(|flow| !flow.is_broadcast).map(|flow| flow.key.source).collect();
+fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: &Wanted) -> Vec<String> {
+    let blocked: BTreeSet<_> = hidden
+        .iter()
+        .filter(|flow| !flow.is_broadcast && flow.decision.is(Check::Blocked))
+        .map(|flow| flow.key.source)
+        .collect();
 
     let mut parts = Vec::new();
     if traffic.broadcasts.count > 0 && !wanted.has_noise {
@@ -193,6 +208,9 @@ fn noise(traffic: &HostTraffic, hidden: &[&Flow], wanted: Wanted) -> Vec<String>
     }
     if !blocked.is_empty() {
         parts.push(many(blocked.len(), "blocked address", "blocked addresses"));
+    }
+    if hidden.iter().any(|flow| wanted.is_of_cluster(flow)) {
+        parts.push("the cluster's own connections".to_owned());
     }
     parts
 }

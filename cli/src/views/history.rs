@@ -2,12 +2,15 @@
 
 use appliance_planner::{as_command, rollback};
 use appliance_resources::expiry::Time;
-use appliance_resources::{ChangeOperation, Kind, ObjectChange, ResourceKey, Revision, RevisionSpec};
+use appliance_resources::{
+    ChangeOperation, Kind, Message, ObjectChange, ResourceKey, Revision, RevisionSpec,
+};
 
-use super::page::{Page, Span};
+use super::page::{INDENT, Page, Span};
 use super::screen::{Screen, Tone};
 use super::table::{Cell, cell, plain};
 use super::words::since;
+use crate::change_number::shorten;
 
 /// How the name of a node begins as an author.
 const NODE: &str = "system:node:";
@@ -20,7 +23,8 @@ pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
     spec.author.starts_with("system:") && !spec.is_join && !spec.is_purge
 }
 
-pub(crate) fn render(screen: Screen, revisions: &[Revision], now: Time, is_wide: bool) -> Page {
+/// `current` is the revision of the store.
+pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: Time, is_wide: bool) -> Page {
     let mut page = Page::new(screen);
     if revisions.is_empty() {
         page.message(0, "There is no such change.", Tone::Plain);
@@ -38,12 +42,49 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], now: Time, is_wide:
         }
 
         let when = if is_wide { spec.time.clone() } else { since(&spec.time, now) };
-        let mut first_cells = [cell(&metadata.name, Tone::Strong), plain(when), plain(who(spec))];
+        let short = metadata.name.parse().ok().filter(|_| !is_wide).map(|number| shorten(number, current));
+        let mut first_cells =
+            [cell(short.as_ref().unwrap_or(&metadata.name), Tone::Strong), plain(when), plain(who(spec))];
         for action in actions {
             rows.push(std::mem::take(&mut first_cells).into_iter().chain([action]).collect());
         }
     }
     page.table(&["CHANGE", "WHEN", "WHO", "WHAT"], &rows);
+    page
+}
+
+/// One change with all its commands.
+pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, now: Time) -> Page {
+    let mut page = Page::new(screen);
+    let number = &metadata.name;
+    page.message(0, format!("Change {number}"), Tone::Strong);
+
+    let age = since(&spec.time, now);
+    let place = if spec.host.is_empty() || spec.host == who(spec) {
+        String::new()
+    } else {
+        format!(" on {}", spec.host)
+    };
+    page.fields(&[
+        ("When", if age == spec.time { age } else { format!("{age} ({})", spec.time) }),
+        ("Who", format!("{}{place}", who(spec))),
+        ("Reason", if spec.is_join { String::new() } else { reason(&spec.reason) }),
+    ]);
+
+    page.separate();
+    if spec.action.is_empty() && spec.changes.iter().all(|change| change.kind == Kind::NodeReport.name()) {
+        page.message(INDENT, "The cluster has updated its own records. No rule has changed.", Tone::Plain);
+        return page;
+    }
+    for action in actions(spec, usize::MAX) {
+        page.paragraph(INDENT, &action);
+    }
+
+    let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));
+    if spec.action.is_empty() && !is_bookkeeping(spec) && kinds.any(|kind| Kind::POLICY.contains(&kind)) {
+        page.separate();
+        page.message(INDENT, Message::from("To take it back: ").ctl(format!("undo {number}")), Tone::Faint);
+    }
     page
 }
 

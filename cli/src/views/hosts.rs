@@ -53,16 +53,7 @@ pub(crate) fn render(
 
     page.separate();
     for host in hosts {
-        for problem in host::all_problems(host) {
-            page.message(
-                INDENT,
-                Message::from(format!("Problem on {}: ", host.name)).then(problem),
-                Tone::Bad,
-            );
-        }
-        for doubt in host.access.iter().flat_map(port_rows::doubts) {
-            page.message(INDENT, format!("Unknown on {}: {doubt}", host.name), Tone::Warning);
-        }
+        problems(&mut page, host);
     }
 
     let facts = cluster_facts(status, now, limit(BLOCKS_MAX));
@@ -75,10 +66,25 @@ pub(crate) fn render(
     page
 }
 
+/// What is wrong with a host, and why its ports may differ from the table.
+pub(super) fn problems(page: &mut Page, host: &HostExposure) {
+    for problem in host::all_problems(host) {
+        page.message(INDENT, Message::from(format!("Problem on {}: ", host.name)).then(problem), Tone::Bad);
+    }
+    for doubt in host.access.iter().flat_map(port_rows::doubts) {
+        page.message(INDENT, format!("Unknown on {}: {doubt}", host.name), Tone::Warning);
+    }
+}
+
+/// The address of a member's API, without its port.
+pub(super) fn address(member: &MemberStatus) -> &str {
+    let address = member.api.first().and_then(|address| address.rsplit_once(':'));
+    address.map_or("", |(address, _port)| address.trim_matches(['[', ']']))
+}
+
 fn row(page: &Page, host: &HostExposure, member: Option<&MemberStatus>, ports_max: usize) -> Vec<Cell> {
-    let (mark, word) = state(host);
-    let address = member.and_then(|member| member.api.first()).and_then(|address| address.rsplit_once(':'));
-    let address = address.map_or("", |(address, _port)| address.trim_matches(['[', ']']));
+    let (mark, word) = state(host.state().protection);
+    let address = member.map_or("", address);
 
     let seen = match member.and_then(|member| member.last_contact_ms.or(member.reported_ms)) {
         _ if host.answered => plain("now"),

@@ -9,6 +9,7 @@
 //! and a step in `tests/bench/src/programs/scaling.rs`, which runs it at two sizes.
 
 pub(crate) mod change;
+pub(crate) mod cluster;
 pub(crate) mod flows;
 pub(crate) mod history;
 pub(crate) mod hosts;
@@ -17,6 +18,7 @@ pub(crate) mod page;
 pub(crate) mod plan;
 mod port_cells;
 mod port_runs;
+pub(crate) mod port_status;
 mod remedy;
 pub(crate) mod report;
 pub(crate) mod screen;

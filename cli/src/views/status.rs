@@ -65,7 +65,12 @@ pub(crate) fn of_one_host(
     if host.answered {
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
-    facts.extend(host::network_facts(host, &nat_without_row(&host.exposure), limit));
+
+    // The head has the default for forwarded connections, so only its exceptions are news.
+    let network = host::network_facts(host, &nat_without_row(&host.exposure), limit);
+    facts.extend(network.into_iter().filter(|fact| fact.kind != FactKind::Forwarding));
+    facts.extend(host::forwarding_note(host, limit));
+
     facts.extend(cluster_facts(status, now, limit(BLOCKS_MAX)));
     page.separate();
     page.facts(&facts);
@@ -104,8 +109,8 @@ fn nat_without_row(exposure: &Exposure) -> Vec<ListedNat> {
 }
 
 /// The state of a host in one or two words, with its mark.
-pub(super) fn state(host: &HostExposure) -> (Mark, &'static str) {
-    match host.state().protection {
+pub(super) fn state(protection: Protection) -> (Mark, &'static str) {
+    match protection {
         Protection::Protected => (Mark::Protected, "protected"),
         Protection::Partial => (Mark::Attention, "partly open"),
         Protection::OnTrial => (Mark::Attention, "on trial"),
@@ -174,7 +179,7 @@ pub(super) fn cluster_facts(status: &ExposureStatus, now: Time, blocks_max: usiz
 }
 
 fn head(page: &mut Page, host: &HostExposure) {
-    let (mark, _) = state(host);
+    let (mark, _) = state(host.state().protection);
     let sentence = format!("{} is {}", host.name, host::summary(host));
     page.paragraph(
         0,
@@ -236,10 +241,13 @@ fn other_rules(page: &mut Page, host: &HostExposure, now: Time, rules_max: usize
     let endpoints = || host.exposure.endpoints.iter();
     let incoming = incoming_rules(&host.exposure);
     let not_enforced = if host.state().is_unprotected() { incoming.collect() } else { Vec::new() };
+    let waiting =
+        host.future_endpoint.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
     let forwarded = endpoints().flat_map(|endpoint| &endpoint.rules).filter(|listed| is_forwarded(listed));
     let outgoing = endpoints().flat_map(|endpoint| &endpoint.outgoing);
 
-    let sections: [(&str, Vec<&RuleExposure>); 3] = [
+    let sections: [(&str, Vec<&RuleExposure>); 4] = [
+        ("RULES THAT APPLY AS SOON AS IT IS PROTECTED", waiting.collect()),
         ("INCOMING RULES THAT ARE NOT ENFORCED NOW", not_enforced),
         ("OUTGOING RULES", outgoing.collect()),
         ("RULES FOR FORWARDING", forwarded.collect()),
@@ -329,6 +337,9 @@ fn advice(page: &mut Page, host: &HostExposure) {
     let mut rules = endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
 
     let (goal, command) = match host.state().protection {
+        Protection::Open if host.exposure.has_cluster_access => {
+            ("All ports but those of the cluster are open. To protect it: ", format!("protect {name}"))
+        }
         Protection::Open => ("All ports are open. To protect it: ", format!("protect {name}")),
         Protection::Observed => ("All ports are open. To enforce its rules: ", format!("protect {name}")),
         _ if endpoints.iter().any(|endpoint| protection::observes_outgoing(&endpoint.labels)) => (

@@ -29,6 +29,14 @@ impl Page {
         }
     }
 
+    /// Adds values with their titles in one column. An empty value has no line.
+    pub(crate) fn fields(&mut self, fields: &[(&str, String)]) {
+        let given = fields.iter().filter(|(_, value)| !value.is_empty());
+        let rows = given.map(|(title, value)| vec![cell(format!("{title}:"), Tone::Faint), plain(value)]);
+
+        self.table(&["", ""], &Vec::from_iter(rows));
+    }
+
     fn row(&mut self, cells: &[Cell], starts: &[usize]) {
         for (cell, start) in cells.iter().zip(starts).filter(|(cell, _)| width(cell) > 0) {
             let room = self.room_after(*start);

@@ -65,7 +65,7 @@ pub(crate) fn render(
     let denying = answer.halves.iter().find(|half| half.verdict == Verdict::Deny);
     let deciding = answer.halves.iter().rfind(|half| deciding_step(half).is_some());
     match (&answer.verdict, denying.or(deciding).or(answer.halves.last())) {
-        (Some(_), Some(half)) => decision(&mut page, half, asked, is_dropped),
+        (Some(_), Some(half)) => decision(&mut page, answer, half, asked, is_dropped),
         (Some(_), None) if is_dropped => {}
         (Some(verdict), None) => headline(&mut page, verdict, Vec::new()),
         (None, _) => no_verdict(&mut page, &answer.choices),
@@ -112,6 +112,7 @@ fn notes(answer: &Answer) -> Vec<&String> {
     let below = answer.remarks.iter().filter(|remark| match remark.kind {
         NoteKind::TrialLeftOut | NoteKind::ForeignDrop => false,
         NoteKind::NotForwarded => !is_only_for_nat,
+        NoteKind::UnprotectedClient => false,
         NoteKind::Unprotected | NoteKind::OnlyOwnRules | NoteKind::Other => true,
     });
     below.map(|remark| &remark.text).collect()
@@ -136,7 +137,7 @@ fn is_final(action: Option<&OpenEnum<Action>>) -> bool {
 }
 
 /// If another program drops the connection, the page has its headline already.
-fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>, is_dropped: bool) {
+fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, is_dropped: bool) {
     let step = deciding_step(half);
     let why = match (&half.why, step) {
         // Without a deciding step, the words of an older node name a rule that does not match.
@@ -171,16 +172,21 @@ fn decision(page: &mut Page, half: &Half, asked: &Asked<'_>, is_dropped: bool) {
         let text = format!("Added by {} in change {}{reason}", change.author, change.revision);
         page.paragraph(INDENT, &[Span::new(text, Tone::Faint)]);
     }
+
+    let unprotected = answer.remarks.iter().find(|remark| remark.kind == NoteKind::UnprotectedClient);
     if matches!(last.check, Some(Check::End | Check::EndOfTier)) {
-        closest_rules(page, half, asked);
+        closest_rules(page, half, asked, unprotected.is_some());
+    }
+    if let Some(remark) = unprotected {
+        page.message(INDENT, format!("{}.", remark.text), Tone::Warning);
     }
     if let Some(text) = &half.remedy {
         remedy::show(page, "it", text, half.advice.as_ref());
     }
 }
 
-/// The rules that allow the port, but not for this connection.
-fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>) {
+/// The rules that allow the port, but not for this connection. If the client only lacks its protection, it can have the label of a rule.
+fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>, lacks_protection: bool) {
     let Some((protocol, port)) = asked.service.filter(|(protocol, _)| ![ICMP, ICMP_V6].contains(protocol))
     else {
         return;
@@ -194,7 +200,11 @@ fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>) {
     closest.dedup_by(|next, one| one.policy == next.policy);
     for step in closest.into_iter().take(CLOSEST_MAX) {
         page.paragraph(INDENT, &[&[Span::plain("Closest rule: ")], &name(step)[..]].concat());
-        page.message(2 * INDENT, format!("But {}.", mismatch(step, asked.from)), Tone::Plain);
+
+        let is_about_labels = matches!(step.mismatch, Some(Condition::Source(EntityCondition::Selector)));
+        if !(lacks_protection && is_about_labels) {
+            page.message(2 * INDENT, format!("But {}.", mismatch(step, asked.from)), Tone::Plain);
+        }
     }
 }
 

@@ -52,6 +52,9 @@ status -o wide
 status role=db
 status web2
 status --all
+status 80
+status postgresql --all
+status 9999/udp db1 web2
 status 10.0.0.66
 status 203.0.113.7
 status 2001:db8:bad::1
@@ -120,6 +123,9 @@ history --since 1m
 history --author root --limit 1
 history 203.0.113.7
 history hostendpoint
+history db1
+history --search 5432
+history 9999
 drops --port 6379
 END
 

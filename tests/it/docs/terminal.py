@@ -13,7 +13,7 @@ script, question, answer, last_line = sys.argv[1:]
 
 child, terminal = pty.fork()
 if child == 0:
-    os.environ.update(TERM="xterm", LC_ALL="C.UTF-8", NO_COLOR="1")
+    os.environ.update(TERM="xterm", LC_ALL="C.UTF-8", NO_COLOR="1", PAGER="cat")
     os.execvp("bash", ["bash", "-c", f"stty cols 80 rows 50; . {script}"])
 
 

@@ -51,9 +51,56 @@ fn first_guesses_work_or_get_the_right_command() {
         ("diff -f $RULES", 2, "`sync` applies it"),
         ("validate -f $RULES", 1, "`sync` applies it"),
         ("undo --wait", 1, "--now --wait"),
+        ("undo --yes --dry-run", 0, "Would undo"),
+        ("confirm", 1, "there is no trial"),
+        ("ls", 1, "appliance status"),
+        ("nodes", 1, "appliance status --all"),
+        ("open 8080", 1, "appliance allow 8080"),
+        ("close 8080", 1, "appliance deny 8080"),
+        ("ban 192.0.2.7", 1, "appliance block 192.0.2.7"),
+        ("block list", 1, "appliance status -o wide"),
+        ("doctor", 1, "appliance cluster check"),
+        ("ui", 1, "appliance dashboard"),
+        ("show 38", 1, "appliance history 38"),
+        ("member rm h1", 1, "appliance member remove NAME"),
+        ("--host h1 status", 1, "appliance status HOST"),
+        ("allow 8080 h1 --for 1h", 1, "appliance allow 8080 --to h1 --for 1h"),
+        ("deny 8080 role=web --remove", 1, "appliance deny 8080 --to role=web --remove"),
+        ("allow 8080 2001:db8::/32", 1, "appliance allow 8080 --from 2001:db8::/32"),
+        ("allow Nginx Full", 1, "\"Nginx Full\" is one name"),
+        ("instal", 2, "Did you mean this? install"),
         ("protect --yes --observe", 0, "Observing h1"),
         ("suggest --enforce --detach --yes", 0, "It reverts in"),
     ] {
         assert_has(&terminal.run(&format!("appliance {line}")).words(code), &[expected]);
+    }
+}
+
+#[test]
+fn harmless_guess_never_leads_to_a_command_that_deletes_or_opens() {
+    let bed = Testbed::new();
+    let terminal = Terminal::new(&bed.h1, &bed.node);
+
+    for guess in [
+        "revert",
+        "remove",
+        "restore",
+        "restart",
+        "rename",
+        "preset",
+        "rearm",
+        "lease",
+        "server",
+        "flush",
+        "stop",
+        "node reseat",
+    ] {
+        let shown = terminal.run(&format!("appliance {guess}"));
+        let text = shown.text();
+        let is_dangerous =
+            |word: &&str| ["reset", "disarm", "unprotect", "leave", "sever", "reseed"].contains(word);
+
+        assert_ne!(shown.code, 0, "{guess}");
+        assert_eq!(text.split_whitespace().find(is_dangerous), None, "{guess}: {text}");
     }
 }

@@ -1,9 +1,12 @@
 //! What a person sees and types: the commands run in a pseudo-terminal, without `ctl`.
 
 mod advice;
+mod cluster;
 mod first_hour;
 mod guesses;
+mod long_views;
 pub(crate) mod screen;
+mod selections;
 mod transcript;
 mod views;
 
@@ -50,9 +53,9 @@ struct Shown {
 }
 
 impl<'a> Terminal<'a> {
-    /// A terminal without colours.
+    /// A terminal without colours and without a pager.
     fn new(host: &'a Host, node: &'a Node) -> Terminal<'a> {
-        let variables = [("TERM", "xterm"), ("LC_ALL", "C.UTF-8"), ("NO_COLOR", "1")];
+        let variables = [("TERM", "xterm"), ("LC_ALL", "C.UTF-8"), ("NO_COLOR", "1"), ("PAGER", "cat")];
         Terminal { host, node, variables: variables.map(|(name, value)| (name, value.to_owned())).into() }
     }
 

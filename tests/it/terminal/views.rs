@@ -160,6 +160,7 @@ fn form_and_colour_can_be_chosen() {
     assert!(has_colour(terminal().with("NO_COLOR", ""), "appliance status"));
     assert!(!has_colour(terminal().with("NO_COLOR", ""), "appliance status -o pretty | cat"));
     assert!(!has_colour(terminal().with("NO_COLOR", "").with("TERM", "dumb"), "appliance status"));
+    assert!(!has_colour(terminal().with("NO_COLOR", "").with("CLICOLOR", "0"), "appliance status"));
     assert!(terminal().with("LC_ALL", "C").run("appliance status").raw.is_ascii());
 }
 

@@ -1,23 +1,24 @@
 //! `ca`: shows the certificate authority of the cluster, and replaces it in two steps.
 
-use appliance_protocol::ca::{CaCertificate, CaStatus, Rotate};
+use appliance_protocol::ca::{CaStatus, Rotate};
 use appliance_protocol::path;
 use appliance_resources::Message;
+use serde_json::Value;
 
-use super::args::{Ca, CaRotate};
-use super::{confirm, get, post, render};
+use super::args::{Ca, CaRotate, OutputFormat};
+use super::{confirm, get, post, render, screen_for};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::ca;
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::views::cluster::access;
 
 pub(crate) async fn run(verb: Ca, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Ca::Status(format) => {
             let answer = get(&env.client()?, path::CA).await?;
-            let status = decode(&answer)?;
-            env.console.out(&render(format.output, &answer, |_| describe(&status)));
-            Ok(ExitStatus::Success)
+            print(env, &answer, format.output)
         }
         Ca::Rotate(args) => rotate(&args, env).await,
     }
@@ -32,9 +33,7 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
     }
     let wanted = Rotate { finish: args.finish, force: args.force };
     let answer = post(&client, path::CA_ROTATE, &wanted).await?;
-    let status = decode(&answer)?;
-    env.console.out(&render(args.format.output, &answer, |_| describe(&status)));
-    Ok(ExitStatus::Success)
+    print(env, &answer, args.format.output)
 }
 
 /// The question that the operator must confirm. It is an error if members are not ready, unless `--force` is given.
@@ -62,28 +61,22 @@ fn question(args: &CaRotate, waiting: &str) -> Result<String, Message> {
     Ok(question.trim_start().to_string())
 }
 
-/// The certificates, the progress of a rotation, and the next step.
-fn describe(status: &CaStatus) -> String {
-    let CaStatus { generation, phase, certificates, waiting_for, message } = status;
-    let row = |CaCertificate { sha256, not_after, state }| {
-        let fingerprint = sha256.unwrap_or_default().chars().take(FINGERPRINT_CHARS).collect();
-        vec![fingerprint, state, not_after.unwrap_or_default()]
-    };
-    let table = Table::new(&["SHA256", "STATE", "EXPIRES"], certificates.iter().cloned().map(row).collect());
-    let next = match phase.as_str() {
-        _ if !waiting_for.is_empty() => format!("Waiting for: {}", waiting_for.join(", ")),
-        _ if !message.is_empty() => message.clone(),
-        "stable" => "There is no rotation in progress.".to_string(),
-        _ => "The rotation continues automatically.".to_string(),
-    };
-    let unfinished = certificates.iter().any(|certificate| certificate.state == "previous");
-    let phase = match (phase.as_str(), unfinished) {
-        // The node reports "stable" although the operator must still finish the rotation.
-        ("stable", true) => "waiting for --finish",
-        (phase, _) => phase,
-    };
-    format!("{}Generation {generation}, {phase}. {next}\n", table.render())
+fn print(env: &mut Environment, response: &Value, format: OutputFormat) -> Result<ExitStatus, CommandError> {
+    let status = decode(response)?;
+
+    match screen_for(env, format) {
+        Some(screen) => env.console.show(access::authority(screen, &status)),
+        None => env.console.out(&render(format, response, |_| describe(&status))),
+    }
+    Ok(ExitStatus::Success)
 }
 
-/// Length of a fingerprint in the table. `-o json` has the whole one.
-const FINGERPRINT_CHARS: usize = 16;
+/// The certificates, the progress of a rotation, and the next step.
+fn describe(status: &CaStatus) -> String {
+    let rows = status.certificates.iter().map(|certificate| ca::row(certificate).into());
+    let table = Table::new(&["SHA256", "STATE", "EXPIRES"], rows.collect());
+
+    let waits = status.phase == "stable" && ca::is_unfinished(status);
+    let phase = if waits { "waiting for --finish" } else { &status.phase };
+    format!("{}Generation {}, {phase}. {}\n", table.render(), status.generation, ca::next_step(status))
+}

@@ -5,17 +5,23 @@ use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::{Credential, Revoke};
-use super::{cluster_error, cluster_path, get, post, print_revocation, render};
+use super::{cluster_error, cluster_path, get, post, print_revocation, render, screen_for};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::views::cluster::access;
 
 pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Credential::List(format) => {
             let answer = get(&env.client()?, path::CREDENTIALS).await?;
             let List { items } = decode(&answer)?;
+            if let Some(screen) = screen_for(env, format.output) {
+                env.console.show(access::credentials(screen, &items, env.now.into()));
+                return Ok(ExitStatus::Success);
+            }
+
             env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
             env.console.err("Each unrestricted host also has an admin.kubeconfig.\n");
             env.console.err(unrecorded_note().then("\n"));

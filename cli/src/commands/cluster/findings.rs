@@ -57,9 +57,9 @@ pub(crate) fn of_sites(status: &ClusterStatus) -> Option<Message> {
 
     Some(
         Message::from(format!(
-            "if the site {site} fails, the other sites have no quorum, and nobody can change their rules. "
+            "if the site {site} fails, too few hosts that vote remain, and nobody can change the rules. "
         ))
-        .then("Spread the voters over three sites with ")
+        .then("Spread these hosts over three sites with ")
         .mention("member promote")
         .then(" and ")
         .mention("member demote")

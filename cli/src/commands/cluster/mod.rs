@@ -41,6 +41,12 @@ use crate::environment::Environment;
 use crate::error::{ClientError, read_status};
 use crate::exit::CommandError;
 use crate::response::decode;
+use crate::views::screen::Screen;
+
+/// The screen for the view of a command. With `-o wide`, a terminal gets the table for programs, which has all columns.
+fn screen_for(env: &Environment, format: args::OutputFormat) -> Option<Screen> {
+    env.console.screen().filter(|_| format == args::OutputFormat::Table)
+}
 
 /// The status of the cluster from the connected member.
 async fn cluster_status(client: &Client) -> Result<ClusterStatus, CommandError> {

@@ -17,6 +17,6 @@ pub(crate) async fn run(args: &args::Ping, env: &mut Environment) -> Result<Exit
         return Ok(ExitStatus::Success);
     }
     let all = answered + missing.len();
-    env.console.out(&format!("{answered} of {all} hosts answered. No answer from {}.\n", missing.join(", ")));
+    env.console.say(format!("{answered} of {all} hosts answered. No answer from {}.\n", missing.join(", ")));
     Ok(ExitStatus::Failure)
 }

@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
         )
         .into());
     }
-    env.console.err(describe_losses(&status, &name));
+    env.console.err(describe_losses(&status, &name, env.console.screen().is_some()));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
     confirm(args, &status, env)?;
@@ -53,14 +53,16 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     post(&client, path::RECOVER, &wanted).await?;
     env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
-    env.console
-        .out(&format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"));
+    env.console.say_either(
+        &format!("Recovered: {name} is the leader and accepts writes, at revision {revision}.\n"),
+        format!("Recovered: you can change the rules again, and {name} is the only host that votes.\n"),
+    );
     advise_joins(env, &client, &status).await?;
     Ok(ExitStatus::Success)
 }
 
-/// The data of each member, and what a recovery loses.
-fn describe_losses(status: &ClusterStatus, here: &str) -> String {
+/// The state of each member, and what a recovery loses. A person needs no positions in the logs, because the command compares them.
+fn describe_losses(status: &ClusterStatus, here: &str, is_for_person: bool) -> String {
     let number = |number: Option<u64>| number.map_or_else(|| "?".to_string(), |number| number.to_string());
     let row = |member: &MemberStatus| {
         let state = match (status.is_reachable(member), member.diverged) {
@@ -70,6 +72,10 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
             (false, _) if status.is_uninformed() => "unknown",
             (false, _) => "lost",
         };
+        if is_for_person {
+            return vec![member.name.clone(), state.to_string()];
+        }
+
         vec![
             member.name.clone(),
             member.role.to_string(),
@@ -80,7 +86,11 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
             number(member.revision),
         ]
     };
-    let headings = ["NAME", "ROLE", "STATE", "APPLIED", "LAST", "LAST TERM", "REVISION"];
+    let headings: &[&str] = match is_for_person {
+        true => &["HOST", "STATE"],
+        false => &["NAME", "ROLE", "STATE", "APPLIED", "LAST", "LAST TERM", "REVISION"],
+    };
+    let voters = if is_for_person { "hosts that vote" } else { "voters" };
     let has_row = |member: &&MemberStatus| member.is_in_group() || status.is_answering(member);
     let rows = status.members.iter().filter(has_row).map(row).collect();
     let lost: Vec<&str> =
@@ -93,14 +103,14 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
     };
     let on_replica = match status.answering_member() {
         Some(member) if !member.is_in_group() => format!(
-            "{here} is a replica, and has no key of the certificate authority. If one of the members above still runs, recover there. \
+            "{here} only follows the cluster, and has no key of the certificate authority. If one of the members above still runs, recover there. \
              A recovery here creates a new authority: all kubeconfigs become invalid, and each host must join again with a token.\n"
         ),
         _ => String::new(),
     };
     format!(
-        "Cluster {}: {} of {} voters are reachable, {} are needed.\n\n{}\
-         Try first to start {lost}. With a quorum, nothing is lost.\n{exception}\
+        "Cluster {}: {} of {} {voters} are reachable, {} are needed.\n\n{}\
+         Try first to start {lost}. If enough of them return, nothing is lost.\n{exception}\
          A recovery loses every write that only {lost} had. {here} continues alone with its own data, and the other \
          hosts join it.\n\
          The history of changes ends with a recovery. To keep a copy, first save the output of \
@@ -109,7 +119,7 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         status.reachable_voters(),
         status.voters().count(),
         status.quorum_size(),
-        Table::new(&headings, rows).render(),
+        Table::new(headings, rows).render(),
     )
 }
 

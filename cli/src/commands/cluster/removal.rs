@@ -12,6 +12,7 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::views::cluster::members;
 use crate::views::words::{duration, many};
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -43,11 +44,11 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     if !kept.is_empty() {
         let names = first_names(&kept, NAMED_MAX);
         env.console.warn(format!(
-            "a voter, or the host that runs this command, is removed only by its name: {names}"
+            "a host that votes, or the host that runs this command, is removed only by its name: {names}"
         ));
     }
     if hosts.is_empty() {
-        env.console.out("No host matches all that you have given, so nothing is removed.\n");
+        env.console.say("No host matches all that you have given, so nothing is removed.\n");
         return Ok(ExitStatus::Success);
     }
 
@@ -121,8 +122,8 @@ fn question(count: usize, purges: bool) -> String {
 async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let status = cluster_status(&client).await?;
-    let members = status.members.iter().map(|member| (&member.id, &member.name));
-    let hosts = members.chain(status.not_returned.iter().map(|host| (&host.id, &host.name)));
+    let current = status.members.iter().map(|member| (&member.id, &member.name));
+    let hosts = current.chain(status.not_returned.iter().map(|host| (&host.id, &host.name)));
     let hosts: Vec<_> = hosts.map(|(id, name)| MemberName { id: id.clone(), name: name.clone() }).collect();
     let Some(member) = hosts.iter().find(|host| host.id == name || host.name == name) else {
         let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
@@ -138,17 +139,16 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     confirm(env, yes, &question)?;
     let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
-    print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
-    env.console.say(
-        Message::default()
-            .either("Its Node and its host endpoints", "Its labels and its protection")
-            .then(" are still stored. To delete them: ")
-            .either(
-                format!("appliance ctl delete node {}", member.name),
-                format!("appliance member remove {} --purge", member.name),
-            )
-            .then("\n"),
-    );
+
+    if let Some(screen) = env.console.screen() {
+        env.console.show(members::removed(screen, &member.name));
+    } else {
+        print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
+        env.console.out(&format!(
+            "Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node {}\n",
+            member.name
+        ));
+    }
     Ok(ExitStatus::Success)
 }
 

@@ -6,9 +6,9 @@ use appliance_protocol::path;
 use appliance_resources::FailureCause;
 use serde_json::{Value, json};
 
-use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
+use super::args::{OutputFormat, Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
 use super::atomic_file::AtomicFile;
-use super::{cluster_error, render};
+use super::{cluster_error, render, screen_for};
 use crate::client::api_path::with_query;
 use crate::environment::Environment;
 use crate::environment::offline::RestoreArgs;
@@ -16,7 +16,6 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
 use crate::views;
-use crate::views::page::Page;
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -39,7 +38,11 @@ async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, 
     let saved = client.download(&path, &mut file).await.map_err(save_error)?;
     file.publish()?;
     let (path, revision, bytes) = (args.file.display(), saved.revision, saved.bytes);
-    env.console.out(&format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n"));
+
+    match env.console.screen() {
+        Some(screen) => env.console.show(views::snapshot::saved(screen, &path.to_string(), bytes)),
+        None => env.console.out(&format!("Saved {path}: revision {revision}, {bytes} bytes, verified.\n")),
+    }
     Ok(ExitStatus::Success)
 }
 
@@ -59,17 +62,15 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     let info = (env.offline.inspect)(&args.file)?;
     drop(activity);
 
-    let details = fields(&json!(info.file));
-    let screen = env.console.screen();
-    env.console.out(&render(args.format.output, &json!(info), |is_wide| match screen {
-        Some(screen) => {
-            let mut page = Page::new(screen);
-            views::snapshot::write(&mut page, &info);
-            let summary = page.finish();
-            if is_wide { format!("{summary}\n{details}") } else { summary }
-        }
-        None => details,
-    }));
+    let format = args.format.output;
+    if let Some(screen) =
+        env.console.screen().filter(|_| matches!(format, OutputFormat::Table | OutputFormat::Wide))
+    {
+        env.console.show(views::snapshot::contents(screen, &info));
+    }
+    if screen_for(env, format).is_none() {
+        env.console.out(&render(format, &json!(info), |_| fields(&json!(info.file))));
+    }
     Ok(ExitStatus::Success)
 }
 
@@ -92,6 +93,11 @@ async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitSta
         result["warnings"] = json!([warning.to_string()]);
         env.console.warn(warning);
     }
+    if let Some(screen) = screen_for(env, output) {
+        env.console.show(views::snapshot::restored(screen, &made));
+        return Ok(ExitStatus::Success);
+    }
+
     env.console.out(&render(output, &result, |_| {
         format!(
             "{details}Start this host with --data-dir {directory}, then join the others, each after `appliance \

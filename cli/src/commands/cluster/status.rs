@@ -7,6 +7,7 @@ use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Message;
 use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use super::args::{OutputFlag, OutputFormat, Risk};
 use super::{cluster_error, findings, render};
@@ -20,13 +21,15 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
 use crate::output::cluster_status;
+use crate::views::cluster::health;
+use crate::views::page::Span;
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;
 
 pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (answer, status, without_quorum) = best_status(&client).await?;
+    let (answer, mut status, without_quorum) = best_status(&client).await?;
     if !without_quorum.is_empty() {
         env.console.err(format!(
             "{} has no quorum; this is the status of {}.\n",
@@ -35,17 +38,33 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         ));
     }
 
-    let (reports, refused) = match args.output {
-        OutputFormat::Table | OutputFormat::Wide => read_reports(&client, &status).await,
-        OutputFormat::Json | OutputFormat::Yaml => Default::default(),
-    };
-    let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
-    let text = render(args.output, &answer, |wide| {
-        // The text has a table, so it is not wrapped on a terminal.
-        let text = cluster_status::status(&status, &refused, &uncovered, env.now, wide);
-        if env.console.screen().is_some() { text.for_people() } else { text.to_string() }
-    });
-    env.console.out(&text);
+    match (args.output, env.console.screen()) {
+        (OutputFormat::Json | OutputFormat::Yaml, _) => {
+            env.console.out(&render(args.output, &answer, |_| String::new()))
+        }
+        (_, Some(screen)) => {
+            let (problems, uncovered) = examine(&client, &mut status, &[], env.now).await;
+            let mut notes = [Message::all_received(&status.note_parts, &status.notes), uncovered].concat();
+            notes.extend(findings::of_sites(&status));
+
+            let mut page = health::status(screen, &status, &problems.for_people(), &notes);
+            if args.output == OutputFormat::Wide {
+                page.separate();
+                for line in cluster_status::details(&status, env.now, true).for_people().lines() {
+                    page.verbatim(0, &Span::plain(line.trim_end()));
+                }
+            }
+            env.console.show(page);
+        }
+        (_, None) => {
+            let (reports, refused) = read_reports(&client, &status).await;
+            let uncovered = limited(reports.iter().filter_map(node_reports::uncovered));
+            let is_wide = args.output == OutputFormat::Wide;
+
+            env.console
+                .out(&cluster_status::status(&status, &refused, &uncovered, env.now, is_wide).to_string());
+        }
+    }
 
     // Scripts use the exit status to check for a quorum.
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
@@ -59,27 +78,24 @@ pub(crate) async fn check(
 ) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let (_, mut status, _) = best_status(&client).await?;
-    let (reports, refused) = read_reports(&client, &status).await;
-    host_states::complete(&client, &mut status).await;
-    let of_reports = limited(findings::of_reports(&status, &reports, env.now));
-    let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line)).collect();
-    let alarms = Message::all_received(&status.alarm_parts, &status.alarms);
-    let accepts_two_voters = accepted.contains(&Risk::TwoVoters);
-    let problems =
-        [advice_for_check(&status, accepts_two_voters, env.now), alarms, refused, of_reports].concat();
+    let (found, _) = examine(&client, &mut status, accepted, env.now).await;
+    let problems = found.in_released_order();
 
-    match format {
-        OutputFormat::Json | OutputFormat::Yaml => {
+    match (format, env.console.screen()) {
+        (OutputFormat::Json | OutputFormat::Yaml, _) => {
             let texts = Vec::from_iter(problems.iter().map(Message::to_string));
             let answer = json!({"ok": problems.is_empty(), "problems": texts});
             env.console.out(&render(format, &answer, |_| String::new()));
         }
-        _ if problems.is_empty() && !quiet => env.console.say("No problems found.\n"),
+        _ if problems.is_empty() && quiet => {}
+        (_, Some(screen)) => env.console.show(health::check(screen, &status, &found.for_people())),
+        _ if problems.is_empty() => env.console.say("No problems found.\n"),
         _ => env.console.say(cluster_status::list("- ", &problems)),
     }
 
-    if status.quorum && status.voters().count() == 2 && !accepts_two_voters {
-        let hint = Message::from("If you have chosen two voters: ").ctl("cluster check --accept two-voters");
+    if status.quorum && status.voters().count() == 2 && !accepted.contains(&Risk::TwoVoters) {
+        let hint = Message::from("If you have chosen to let two hosts vote: ")
+            .ctl("cluster check --accept two-voters");
         env.console.err(hint.then("\n"));
     }
 
@@ -90,6 +106,44 @@ pub(crate) async fn check(
         env.console.warn(warning);
     }
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
+}
+
+/// All that needs an operator.
+pub(crate) struct Problems {
+    advice: Vec<Message>,
+    alarms: Vec<Message>,
+    /// The objects that are not enforced, and the gaps in the protection of hosts.
+    of_hosts: Vec<Message>,
+}
+
+impl Problems {
+    fn in_released_order(&self) -> Vec<Message> {
+        [&self.advice[..], &self.alarms, &self.of_hosts].concat()
+    }
+
+    /// An alarm can be the cause of an advice, and can have a better remedy, so people read the alarms first.
+    pub(crate) fn for_people(&self) -> Vec<Message> {
+        [&self.alarms[..], &self.advice, &self.of_hosts].concat()
+    }
+}
+
+/// Completes the status with the states of the hosts. Returns the problems, and the notes about the open interfaces of protected hosts.
+pub(crate) async fn examine(
+    client: &Client,
+    status: &mut ClusterStatus,
+    accepted: &[Risk],
+    now: OffsetDateTime,
+) -> (Problems, Vec<Message>) {
+    let (reports, refused) = read_reports(client, status).await;
+    host_states::complete(client, status).await;
+
+    let refused = refused.iter().map(|line| Message::from("Not enforced: ").then(line));
+    let problems = Problems {
+        advice: advice_for_check(status, accepted.contains(&Risk::TwoVoters), now),
+        alarms: Message::all_received(&status.alarm_parts, &status.alarms),
+        of_hosts: refused.chain(limited(findings::of_reports(status, &reports, now))).collect(),
+    };
+    (problems, limited(reports.iter().filter_map(node_reports::uncovered)))
 }
 
 /// The reports of the nodes, and one line for each object that they do not enforce. They are read from the local copy of the member, which needs no

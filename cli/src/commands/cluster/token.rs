@@ -1,18 +1,19 @@
 //! `token`: creates, lists and revokes join tokens.
 
-use appliance_planner::text;
 use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
 use appliance_protocol::path;
 use appliance_resources::Message;
 use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
-use super::{cluster_error, cluster_path, get, older_node, post, print_revocation, render};
+use super::{cluster_error, cluster_path, get, older_node, post, print_revocation, render, screen_for};
 use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::token::{labels, options, protection};
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::views::cluster::access;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::Tone;
 use crate::views::words::duration;
@@ -32,7 +33,11 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
         Token::List(format) => {
             let answer = get(&env.client()?, path::TOKENS).await?;
             let List { items } = decode(&answer)?;
-            env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
+
+            match screen_for(env, format.output) {
+                Some(screen) => env.console.show(access::tokens(screen, &items, env.now.into())),
+                None => env.console.out(&render(format.output, &answer, |wide| table(items, wide))),
+            }
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
@@ -56,6 +61,7 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     let has_options = tokens.iter().any(|token| !options(token).is_empty());
     let row = |token: TokenInfo| {
         let options = has_options.then(|| options(&token));
+        let labels = has_labels.then(|| labels(&token));
         let uses = token.uses_left.map_or_else(|| "any".to_string(), |uses| uses.to_string());
         let mut row =
             vec![token.id, token.expires, uses, token.used_by.join(","), token.created_by, token.description];
@@ -65,9 +71,7 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
                 token.node_name.unwrap_or_default(),
             ]);
         }
-        row.extend(has_labels.then(|| {
-            token.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
-        }));
+        row.extend(labels);
         row.extend(options);
         row
     };
@@ -78,28 +82,6 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     headings.extend(has_labels.then_some("LABELS"));
     headings.extend(has_options.then_some("OPTIONS"));
     Table::new(&headings, tokens.into_iter().map(row).collect()).render()
-}
-
-fn in_days(seconds: u64) -> String {
-    if seconds.is_multiple_of(86_400) { format!("{}d", seconds / 86_400) } else { text::duration(seconds) }
-}
-
-/// The flags of `token create` that no other column shows.
-fn options(token: &TokenInfo) -> String {
-    let protect = token.protect.clone().unwrap_or_default();
-    let flags = [
-        ("--allow", protect.allow),
-        ("--ssh-from", protect.ssh_from.unwrap_or_default()),
-        ("--ssh-on", protect.ssh_on.unwrap_or_default()),
-        ("--ssh-port", protect.ssh_ports.iter().map(u16::to_string).collect()),
-        ("--outgoing", Vec::from_iter(protect.outgoing)),
-        ("--forward", Vec::from_iter(protect.forward)),
-        ("--guests", protect.guests.unwrap_or_default()),
-        ("--ephemeral", Vec::from_iter(token.ephemeral_seconds.map(in_days))),
-    ];
-
-    let given = flags.iter().filter(|(_, values)| !values.is_empty());
-    Vec::from_iter(given.map(|(flag, values)| format!("{flag} {}", values.join(",")))).join(" ")
 }
 
 async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -137,6 +119,10 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
             format!("The token is valid for {uses}, for {}.", duration(args.ttl.as_secs())),
             Tone::Plain,
         );
+        if !issued.info.labels.is_empty() || issued.info.protect.is_some() {
+            let flags = protection(&TokenInfo { ephemeral_seconds: None, ..issued.info.clone() });
+            page.message(0, format!("Each host is protected when it joins, with: {flags}"), Tone::Plain);
+        }
         if args.restricted {
             page.message(0, RESTRICTED_LINE, Tone::Plain);
         } else {

@@ -1,7 +1,7 @@
 //! `drops` and `flows`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::random_ports::{self, HostPort};
 use crate::args::cluster::OutputFormat;
+use crate::args::port_filter::PortFilter;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
 use crate::commands::stored;
@@ -61,13 +62,15 @@ async fn run(
         seconds: args.since.as_secs() as u32,
         verdicts: if args.verdict.is_empty() { usual } else { args.verdict.iter().map(outcome).collect() },
         address: args.address,
-        port: args.port.and_then(|filter| filter.port),
-        protocol: args.port.and_then(|filter| filter.protocol),
+        port: args.port.and_then(PortFilter::number),
+        protocol: args.port.and_then(PortFilter::protocol),
+        ping: matches!(args.port, Some(PortFilter::Ping)),
         policy: args.policy.clone(),
         scans: args.scans,
         limit: if args.watch { WATCHED_MAX } else { args.limit.into() },
     };
-    let wanted = Wanted {
+    let mut wanted = Wanted {
+        cluster_servers: BTreeSet::new(),
         has_allowed: filter.verdicts.is_empty() || filter.verdicts.contains(&Outcome::Allow),
         has_noise: args.all || filter.names_flows(),
         is_wide: args.format.output == OutputFormat::Wide,
@@ -85,8 +88,11 @@ async fn run(
     let client = env.client()?;
     let hosts = fleet::resolve(&client, &[&args.hosts[..], &args.host].concat()).await?;
     let spec = json!({"hosts": hosts, "filter": filter});
+    if screen.is_some() && wanted.has_allowed && !wanted.has_noise {
+        wanted.cluster_servers = cluster_servers(&client).await;
+    }
     if args.watch {
-        return watch(args, env, &client, &spec, wanted).await;
+        return watch(args, env, &client, &spec, &wanted).await;
     }
 
     let is_data = matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
@@ -111,11 +117,19 @@ async fn run(
         (OutputFormat::Json, _) => env.console.out(&output::json::render(&answer)),
         (OutputFormat::Yaml, _) => env.console.out(&yaml::write(&answer)),
         _ if status.hosts == 0 => {}
-        (_, Some(screen)) => env.console.show(view::render(screen, &status.traffic, wanted)),
+        (_, Some(screen)) => env.console.show(view::render(screen, &status.traffic, &wanted)),
         (_, None) => env.console.out(&report(&status.traffic, wanted.is_wide, filter.names_flows())),
     }
     warn_of_unknown(env, &status.unknown);
     Ok(if status.hosts == 0 { ExitStatus::Failure } else { ExitStatus::Success })
+}
+
+/// The addresses at which the members connect to each other.
+async fn cluster_servers(client: &Client) -> BTreeSet<SocketAddr> {
+    let members = fleet::members(client).await;
+    let addresses = members.iter().flat_map(|member| member.peer.iter().chain(&member.api));
+
+    addresses.filter_map(|address| address.parse().ok()).collect()
 }
 
 /// The port of the host to which an incoming flow goes.
@@ -138,7 +152,7 @@ async fn watch(
     env: &mut Environment,
     client: &Client,
     spec: &Value,
-    wanted: Wanted,
+    wanted: &Wanted,
 ) -> Result<ExitStatus, CommandError> {
     let mut counts: Option<Counts> = None;
     let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());

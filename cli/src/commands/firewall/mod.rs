@@ -8,14 +8,17 @@
 mod address_status;
 pub(super) mod block;
 pub(super) mod cluster_access;
+mod exposure;
 pub(super) mod flows;
 pub(super) mod import;
 pub(super) mod instead_of;
 pub(super) mod list;
+mod misplaced_words;
 mod name_check;
 pub(super) mod nat;
 mod older_node;
 mod past_docker;
+mod port_status;
 mod post;
 mod profile_rules;
 pub(super) mod protect;

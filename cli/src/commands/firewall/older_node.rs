@@ -14,8 +14,8 @@ use appliance_resources::packet::TCP;
 use appliance_resources::{FailureCause, Kind, parse_duration};
 use serde_json::json;
 
+use super::exposure;
 use super::remote_source::{self, RemoteSource};
-use super::status;
 use crate::client::Client;
 use crate::commands::transaction::{self, Change};
 use crate::commands::trial::start;
@@ -158,7 +158,7 @@ async fn ask_hosts(
         json!({"hosts": protect.named, "all": protect.named.is_empty(), "ssh": protect.searches_ssh()});
 
     let mut hosts = BTreeMap::new();
-    for host in status::ask(client, question).await?.hosts {
+    for host in exposure::ask(client, question).await?.hosts {
         let services = host.exposure.services.iter().filter(|service| service.protocol == TCP);
         let session = if own == Some(&host.name) { client.ssh_session() } else { None };
         let search = SshSearch {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::post::is_import;
 use super::send::{self, Command, if_given};
-use super::{rule, status};
+use super::{exposure, rule};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::protect_options::ProtectOptions;
 use crate::client::Client;
@@ -171,7 +171,7 @@ async fn after_change(
     if !planned.deleted.is_empty() && !client.has_older_node() {
         spec["delete"] = change["delete"].take();
     }
-    Ok(status::ask(client, spec).await?.hosts)
+    Ok(exposure::ask(client, spec).await?.hosts)
 }
 
 pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {

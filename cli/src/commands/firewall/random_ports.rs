@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use appliance_analysis::exposure::Service;
 use serde_json::json;
 
-use super::status;
+use super::exposure;
 use crate::client::Client;
 use crate::console::Console;
 use crate::services::nfs;
@@ -29,7 +29,8 @@ pub(super) async fn warn(
     }
 
     // The command has its result already, so it does not fail if the hosts do not respond.
-    let response = status::ask(client, json!({"hosts": Vec::from_iter(names.iter().take(HOSTS_MAX))})).await;
+    let response =
+        exposure::ask(client, json!({"hosts": Vec::from_iter(names.iter().take(HOSTS_MAX))})).await;
     let mut random = BTreeSet::new();
     for host in response.iter().flat_map(|status| &status.hosts) {
         let place = |service: &Service| (host.name.clone(), service.protocol, service.port);

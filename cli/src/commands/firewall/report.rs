@@ -3,7 +3,7 @@
 use appliance_resources::Message;
 use serde_json::json;
 
-use super::status::{self, Extra};
+use super::exposure::{self, Extra};
 use crate::args::rules_file::{Report, ReportFormat};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -14,7 +14,7 @@ use crate::{facts, fleet, views};
 pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let names = fleet::resolve(&client, &args.hosts).await?;
-    let all = status::ask(&client, json!({"hosts": names, "all": names.is_empty()})).await?;
+    let all = exposure::ask(&client, json!({"hosts": names, "all": names.is_empty()})).await?;
     if let Some(trial) = &all.trial {
         env.console.warn(format!("the report includes the open trial {}", trial.name));
     }
@@ -29,7 +29,7 @@ pub(crate) async fn run(args: &Report, env: &mut Environment) -> Result<ExitStat
         activity.update(format_args!("asking {}, host {} of {}", summary.name, done + 1, all.hosts.len()));
 
         let spec = json!({"hosts": [summary.name], "audit": true});
-        for host in status::ask_with(&client, spec, extra).await?.hosts {
+        for host in exposure::ask_with(&client, spec, extra).await?.hosts {
             for problem in facts::host::problems(&host) {
                 env.console.warn(Message::from(format!("{}: ", host.name)).then(problem));
             }

@@ -6,7 +6,7 @@ use appliance_resources::Action;
 use appliance_resources::command::{CommandSpec, ReplacedSpec, RuleSpec};
 
 use super::send::{Command, if_given};
-use super::{list, name_check, past_docker, profile_rules, stray_ports};
+use super::{list, misplaced_words, name_check, past_docker, profile_rules, stray_ports};
 use crate::args::firewall::{Allow, Deny, ListFlags, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -130,7 +130,10 @@ fn read_file(flags: &ListFlags, env: &mut Environment) -> Result<Option<Vec<Stri
 async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Result<Resolved, CommandError> {
     let services = Services::of_this_machine();
     if !args.remove {
-        let resolved = services.resolve(&args.ports)?;
+        let resolved = match services.resolve(&args.ports) {
+            Ok(resolved) => resolved,
+            Err(why) => return Err(misplaced_words::explain(env, &services, &args.ports, why).await.into()),
+        };
         resolved.notes.iter().for_each(|note| env.console.warn(note));
         return Ok(resolved);
     }
@@ -154,8 +157,10 @@ async fn resolve(action: Action, args: &RuleFlags, env: &mut Environment) -> Res
         let found = stored.iter().filter(|(profile, _)| *profile == services::key(name));
         Vec::from_iter(found.map(|(_, ports)| *ports))
     };
-    let Resolved { ports, profiles, .. } = services.resolve_with(&args.ports, ports_of)?;
-    Ok(Resolved { ports, profiles, ..Resolved::default() })
+    match services.resolve_with(&args.ports, ports_of) {
+        Ok(Resolved { ports, profiles, .. }) => Ok(Resolved { ports, profiles, ..Resolved::default() }),
+        Err(why) => Err(misplaced_words::explain(env, &services, &args.ports, why).await.into()),
+    }
 }
 
 /// The numbers for the node, which does not have the names of this machine.

@@ -1,40 +1,45 @@
 //! `status`: asks a node what the hosts expose. `views` has the text for people, and `output::status` that for a pipe.
 
-use appliance_analysis::exposure::{HostExposure, Service};
+use appliance_analysis::exposure::HostExposure;
 use appliance_analysis::traffic::{Direction, Filter, Outcome};
-use appliance_host::sockets::listeners;
-use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::queries::traffic::TrafficStatus;
 use appliance_resources::network::CLOSE_FORWARDING_FIRST;
 use appliance_resources::protection::FORWARD;
 use appliance_resources::yaml;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::timeout;
 
-use super::address_status;
+use super::exposure::{Extra, ask_with};
+use super::{address_status, port_status};
 use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
-use crate::commands::stored;
+use crate::commands::{repeat, stored};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 use crate::views::status::DeniedPackets;
 use crate::{fleet, output, views};
 
-/// What the node adds to the released fields of an Exposure. An older node adds nothing.
-#[derive(Clone, Copy)]
-pub(super) enum Extra {
-    Nothing,
-    /// The parts of messages, and the titles of rules.
-    Words,
-    /// These, and the table of access of each host.
-    Tables,
+pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    if args.watch {
+        Box::pin(repeat::run(env, async |env| show(args, env).await)).await
+    } else {
+        show(args, env).await
+    }
 }
 
-pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let hosts = fleet::resolve(&client, &args.hosts).await?;
+    let (words, port) = port_status::split_words(&client, args).await?;
+    if args.all && !words.is_empty() {
+        return Err("--all shows all hosts, so leave out either --all or the hosts".into());
+    }
+
+    let hosts = fleet::resolve(&client, &words).await?;
+    if let Some(port) = port {
+        return port_status::print(env, &client, &hosts, port, args).await;
+    }
 
     let is_text = !matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
     let extra = if is_text && env.console.screen().is_some() { Extra::Tables } else { Extra::Nothing };
@@ -49,8 +54,8 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         if ["verbose", "numbered"].contains(&word.as_str()) {
             env.console.err("This is the form of ufw. Here the command is:\n\tappliance status -o wide\n");
             let wide =
-                Status { hosts: Vec::new(), all: false, format: OutputFlag { output: OutputFormat::Wide } };
-            return Box::pin(run(&wide, env)).await;
+                Status { hosts: Vec::new(), format: OutputFlag { output: OutputFormat::Wide }, ..*args };
+            return Box::pin(show(&wide, env)).await;
         }
     }
 
@@ -120,52 +125,4 @@ async fn denied_packets(client: &Client, host: &HostExposure) -> DeniedPackets {
         }
     }
     denied
-}
-
-/// Creates an Exposure with this `spec`.
-pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
-    ask_with(client, spec, Extra::Words).await
-}
-
-pub(super) async fn ask_with(
-    client: &Client,
-    spec: Value,
-    extra: Extra,
-) -> Result<ExposureStatus, CommandError> {
-    let path = match extra {
-        Extra::Nothing => "exposures",
-        Extra::Words => "exposures?view=true",
-        Extra::Tables => "exposures?view=true&access=true",
-    };
-    let mut status: ExposureStatus = stored::query_as(client, path, spec).await?;
-
-    // An older node sends no state, and its list of ports ignores the gaps.
-    for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {
-        let mut state = host.state();
-        // Such a node describes each host with the open trial.
-        state.trial = status.trial.as_ref().map(|trial| trial.name.clone());
-        host.set_state(state);
-    }
-    if let Some(own) =
-        status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name))
-    {
-        add_processes(own);
-    }
-    Ok(status)
-}
-
-/// This process may look into more processes than the node.
-fn add_processes(own: &mut HostExposure) {
-    let mut unnamed: Vec<&mut Service> = own.exposure.all_services().collect();
-    unnamed.retain(|service| service.process.is_empty() && service.published_as.is_none());
-    if unnamed.is_empty() {
-        return;
-    }
-    let sockets = listeners::list().unwrap_or_default();
-    for service in unnamed {
-        let port = (service.protocol, service.port);
-        if let Some(socket) = sockets.iter().find(|socket| (socket.protocol, socket.local.port()) == port) {
-            service.process.clone_from(&socket.process);
-        }
-    }
 }

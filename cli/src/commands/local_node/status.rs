@@ -6,19 +6,31 @@ use appliance_resources::{Kind, ResourceKey};
 
 use crate::client::api_path::object_path;
 use crate::cluster_status;
+use crate::commands::cluster::status::examine;
 use crate::duration::humanize;
 use crate::enforcement::node_reports::{Entry, Report};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::boxed_table;
 use crate::output::table::Table;
+use crate::views::cluster::health;
 
 pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let status = match client.get(path::STATUS).await {
+    let screen = env.console.screen();
+    let is_down =
+        if screen.is_some() { "The node does not answer.\n" } else { "Calico process is not running.\n" };
+    let mut status = match client.get(path::STATUS).await {
         Ok(status) => cluster_status::read(&status)?,
-        Err(error) => return Err(CommandError::from(error).context("Calico process is not running.\n")),
+        Err(error) => return Err(CommandError::from(error).context(is_down)),
     };
+
+    if let Some(screen) = screen {
+        let (problems, _) = examine(&client, &mut status, &[], env.now).await;
+        env.console.show(health::node(screen, &status, &problems.for_people()));
+        return Ok(ExitStatus::Success);
+    }
+
     // Scripts look for the first line, which is that of calicoctl.
     let name = status.answering_name();
     env.console.out(&format!("Calico process is running.\nIt is the appliance on {name}.\n\nRaft peers\n"));

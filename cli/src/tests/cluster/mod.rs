@@ -4,6 +4,7 @@ mod credentials;
 mod members;
 mod recovery;
 mod status;
+mod views;
 
 use serde_json::json;
 

@@ -39,6 +39,44 @@ pub(super) fn check(round: &Round<'_>, host: &str, coverage: &mut Coverage) -> V
             Err(words) => return vec![disagreement("status has unknown words", format!("{words}\n{view}"))],
         }
     }
+
+    found.extend(check_one_port(round, host, view.len()));
+    found
+}
+
+/// The same for `status PORT`. One port in each round is enough, and `choice` differs with the rules of the round.
+fn check_one_port(round: &Round<'_>, host: &str, choice: usize) -> Vec<Disagreement> {
+    let incoming = Vec::from_iter(round.at(host).filter(|(_, hop)| hop.direction == Direction::Incoming));
+    let Some((chosen, _)) = choice.checked_rem(incoming.len()).map(|index| incoming[index]) else {
+        return Vec::new();
+    };
+
+    let service = chosen.probe.service;
+    let port = match service {
+        Service::Tcp(port) => format!("{port}/tcp"),
+        Service::Udp(port) => format!("{port}/udp"),
+        Service::Ping => "ping".to_owned(),
+        Service::Raw(name, _) => name.to_owned(),
+    };
+    let view = view(round.site, &format!("{host} {port}"));
+    let mut lines = table::lines(&view, OPEN_TO);
+    lines.retain(|line| line.cell(OPEN_TO) != "-");
+
+    let mut found = Vec::new();
+    for (packet, hop) in incoming.into_iter().filter(|(packet, _)| packet.probe.service == service) {
+        let fault =
+            cells::lines_for(round.site, &lines, packet.probe, hop).and_then(|rows| match rows.is_empty() {
+                true => Ok(Some("status PORT has no row for its port")),
+                false => fault_of_rows(round, &rows, packet, hop),
+            });
+
+        match fault {
+            Ok(kind) => {
+                found.extend(kind.map(|kind| disagreement(kind, format!("{}\n{view}", packet.probe))))
+            }
+            Err(words) => return vec![disagreement("status has unknown words", format!("{words}\n{view}"))],
+        }
+    }
     found
 }
 

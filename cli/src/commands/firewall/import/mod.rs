@@ -21,7 +21,7 @@ use serde_json::json;
 
 use self::system::ThisHost;
 use super::send::Command;
-use super::{protect, status};
+use super::{exposure, protect};
 use crate::args::firewall::Import;
 use crate::client::Client;
 use crate::commands::gate::WriteKind;
@@ -78,7 +78,7 @@ async fn import(
         None => stored::this_host(client, "name the hosts with --to")?,
     };
     let hosts = select(&to, &nodes)?;
-    let before = status::ask(client, json!({"hosts": hosts})).await?.hosts;
+    let before = exposure::ask(client, json!({"hosts": hosts})).await?.hosts;
     let services = before.iter().flat_map(|host| &host.exposure.services);
     let udp_ports = services.filter(|service| service.protocol == UDP).map(|service| service.port).collect();
     let plain = ProtectSpec {
@@ -199,7 +199,7 @@ async fn imported_nat(
     firewall: &Firewall,
     network: &HostNetwork,
 ) -> Result<Vec<ConvertedNat>, CommandError> {
-    let status = status::ask(client, json!({})).await?;
+    let status = exposure::ask(client, json!({})).await?;
     let Some(own) = status.hosts.first().filter(|own| !own.exposure.nat.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -270,7 +270,7 @@ async fn planned_ssh_ports(
 async fn found_ssh_ports(client: &Client, plain: &ProtectSpec) -> Result<BTreeSet<u16>, CommandError> {
     let mut ports = BTreeSet::from_iter(plain.ssh_ports.iter().copied());
     if ports.is_empty() {
-        let status = status::ask(client, json!({"hosts": plain.hosts, "ssh": true})).await?;
+        let status = exposure::ask(client, json!({"hosts": plain.hosts, "ssh": true})).await?;
         ports.extend(status.hosts.into_iter().flat_map(|host| host.ssh_ports));
     }
 
@@ -300,7 +300,7 @@ async fn next_steps(
             format!("Without --dry-run, the import {nat}says how to switch the other firewall off.");
         return Ok(vec![Section::Gap, Section::Sentence(sentence.into())]);
     }
-    let status = status::ask(client, json!({})).await?;
+    let status = exposure::ask(client, json!({})).await?;
     let state = status.hosts.first().map(|host| host.state().protection);
     let endpoint = stored::find(client, &endpoint_key(client.node().unwrap_or_default())).await?;
     let scope = match &endpoint {

@@ -1,0 +1,78 @@
+//! The value of `--port` in `status`, `drops` and `flows`.
+
+use appliance_planner::ports::Ports;
+use appliance_resources::ProtocolName;
+
+use crate::services::{self, Services};
+
+/// The connections that a reader asks about.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PortFilter {
+    /// Without a protocol, the port of each protocol that has ports.
+    Port {
+        number: u16,
+        protocol: Option<u8>,
+    },
+    /// A protocol without ports.
+    Protocol(u8),
+    Ping,
+}
+
+impl PortFilter {
+    pub(crate) fn parse(text: &str) -> Result<PortFilter, String> {
+        if text.eq_ignore_ascii_case("ping") { Ok(PortFilter::Ping) } else { port_or_profile(text) }
+    }
+
+    pub(crate) fn number(self) -> Option<u16> {
+        match self {
+            PortFilter::Port { number, .. } => Some(number),
+            PortFilter::Protocol(_) | PortFilter::Ping => None,
+        }
+    }
+
+    pub(crate) fn protocol(self) -> Option<u8> {
+        match self {
+            PortFilter::Port { protocol, .. } => protocol,
+            PortFilter::Protocol(protocol) => Some(protocol),
+            PortFilter::Ping => None,
+        }
+    }
+}
+
+fn port_or_profile(text: &str) -> Result<PortFilter, String> {
+    fixed_port(text).or_else(|why| {
+        let Ok(resolved) = Services::of_this_machine().resolve(&[text.to_owned()]) else { return Err(why) };
+        match resolved.ports[..] {
+            [Ports::Range { first, last, protocol }] if first == last => {
+                Ok(PortFilter::Port { number: first, protocol: protocol.map(ProtocolName::number) })
+            }
+            _ if resolved.comments.is_empty() => Err(why),
+            _ => Err(format!("it stands for {}; name one of these ports", services::list(&resolved.ports))),
+        }
+    })
+}
+
+/// A number, a protocol or a built-in name.
+fn fixed_port(text: &str) -> Result<PortFilter, String> {
+    let text = text.to_lowercase();
+    if let Some(protocol) = appliance_resources::services::protocol_number(&text) {
+        return Ok(PortFilter::Protocol(protocol));
+    }
+    let (name, protocol) =
+        text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
+    let known = appliance_resources::services::services().find(|(known, _)| *known == name);
+    let number = known.map_or(name, |(_, ports)| ports).split('/').next().unwrap_or_default().parse().ok();
+    let find = |text: &str| {
+        ProtocolName::ALL
+            .iter()
+            .find(|known| known.as_str().eq_ignore_ascii_case(text))
+            .map(|known| Some(known.number()))
+    };
+    number
+        .zip(protocol.map_or(Some(None), find))
+        .map(|(number, protocol)| PortFilter::Port { number, protocol })
+        .ok_or_else(|| {
+            "must be one port, such as 5432, 53/udp or https, ping, or a protocol, such as vrrp or proto/103"
+                .to_owned()
+        })
+}

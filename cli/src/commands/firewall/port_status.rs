@@ -1,0 +1,94 @@
+//! `status PORT`: who can reach one port, on one host or on several.
+
+use appliance_analysis::exposure::HostExposure;
+use appliance_resources::packet::{ECHO_REQUEST, ICMP, TCP, UDP};
+use serde_json::{Value, json};
+
+use super::exposure::{Extra, ask_with};
+use crate::args::cluster::OutputFormat;
+use crate::args::firewall::Status;
+use crate::args::port_filter::PortFilter;
+use crate::client::Client;
+use crate::commands::output_format::render;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::facts::port_rows::{self, PortRow};
+use crate::views::screen::Screen;
+use crate::{fleet, views};
+
+/// Divides the arguments into those for hosts, and the port. A host keeps its name, even if that is `redis` or `80`.
+pub(super) async fn split_words(
+    client: &Client,
+    args: &Status,
+) -> Result<(Vec<String>, Option<PortFilter>), CommandError> {
+    let can_be_port = args.hosts.iter().any(|word| PortFilter::parse(word).is_ok());
+    let members = if can_be_port { fleet::members(client).await } else { Vec::new() };
+
+    let mut words = Vec::new();
+    let mut port = args.port;
+    for word in &args.hosts {
+        let is_host = members.iter().any(|member| member.name.eq_ignore_ascii_case(word));
+
+        match PortFilter::parse(word).ok().filter(|_| !is_host && !members.is_empty()) {
+            None => words.push(word.clone()),
+            Some(_) if port.is_some() => {
+                return Err("name only one port; without a port, `status` shows them all".into());
+            }
+            found => port = found,
+        }
+    }
+    Ok((words, port))
+}
+
+pub(super) async fn print(
+    env: &mut Environment,
+    client: &Client,
+    hosts: &[String],
+    port: PortFilter,
+    args: &Status,
+) -> Result<ExitStatus, CommandError> {
+    let mut spec = json!({"hosts": hosts, "all": args.all});
+    if args.all || hosts.len() > 1 {
+        let number = port.number().ok_or("for ping or a protocol without ports, name one host")?;
+        spec["port"] = number.into();
+    }
+
+    let status = ask_with(client, spec, Extra::Tables).await?;
+    if status.hosts.iter().any(|host| host.access.is_none()) {
+        return Err("this node is too old to show one port; upgrade it, or leave out the port".into());
+    }
+
+    let is_wide = args.format.output == OutputFormat::Wide;
+    let hosts = Vec::from_iter(status.hosts.iter().map(|host| (host, rows(host, port, is_wide))));
+
+    if matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml) {
+        let items =
+            Vec::from_iter(hosts.iter().flat_map(|(host, rows)| rows.iter().map(|row| as_data(host, row))));
+        env.console.out(&render(args.format.output, &json!({"items": items}), |_| String::new()));
+    } else {
+        let screen = env.console.screen().unwrap_or(Screen::PLAIN);
+        env.console.show(views::port_status::render(screen, &status, &hosts, env.now.into()));
+    }
+    Ok(ExitStatus::Success)
+}
+
+/// A bare number stands for TCP and UDP. The row for UDP is left out if it is closed and no program listens there.
+fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>> {
+    let rows_of = |protocol, number| port_rows::of_port(host, protocol, number, is_wide);
+
+    match port {
+        PortFilter::Ping => rows_of(ICMP, ECHO_REQUEST.into()),
+        PortFilter::Protocol(protocol) => rows_of(protocol, 0),
+        PortFilter::Port { number, protocol: Some(protocol) } => rows_of(protocol, number),
+        PortFilter::Port { number, protocol: None } => {
+            let udp = rows_of(UDP, number).into_iter().filter(|row| !row.is_unused());
+            rows_of(TCP, number).into_iter().chain(udp).collect()
+        }
+    }
+}
+
+fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
+    let reasons = Vec::from_iter(row.reasons.iter().map(|reason| &reason.text));
+
+    json!({"host": host.name, "port": row.port, "program": row.program, "state": row.state, "openTo": row.clients, "reasons": reasons})
+}

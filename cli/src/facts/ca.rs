@@ -1,0 +1,26 @@
+//! The certificate authority, as `ca status` shows it in a pipe and on a terminal.
+
+use appliance_protocol::ca::{CaCertificate, CaStatus};
+
+/// Length of a fingerprint in the table. `-o json` has the whole one.
+const FINGERPRINT_CHARS: usize = 16;
+
+/// The fingerprint, the state and the end of a certificate.
+pub(crate) fn row(CaCertificate { sha256, not_after, state }: &CaCertificate) -> [String; 3] {
+    let fingerprint = sha256.iter().flat_map(|hash| hash.chars()).take(FINGERPRINT_CHARS).collect();
+    [fingerprint, state.clone(), not_after.clone().unwrap_or_default()]
+}
+
+/// Whether the old authority is still trusted. The node reports "stable" although the operator must still finish the rotation.
+pub(crate) fn is_unfinished(status: &CaStatus) -> bool {
+    status.certificates.iter().any(|certificate| certificate.state == "previous")
+}
+
+pub(crate) fn next_step(CaStatus { phase, waiting_for, message, .. }: &CaStatus) -> String {
+    match phase.as_str() {
+        _ if !waiting_for.is_empty() => format!("Waiting for: {}", waiting_for.join(", ")),
+        _ if !message.is_empty() => message.clone(),
+        "stable" => "There is no rotation in progress.".to_string(),
+        _ => "The rotation continues automatically.".to_string(),
+    }
+}

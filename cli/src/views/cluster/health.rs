@@ -1,0 +1,98 @@
+//! `cluster status`, `cluster check` and `node status`: whether the cluster is healthy, and what to do if it is not.
+
+use appliance_protocol::status::{ClusterStatus, MemberRole};
+use appliance_resources::Message;
+
+use super::members;
+use crate::views::page::{INDENT, Page, Span};
+use crate::views::screen::{Mark, Screen, Tone};
+use crate::views::words::many;
+
+/// `problems` are those of `cluster check`. `notes` are facts that the operator may have intended.
+pub(crate) fn status(
+    screen: Screen,
+    status: &ClusterStatus,
+    problems: &[Message],
+    notes: &[Message],
+) -> Page {
+    let mut page = Page::new(screen);
+    headline(&mut page, status, problems);
+
+    // A removed host knows only what the cluster was like before its removal.
+    if !status.is_removed() {
+        members::failures(&mut page, status);
+        page.separate();
+        members::table(&mut page, status, members::Rows::Summary);
+    }
+
+    what_to_do(&mut page, problems);
+    if !notes.is_empty() {
+        page.separate();
+    }
+    for note in notes {
+        page.message(INDENT, Message::from("Note: ").then(note), Tone::Plain);
+    }
+    page
+}
+
+pub(crate) fn check(screen: Screen, status: &ClusterStatus, problems: &[Message]) -> Page {
+    let mut page = Page::new(screen);
+
+    headline(&mut page, status, problems);
+    what_to_do(&mut page, problems);
+    page
+}
+
+/// The node that has answered.
+pub(crate) fn node(screen: Screen, status: &ClusterStatus, problems: &[Message]) -> Page {
+    let mut page = Page::new(screen);
+    let name = status.answering_name();
+    let mark = if status.quorum && problems.is_empty() { Mark::Protected } else { Mark::Attention };
+    page.paragraph(0, &[page.mark(mark), Span::new(format!("The node on {name} is running"), Tone::Strong)]);
+
+    if let Some(own) = status.answering_member() {
+        let version = own.version.clone().unwrap_or_default();
+        page.fields(&[("Host", members::state(own).1.to_owned()), ("Version", version)]);
+    }
+
+    page.separate();
+    headline(&mut page, status, problems);
+    if !status.is_removed() {
+        members::failures(&mut page, status);
+    }
+    what_to_do(&mut page, problems);
+    page
+}
+
+fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Message]) {
+    let name = status.answering_name();
+    let hosts = status.members.iter().filter(|member| member.role != MemberRole::Removed).count();
+
+    let (mark, text) = if status.is_removed() {
+        (Mark::Bad, format!("{name} is no member of the cluster any more"))
+    } else if status.is_uninformed() {
+        (Mark::Bad, format!("{name} has no contact with the cluster"))
+    } else if !status.quorum {
+        (Mark::Bad, format!("The rules cannot be changed from {name} now"))
+    } else if problems.is_empty() {
+        (Mark::Protected, format!("The cluster of {} is healthy", many(hosts, "host", "hosts")))
+    } else {
+        (
+            Mark::Attention,
+            format!("The cluster works, but has {}", many(problems.len(), "problem", "problems")),
+        )
+    };
+    page.paragraph(0, &[page.mark(mark), Span::new(text, Tone::Strong)]);
+}
+
+fn what_to_do(page: &mut Page, problems: &[Message]) {
+    if problems.is_empty() {
+        return;
+    }
+
+    page.separate();
+    page.paragraph(INDENT, &[Span::new("WHAT TO DO", Tone::Faint)]);
+    for problem in problems {
+        page.message(INDENT, Message::from("- ").then(problem), Tone::Plain);
+    }
+}

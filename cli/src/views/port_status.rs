@@ -1,0 +1,50 @@
+//! `status PORT`: the rows of one port, for each host.
+
+use appliance_analysis::exposure::HostExposure;
+use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_resources::expiry::Time;
+
+use super::hosts;
+use super::page::Page;
+use super::port_cells::{lines, reason_cell, state_cell};
+use super::screen::{Screen, Tone};
+use super::status::cluster_facts;
+use super::table::{cell, plain};
+use crate::facts::fact::FactKind;
+use crate::facts::port_rows::PortRow;
+
+const BLOCKS_MAX: usize = 5;
+
+pub(crate) fn render(
+    screen: Screen,
+    status: &ExposureStatus,
+    hosts: &[(&HostExposure, Vec<PortRow<'_>>)],
+    now: Time,
+) -> Page {
+    let mut page = Page::new(screen);
+
+    let mut cells = Vec::new();
+    for (host, rows) in hosts {
+        for row in rows {
+            let start = vec![
+                cell(&host.name, Tone::Strong),
+                plain(&row.port),
+                plain(&row.program),
+                state_cell(&row.clients, row.state),
+            ];
+            cells.extend(lines(start, row.reasons.iter().map(|reason| vec![reason_cell(reason, now)])));
+        }
+    }
+    page.table(&["HOST", "PORT", "PROGRAM", "OPEN TO", "RULE"], &cells);
+
+    page.separate();
+    for (host, _) in hosts {
+        hosts::problems(&mut page, host);
+    }
+
+    // The table does not subtract the blocks from its clients, and it has the rules of an open trial.
+    let mut facts = cluster_facts(status, now, BLOCKS_MAX);
+    facts.retain(|fact| matches!(fact.kind, FactKind::Blocked | FactKind::Trial));
+    page.facts(&facts);
+    page
+}
