@@ -110,10 +110,19 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
             ExitCode::from(0)
         }
         usage::Usage::Error(text) => {
-            console.err(
-                usage::reply_to_guess(&usage::words_after_ctl(line), error)
-                    .map_or(text.into(), |reply| reply.then("\n")),
-            );
+            let words = usage::words_after_ctl(line);
+            match usage::reply_to_guess(&words, error) {
+                Some(reply) => console.err(reply.then("\n")),
+                None => {
+                    console.err(text);
+                    if let Some(pointer) =
+                        usage::pointer_to_help(&words, error).filter(|_| console.screen().is_some())
+                    {
+                        console.err(pointer.then("\n"));
+                    }
+                }
+            }
+
             let command = usage::command(line);
             let compares = command.as_deref() == Some("sync") && line.iter().any(|word| word == "--check");
             ExitCode::from(failure_code(if compares { Some("diff") } else { command.as_deref() }))

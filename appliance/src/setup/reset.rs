@@ -26,7 +26,7 @@ const NAT_ENDS_AT_BOOT: &str = "the port forwards and the masquerading of this h
 #[command(after_help = "Examples:\n  \
     # Before a disk image is made, or to leave a cluster that is lost\n  appliance reset\n\n  \
     # Start again as after the installation\n  appliance reset --open --yes && systemctl start appliance\n\n\
-    It stops the service, and does not start it again. It does not tell the cluster: use `appliance ctl leave` first.")]
+    It stops the service, and does not start it again. It does not tell the cluster: use `appliance leave` first.")]
 pub(crate) struct ResetArgs {
     /// Also delete the last policy, so that this host accepts all traffic
     #[arg(long)]

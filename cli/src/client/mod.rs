@@ -24,7 +24,7 @@ use appliance_client::{Body, Sender};
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_protocol::header::{
     DELETED_WITHIN_HEADER, LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER,
-    SILENT_HOSTS_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER,
+    SILENT_HOSTS_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER, TUN_PORTS_HEADER, VERSION_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::message::Flag;
@@ -71,6 +71,8 @@ pub(crate) struct Client {
     server: AtomicUsize,
     idle: Mutex<Option<Sender>>,
     node: OnceLock<String>,
+    /// The version of that node.
+    version: OnceLock<String>,
     has_lost_response: AtomicBool,
     /// The value of [`SILENT_HOSTS_HEADER`] in the last response that had it.
     has_silent_hosts: OnceLock<AtomicBool>,
@@ -122,6 +124,7 @@ impl Client {
             server: AtomicUsize::new(0),
             idle: Mutex::new(None),
             node: OnceLock::new(),
+            version: OnceLock::new(),
             has_lost_response: AtomicBool::new(false),
             has_silent_hosts: OnceLock::new(),
         })
@@ -286,6 +289,14 @@ impl Client {
     /// Whether the responses so far show a node of version 0.5.0 or older.
     pub(crate) fn has_older_node(&self) -> bool {
         self.has_silent_hosts().is_none()
+    }
+
+    /// Whether the node has named a version below this major and minor number. Unlike [`Client::has_older_node`], this is never true
+    /// for a current node that only lacks the reports of the hosts.
+    pub(crate) fn has_version_below(&self, wanted: [u32; 2]) -> bool {
+        let numbers =
+            |version: &String| Vec::from_iter(version.split('.').map_while(|part| part.parse::<u32>().ok()));
+        self.version.get().is_some_and(|version| numbers(version)[..] < wanted[..])
     }
 
     /// Sends the next request on a new connection.
@@ -486,6 +497,11 @@ impl Client {
             Ok(Ok(response)) => {
                 if let Some(node) = response.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
                     self.node.get_or_init(|| node.to_owned());
+                }
+                if let Some(version) =
+                    response.headers().get(VERSION_HEADER).and_then(|text| text.to_str().ok())
+                {
+                    self.version.get_or_init(|| version.to_owned());
                 }
                 self.note_for_tick(response.headers());
                 self.warnings.add(warnings::of(response.headers()));

@@ -61,6 +61,9 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
         .members
         .iter()
         .find(|member| member.role == MemberRole::Learner && status.is_reachable(member));
+    let has_candidate =
+        status.reachable_members().any(|member| member.role == MemberRole::Replica && !member.restricted);
+
     let risk = match status.voters().count() {
         1 if learner.is_some() => Message::default().either(
             "There is only one voter. If it fails, writes stop and recent changes can be lost.",
@@ -77,6 +80,12 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
         Some(learner) => risk
             .either(" Add a voter: ", " Let another host vote: ")
             .ctl(format!("member promote {}", learner.name)),
+        None if has_candidate => risk
+            .either(
+                " Add a third host: ",
+                " A host that has just joined begins to vote within a minute. Otherwise add another one: ",
+            )
+            .ctl("token create"),
         None => risk.then(" Add a third host: ").ctl("token create"),
     })
 }

@@ -56,7 +56,10 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         [word] if word.parse::<IpAddr>().is_ok() => Subject::Bans(word.parse().ok()),
         words => parse_subject(words, args.namespace.as_deref())?,
     };
-    let since = args.since.as_deref().map(|text| Since::parse(text, env.now)).transpose()?;
+    let since = match &args.since {
+        Some(text) => Some(Since::parse(text, env).await?),
+        None => None,
+    };
     let limit = args.limit.unwrap_or(if since.is_some() { usize::MAX } else { LIMIT });
     let client = env.client()?;
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
@@ -90,6 +93,16 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
             revisions.push(object);
         }
     }
+
+    // An older node ignores the parameter, and would return the changes of all hosts.
+    if history.host.is_some() && client.has_version_below([0, 6]) {
+        return Err(Message::from(
+            "this node is too old to select the changes of a host; upgrade it, or use ",
+        )
+        .mention("history --search HOST")
+        .into());
+    }
+
     let has_older = revisions.len() > limit;
     revisions.truncate(limit);
     if let Some(screen) = screen {
@@ -136,7 +149,12 @@ async fn show_one(
 
     match (format, env.console.screen()) {
         (Format::Table | Format::Wide, Some(screen)) => {
-            env.console.show(views::history::of_one(screen, &read_revision(&object), env.now.into()));
+            env.console.show(views::history::of_one(
+                screen,
+                &read_revision(&object),
+                &args.words[0],
+                env.now.into(),
+            ));
         }
         (Format::Table | Format::Wide, None) => env.console.out(&table_of_commands(&[object])),
         _ => env.console.out(&get::render_list(format, Kind::Revision, vec![object])?),
@@ -172,10 +190,11 @@ fn read_revision(object: &Value) -> Revision {
 }
 
 impl Since {
-    fn parse(text: &str, now: OffsetDateTime) -> Result<Since, CommandError> {
+    async fn parse(text: &str, env: &mut Environment) -> Result<Since, CommandError> {
         match text.parse() {
-            Ok(revision) => Ok(Since::Revision(revision)),
-            Err(_) => parse_time(text, now).map(Since::Time),
+            Ok(ChangeNumber::Full(revision)) => Ok(Since::Revision(revision)),
+            Ok(short) => revision_of(&env.client()?, short).await.map(Since::Revision),
+            Err(_) => parse_time(text, env.now).map(Since::Time),
         }
     }
 

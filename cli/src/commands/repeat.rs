@@ -1,6 +1,6 @@
 //! `--watch` of a view: shows it again and again, until the user ends the command.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use time::OffsetDateTime;
 
@@ -8,7 +8,10 @@ use crate::environment::{Environment, terminal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::views::screen::Tone;
 
-const INTERVAL: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// The pause is also this many times as long as the last round, so that a forgotten watch of a large fleet keeps no processor busy.
+const PAUSE_PER_WORK: u32 = 4;
 
 /// The lines below the view: an empty one, the time, and the one with the cursor.
 const FOOTER_ROWS: usize = 3;
@@ -29,6 +32,7 @@ pub(super) async fn run(
         }
 
         env.now = OffsetDateTime::now_utc();
+        let started = Instant::now();
         match view(env).await {
             Err(error) if is_first => {
                 env.console.take_frame();
@@ -42,7 +46,7 @@ pub(super) async fn run(
             Some(rows) => draw(env, rows),
             None => env.console.out("\n"),
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_PER_WORK)).await;
     }
     Ok(ExitStatus::Success)
 }

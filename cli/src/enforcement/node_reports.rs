@@ -125,23 +125,26 @@ const NODES_MAX: usize = 3;
 
 /// One line for each object and reason, with the nodes.
 pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
-    let mut nodes: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for NotEnforced { object, node, reason, .. } in found {
-        nodes.entry((object, reason)).or_default().push(node);
+    let mut groups: BTreeMap<(&str, &str), Vec<&NotEnforced>> = BTreeMap::new();
+    for one in found {
+        groups.entry((&one.object, &one.reason)).or_default().push(one);
     }
-    let line = |((object, reason), nodes): ((&str, &str), Vec<&str>)| {
-        let line = format!("{object} on {}: {reason}", first_names(&nodes, NODES_MAX));
-        let Some(host) =
-            found.iter().find(|one| one.object == object && one.is_left_over).map(|one| &one.node)
-        else {
-            return line.into();
-        };
 
-        let remedy = format!("If it is gone for good: `appliance member remove {host} --purge`");
+    let line = |group: Vec<&NotEnforced>| {
+        let NotEnforced { object, node, reason, is_left_over } = group[0];
+        let nodes = first_names(group.iter().map(|one| &one.node), NODES_MAX);
+        let line = format!("{object} on {nodes}: {reason}");
+        if !is_left_over {
+            return line.into();
+        }
+
+        let remedy = format!(
+            "To let it join: `appliance token create --node-name {node}`. Only if it will never return: `appliance member remove {node} --purge`"
+        );
         Message::default()
-            .either(line, format!("the protection of {host}, which is no member of the cluster. {remedy}"))
+            .either(line, format!("the protection of {node}, which is no member of the cluster. {remedy}"))
     };
-    nodes.into_iter().map(line).collect()
+    groups.into_values().map(line).collect()
 }
 
 /// The endpoints in the state `error`, and the objects that a node refused. Each object is listed once for each node.

@@ -168,10 +168,18 @@ fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<Fact> {
     lines
 }
 
-/// The same setting for a view that has named it already. `None` if no path differs from it.
-pub(crate) fn forwarding_note(host: &HostExposure, limit: impl Fn(usize) -> usize) -> Option<Fact> {
-    let forwarding =
-        host.exposure.forwarding.as_ref().filter(|forwarding| !exceptions(forwarding).is_empty())?;
+/// The same setting as a note for people. If the view has named the setting already, only its exceptions are worth a note.
+pub(crate) fn forwarding_note(
+    host: &HostExposure,
+    is_named: bool,
+    limit: impl Fn(usize) -> usize,
+) -> Option<Fact> {
+    let forwarding = host.exposure.forwarding.as_ref()?;
+    let forwards = forwarding.is_closed || !forwarding.paths.is_empty();
+    if !forwards || (is_named && exceptions(forwarding).is_empty()) {
+        return None;
+    }
+
     let state = forwarding_state(forwarding, limit(INTERFACES_MAX));
 
     Some(Fact::new(FactKind::Note, format!("forwarded connections are {state}")))

@@ -70,6 +70,11 @@ pub(crate) enum Length {
     Full,
 }
 
+/// The part of [`MAIN`] that lists the commands.
+pub(crate) fn main_commands() -> &'static str {
+    MAIN.find("Usage:").map_or(MAIN, |start| &MAIN[start..])
+}
+
 /// The help of the command with which these words begin, or of all commands.
 pub(crate) fn render(screen: Screen, words: &[&str], length: Length) -> Page {
     let mut root = Calicoctl::command().name("appliance").bin_name("appliance");

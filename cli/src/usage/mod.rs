@@ -3,6 +3,7 @@
 //! [`help`] writes the help. [`spellings`] accepts the forms that people try first, and [`ufw`] answers a command of ufw with our form of it.
 //! [`nat`] does the same for the ways to ask for NAT, and [`guesses`] for all other words that people try.
 
+mod guess_table;
 mod guesses;
 pub(crate) mod help;
 mod nat;
@@ -22,8 +23,9 @@ use crate::views::page::Page;
 use crate::views::screen::Screen;
 
 /// The flags with a value that can stand before the command.
-const LEADING_WITH_VALUE: [&str; 11] = [
+const LEADING_WITH_VALUE: [&str; 12] = [
     "--socket",
+    "--host",
     "--kubeconfig",
     "--server",
     "--reason",
@@ -174,6 +176,29 @@ pub(crate) fn reply_to_guess(words: &[String], error: &clap::Error) -> Option<Me
     }
 }
 
+/// The place of a command's options, for a person whose flag or argument has got no better reply.
+pub(crate) fn pointer_to_help(words: &[String], error: &clap::Error) -> Option<Message> {
+    let root = Calicoctl::command();
+    let mut command = &root;
+    let mut names = Vec::new();
+    for word in &words[command_position(words)..] {
+        let Some(inner) = command.find_subcommand(word) else { break };
+        names.push(word.as_str());
+        command = inner;
+    }
+
+    match error.kind() {
+        ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument if !names.is_empty() => {
+            Some(Message::from("For examples and options: ").ctl(format!("{} -h", names.join(" "))))
+        }
+        ErrorKind::InvalidSubcommand if !names.is_empty() => {
+            let verbs = Vec::from_iter(command.get_subcommands().map(clap::Command::get_name));
+            Some(format!("`{}` has these commands: {}", names.join(" "), verbs.join(", ")).into())
+        }
+        _ => None,
+    }
+}
+
 /// The reply to `block list` and `allow list`. The parser would take the second word for an address or a port.
 pub(crate) fn reply_to_listing(words: &[String]) -> Option<Message> {
     let from_command = Vec::from_iter(words[command_position(words)..].iter().map(String::as_str));
@@ -185,7 +210,7 @@ pub(crate) fn reply_to_listing(words: &[String]) -> Option<Message> {
 /// The error for a word that is no command of `ctl`, and none of the `own` commands of the program.
 pub(crate) fn unknown_command<'a>(word: &str, own: impl IntoIterator<Item = &'a str>) -> String {
     match similar_command(word, own) {
-        None => format!("unknown command \"{word}\". To list the commands: appliance --help\n"),
+        None => format!("unknown command \"{word}\"\n\n{}", help::main_commands()),
         similar => format!("unknown command \"{word}\" for \"appliance\"{}\n", hint(similar)),
     }
 }

@@ -56,9 +56,13 @@ pub(crate) fn render(screen: Screen, traffic: &HostTraffic, wanted: &Wanted) -> 
 
     if listed.is_empty() {
         let what = if wanted.has_allowed { "connection" } else { "denied connection" };
-        let other = if noise.is_empty() { "such" } else { "other" };
+        let which = match (noise.is_empty(), wanted.has_noise) {
+            (false, _) => "other ",
+            (true, true) => "such ",
+            (true, false) => "",
+        };
         let time = duration(traffic.seconds.max(1).into());
-        page.message(0, format!("No {other} {what} in the last {time}."), Tone::Plain);
+        page.message(0, format!("No {which}{what} in the last {time}."), Tone::Plain);
     } else {
         let rows: Vec<_> = listed.iter().map(|run| row(&page, run, wanted)).collect();
         page.table(&["FROM", "TO", "PORT", "COUNT", "LAST", "WHY"], &rows);

@@ -27,7 +27,7 @@ pub(crate) fn is_bookkeeping(spec: &RevisionSpec) -> bool {
 pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: Time, is_wide: bool) -> Page {
     let mut page = Page::new(screen);
     if revisions.is_empty() {
-        page.message(0, "There is no such change.", Tone::Plain);
+        page.message(0, "The history has no such change.", Tone::Plain);
         return page;
     }
 
@@ -53,11 +53,10 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: 
     page
 }
 
-/// One change with all its commands.
-pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, now: Time) -> Page {
+/// One change with all its commands. `typed` is its number in the form that the user has chosen.
+pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, typed: &str, now: Time) -> Page {
     let mut page = Page::new(screen);
-    let number = &metadata.name;
-    page.message(0, format!("Change {number}"), Tone::Strong);
+    page.message(0, format!("Change {}", metadata.name), Tone::Strong);
 
     let age = since(&spec.time, now);
     let place = if spec.host.is_empty() || spec.host == who(spec) {
@@ -83,7 +82,7 @@ pub(crate) fn of_one(screen: Screen, Revision { metadata, spec }: &Revision, now
     let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));
     if spec.action.is_empty() && !is_bookkeeping(spec) && kinds.any(|kind| Kind::POLICY.contains(&kind)) {
         page.separate();
-        page.message(INDENT, Message::from("To take it back: ").ctl(format!("undo {number}")), Tone::Faint);
+        page.message(INDENT, Message::from("To take it back: ").ctl(format!("undo {typed}")), Tone::Faint);
     }
     page
 }

@@ -31,6 +31,9 @@ const BLOCKS_MAX: usize = 5;
 /// The default of a direction that `protect` has closed.
 const CLOSED: &str = "closed unless allowed";
 
+/// The default of a host with endpoints from YAML.
+const BY_POLICIES: &str = "by its policies";
+
 /// The sampled packets that a host has denied in the last hour, by protocol and port.
 pub(crate) type DeniedPackets = BTreeMap<(u8, u16), u64>;
 
@@ -66,10 +69,11 @@ pub(crate) fn of_one_host(
         facts.extend(ServiceLines { exposure: &host.exposure, limit: limit(BLOCKS_MAX) }.faults());
     }
 
-    // The head has the default for forwarded connections, so only its exceptions are news.
+    // Unless policies decide, the head has the default for forwarded connections, so only its exceptions are news.
+    let [.., (_, forwarded, _)] = defaults(host);
     let network = host::network_facts(host, &nat_without_row(&host.exposure), limit);
     facts.extend(network.into_iter().filter(|fact| fact.kind != FactKind::Forwarding));
-    facts.extend(host::forwarding_note(host, limit));
+    facts.extend(host::forwarding_note(host, forwarded != BY_POLICIES, limit));
 
     facts.extend(cluster_facts(status, now, limit(BLOCKS_MAX)));
     page.separate();
@@ -224,7 +228,7 @@ fn defaults(host: &HostExposure) -> [(&'static str, &'static str, Tone); 3] {
             },
             is_forwarding_closed.map_or(NOT_KNOWN, |is_closed| if is_closed { closed } else { "open" }),
         ],
-        _ => ["by its policies"; 3],
+        _ => [BY_POLICIES; 3],
     };
 
     let causes = || host.access.iter().flat_map(|table| &table.rows).flat_map(port_rows::causes);

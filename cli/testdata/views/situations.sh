@@ -53,7 +53,7 @@ status role=db
 status web2
 status --all
 status 80
-status postgresql --all
+status 5432 --all
 status 9999/udp db1 web2
 status 10.0.0.66
 status 203.0.113.7

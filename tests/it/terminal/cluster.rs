@@ -47,7 +47,7 @@ fn views_say_whether_all_is_well_how_many_hosts_may_fail_and_what_to_do() {
     }
 
     cluster.nodes[2].kill();
-    let words = shows(&cluster, "cluster status", "No host that votes may fail now");
+    let words = shows(&cluster, "cluster status", "If one more host that votes fails");
     assert_has(&words, &["h3 ! unknown", "appliance member remove h3"]);
 
     eventually("the removal", || ctl(&cluster.nodes[0], "member remove h3 --yes").code, |code| *code == 0);

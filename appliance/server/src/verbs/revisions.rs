@@ -124,7 +124,8 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let policy = if options.host.is_some() { registry.policy().await? } else { Arc::default() };
     let endpoint = options.host.as_ref().and_then(|name| policy.tracer.future_endpoint(name));
     let host = options.host.as_ref().map(|name| HostFilter::new(name, &policy.tracer, endpoint.as_ref()));
-    let needs_change = options.commands || !options.search.is_empty() || options.host.is_some();
+    let needs_commands = options.commands || !options.search.is_empty();
+    let needs_change = needs_commands || host.is_some();
 
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
@@ -138,15 +139,17 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
                 .changes
                 .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
         }
-        let mut spec = outline_spec(history, revision, &outline, options.audit)?;
+
+        let spec = outline_spec(history, revision, &outline, options.audit)?;
         let change = if needs_change && spec.is_some() { history.change(revision)? } else { None };
-        if let (Some(spec), Some(change)) = (&mut spec, &change) {
+        let mut spec =
+            spec.filter(|spec| host.as_ref().is_none_or(|host| host.is_concerned(spec, change.as_ref())));
+        if let (Some(spec), Some(change), true) = (&mut spec, &change, needs_commands) {
             let listed: BTreeSet<&Key> = outline.changes.iter().map(|change| &change.key).collect();
             spec.commands = commands(change, |key| listed.contains(key));
         }
-        let spec = spec
-            .filter(|spec| has_words(spec, &options.search))
-            .filter(|spec| host.as_ref().is_none_or(|host| host.is_concerned(spec, change.as_ref())));
+
+        let spec = spec.filter(|spec| has_words(spec, &options.search));
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {

@@ -1,4 +1,4 @@
-//! The problems that `cluster check` reports in addition to those of `cluster status`. The limits are those of
+//! The problems in the reports of the hosts, for `cluster check` and for `cluster status` on a terminal. The limits are those of
 //! `images/monitoring/alerts.yml`.
 
 use appliance_protocol::status::ClusterStatus;

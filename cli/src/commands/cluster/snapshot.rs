@@ -62,14 +62,14 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
     let info = (env.offline.inspect)(&args.file)?;
     drop(activity);
 
-    let format = args.format.output;
-    if let Some(screen) =
-        env.console.screen().filter(|_| matches!(format, OutputFormat::Table | OutputFormat::Wide))
-    {
-        env.console.show(views::snapshot::contents(screen, &info));
-    }
-    if screen_for(env, format).is_none() {
-        env.console.out(&render(format, &json!(info), |_| fields(&json!(info.file))));
+    let details = fields(&json!(info.file));
+    match (args.format.output, env.console.screen()) {
+        (OutputFormat::Table, Some(screen)) => env.console.show(views::snapshot::contents(screen, &info)),
+        (OutputFormat::Wide, Some(screen)) => {
+            env.console.show(views::snapshot::contents(screen, &info));
+            env.console.out(&format!("\n{details}"));
+        }
+        (format, _) => env.console.out(&render(format, &json!(info), |_| details)),
     }
     Ok(ExitStatus::Success)
 }

@@ -121,7 +121,11 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         );
         if !issued.info.labels.is_empty() || issued.info.protect.is_some() {
             let flags = protection(&TokenInfo { ephemeral_seconds: None, ..issued.info.clone() });
-            page.message(0, format!("Each host is protected when it joins, with: {flags}"), Tone::Plain);
+            page.message(
+                0,
+                Message::from("Each host is protected when it joins, with: ").shell(flags),
+                Tone::Plain,
+            );
         }
         if args.restricted {
             page.message(0, RESTRICTED_LINE, Tone::Plain);

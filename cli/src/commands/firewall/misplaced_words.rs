@@ -7,44 +7,55 @@ use crate::environment::Environment;
 use crate::fleet;
 use crate::services::Services;
 
-/// Improves the error `why` about the arguments `ports`. Scripts keep the released text.
+/// Improves the error `why` about the arguments `ports`. The result of `--json` keeps the released text.
 pub(super) async fn explain(
     env: &mut Environment,
     services: &Services,
     ports: &[String],
     why: Message,
 ) -> Message {
-    let Some((cause, wrong, right)) = correction(env, services, ports).await else { return why };
+    let better = match of_name(env, services, ports) {
+        None => of_peer(env, services, ports).await,
+        found => found,
+    };
 
-    // The first word is the program, which can have any path and name.
-    let mut words = Vec::from_iter(env.words.iter().skip(1).skip_while(|word| *word == "ctl").cloned());
-    let Some(position) = words.windows(wrong.len()).position(|typed| typed == wrong) else { return why };
-    words.splice(position..position + wrong.len(), right);
-
-    Message::default().either(why.to_string(), format!("{cause}: `appliance {}`", quoted_words(&words)))
+    match better {
+        Some(text) => Message::default().either(why.to_string(), text),
+        None => why,
+    }
 }
 
-/// The cause, the arguments that are wrong, and the words that belong in their place.
-async fn correction<'a>(
-    env: &mut Environment,
-    services: &Services,
-    ports: &'a [String],
-) -> Option<(String, &'a [String], Vec<String>)> {
+/// For `allow Nginx Full`.
+fn of_name(env: &Environment, services: &Services, ports: &[String]) -> Option<String> {
     let mut runs = (2..=ports.len()).rev().flat_map(|length| ports.windows(length));
-    if let Some((run, name)) =
-        runs.find_map(|run| Some((run, services.profile_or_its_ports(&run.join(" "))?)))
-    {
-        return Some((format!("{:?} is one name, so write", run.join(" ")), run, vec![name]));
-    }
+    let (run, name) = runs.find_map(|run| Some((run, services.profile_or_its_ports(&run.join(" "))?)))?;
 
+    Some(format!("{:?} is one name, so write: {}", run.join(" "), corrected(env, run, &[&name])?))
+}
+
+/// For `allow 8080 db1`. With only `--to`, the port would open to everybody, so the form for a client comes first.
+async fn of_peer(env: &mut Environment, services: &Services, ports: &[String]) -> Option<String> {
     let wrong = ports.chunks(1).skip(1).find(|word| services.resolve(word).is_err())?;
     let word = &wrong[0];
-    let with_flag = |flag: &str| vec![flag.to_owned(), word.clone()];
+    let as_client =
+        format!("{word} is no port. If it is the client: {}", corrected(env, wrong, &["--from", word])?);
     if parse_net(word).is_some() {
-        return Some((format!("{word} is no port. If it is the client"), wrong, with_flag("--from")));
+        return Some(as_client);
     }
 
     let is_host = word.contains('=')
         || fleet::hosts(&env.client().ok()?).await.ok()?.contains_key(&word.to_lowercase());
-    is_host.then(|| (format!("{word} is no port. If it is the server"), wrong, with_flag("--to")))
+    let as_server = corrected(env, wrong, &["--to", word])?;
+    is_host.then(|| format!("{as_client}. If it is the server: {as_server}"))
+}
+
+/// The user's command line in backticks, with other words in the place of the `wrong` ones.
+fn corrected(env: &Environment, wrong: &[String], right: &[&str]) -> Option<String> {
+    // The first word is the program, which can have any path and name.
+    let mut words =
+        Vec::from_iter(env.words.iter().skip(1).map(String::as_str).skip_while(|word| *word == "ctl"));
+
+    let position = words.windows(wrong.len()).position(|typed| typed == wrong)?;
+    words.splice(position..position + wrong.len(), right.iter().copied());
+    Some(format!("`appliance {}`", quoted_words(&words)))
 }

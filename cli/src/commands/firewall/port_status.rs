@@ -12,16 +12,28 @@ use crate::client::Client;
 use crate::commands::output_format::render;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::host;
 use crate::facts::port_rows::{self, PortRow};
 use crate::views::screen::Screen;
 use crate::{fleet, views};
 
+const TOO_OLD: &str = "this node is too old to show one port; upgrade it, or leave out the port";
+
 /// Divides the arguments into those for hosts, and the port. A host keeps its name, even if that is `redis` or `80`.
+///
+/// A script can test with `status redis` whether that host exists, so only a terminal takes the name of a service without `--port`.
 pub(super) async fn split_words(
+    env: &Environment,
     client: &Client,
     args: &Status,
 ) -> Result<(Vec<String>, Option<PortFilter>), CommandError> {
-    let can_be_port = args.hosts.iter().any(|word| PortFilter::parse(word).is_ok());
+    let takes_names = env.console.screen().is_some();
+    let as_port = |word: &str| {
+        let is_number = word.starts_with(|letter: char| letter.is_ascii_digit());
+        PortFilter::parse(word).ok().filter(|_| is_number || takes_names)
+    };
+
+    let can_be_port = args.hosts.iter().any(|word| as_port(word).is_some());
     let members = if can_be_port { fleet::members(client).await } else { Vec::new() };
 
     let mut words = Vec::new();
@@ -29,7 +41,7 @@ pub(super) async fn split_words(
     for word in &args.hosts {
         let is_host = members.iter().any(|member| member.name.eq_ignore_ascii_case(word));
 
-        match PortFilter::parse(word).ok().filter(|_| !is_host && !members.is_empty()) {
+        match as_port(word).filter(|_| !is_host && !members.is_empty()) {
             None => words.push(word.clone()),
             Some(_) if port.is_some() => {
                 return Err("name only one port; without a port, `status` shows them all".into());
@@ -53,18 +65,21 @@ pub(super) async fn print(
         spec["port"] = number.into();
     }
 
-    let status = ask_with(client, spec, Extra::Tables).await?;
-    if status.hosts.iter().any(|host| host.access.is_none()) {
-        return Err("this node is too old to show one port; upgrade it, or leave out the port".into());
+    let response = ask_with(client, spec, Extra::Tables).await;
+    if client.has_version_below([0, 6]) {
+        return Err(TOO_OLD.into());
     }
+    let status = response?;
 
-    let is_wide = args.format.output == OutputFormat::Wide;
+    let is_wide = args.format.output != OutputFormat::Table;
     let hosts = Vec::from_iter(status.hosts.iter().map(|host| (host, rows(host, port, is_wide))));
 
     if matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml) {
         let items =
             Vec::from_iter(hosts.iter().flat_map(|(host, rows)| rows.iter().map(|row| as_data(host, row))));
-        env.console.out(&render(args.format.output, &json!({"items": items}), |_| String::new()));
+        let trial = status.trial.as_ref().map(|trial| &trial.name);
+        env.console
+            .out(&render(args.format.output, &json!({"items": items, "trial": trial}), |_| String::new()));
     } else {
         let screen = env.console.screen().unwrap_or(Screen::PLAIN);
         env.console.show(views::port_status::render(screen, &status, &hosts, env.now.into()));
@@ -90,5 +105,17 @@ fn rows(host: &HostExposure, port: PortFilter, is_wide: bool) -> Vec<PortRow<'_>
 fn as_data(host: &HostExposure, row: &PortRow<'_>) -> Value {
     let reasons = Vec::from_iter(row.reasons.iter().map(|reason| &reason.text));
 
-    json!({"host": host.name, "port": row.port, "program": row.program, "state": row.state, "openTo": row.clients, "reasons": reasons})
+    // Each of these can make the row wrong.
+    let doubts = host.access.iter().flat_map(port_rows::doubts).map(ToString::to_string);
+    let problems = Vec::from_iter(host::all_problems(host).iter().map(ToString::to_string).chain(doubts));
+
+    json!({
+        "host": host.name,
+        "port": row.port,
+        "program": row.program,
+        "state": row.state,
+        "openTo": row.clients,
+        "reasons": reasons,
+        "problems": problems,
+    })
 }

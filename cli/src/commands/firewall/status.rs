@@ -31,7 +31,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
 
 async fn show(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (words, port) = port_status::split_words(&client, args).await?;
+    let (words, port) = port_status::split_words(env, &client, args).await?;
     if args.all && !words.is_empty() {
         return Err("--all shows all hosts, so leave out either --all or the hosts".into());
     }

@@ -11,10 +11,10 @@ const SCREEN: Screen = Screen { width: 80, has_colour: false, has_unicode: true 
 const TERMS_OF_RAFT: [&str; 9] =
     ["voter", "leader", "learner", "replica", "quorum", "term ", "revision", "lags", "feature level"];
 
-/// The view of a status in which each host is protected.
+/// The view of a status. A host without a state is protected.
 fn view(mut status: Value, command: &str) -> String {
     for member in status["members"].as_array_mut().unwrap() {
-        member["hostState"] = json!({"protection": "Protected"});
+        member.as_object_mut().unwrap().entry("hostState").or_insert(json!({"protection": "Protected"}));
     }
 
     let node = TestNode::new();
@@ -45,7 +45,8 @@ fn healthy_cluster() {
           n1    ● protected  10.0.0.1  votes  this host
           n2    ● protected  10.0.0.1  votes  now
           n3    ● protected  10.0.0.1  votes  now
-    "#]].assert_eq(&view(healthy(), "cluster status"));
+    "#]]
+    .assert_eq(&view(healthy(), "cluster status"));
 }
 
 #[test]
@@ -69,7 +70,8 @@ fn cluster_without_quorum() {
             addresses, start this node with --join ADDRESS:6443.
           - Only if they are lost permanently, run on a reachable host:
             appliance recover
-    "#]].assert_eq(&view(without_quorum(), "cluster status"));
+    "#]]
+    .assert_eq(&view(without_quorum(), "cluster status"));
 }
 
 #[test]
@@ -79,11 +81,11 @@ fn only_working_voters_count_as_spare() {
     for (status, expected) in [
         (with_members(&[up, up, up, up, up]), "2 of the 5 hosts that vote may fail"),
         (with_members(&[up, up, up, up, down]), "1 of the 5 hosts that vote may fail"),
-        (with_members(&[up, up, down, ("learner", true)]), "No host that votes may fail now"),
-        (with_members(&[up, up]), "No host that votes may fail now"),
+        (with_members(&[up, up, down, ("learner", true)]), "If one more host that votes fails"),
+        (with_members(&[up, up]), "If one more host that votes fails"),
         (with_members(&[up, ("replica", true)]), "Only n1 votes"),
-        (with(|status| status["members"][1]["diverged"] = json!(true)), "No host that votes may fail now"),
-        (with(|status| status["members"][1]["lag"] = json!(5_000)), "No host that votes may fail now"),
+        (with(|status| status["members"][1]["diverged"] = json!(true)), "If one more host that votes fails"),
+        (with(|status| status["members"][1]["lag"] = json!(5_000)), "If one more host that votes fails"),
     ] {
         for command in ["cluster status", "member list"] {
             let text = view(status.clone(), command);
@@ -97,6 +99,17 @@ fn silent_host_is_never_called_protected() {
     let text = view(with_members(&[("voter", true), ("replica", false)]), "member list");
 
     assert!(text.contains("n2    ! unknown"), "{text}");
+}
+
+#[test]
+fn cluster_with_a_doubtful_host_is_not_called_healthy() {
+    for (status, name) in [
+        (with(|status| status["notReturned"] = json!([{"name": "n7"}])), "n7"),
+        (with(|status| status["members"][1]["hostState"] = json!({"protection": "Unknown"})), "n2"),
+    ] {
+        let text = view(status, "cluster check");
+        assert!(text.ends_with(&format!("known to be protected: {name}\n")), "{text}");
+    }
 }
 
 #[test]

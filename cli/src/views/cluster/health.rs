@@ -2,11 +2,15 @@
 
 use appliance_protocol::status::{ClusterStatus, MemberRole};
 use appliance_resources::Message;
+use appliance_resources::name_list::{NAMED_MAX, first_names};
 
 use super::members;
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
 use crate::views::words::many;
+
+/// The list of problems is shortened beyond this length, so it does not tell their number.
+const PROBLEMS_COUNTED_MAX: usize = 20;
 
 /// `problems` are those of `cluster check`. `notes` are facts that the operator may have intended.
 pub(crate) fn status(
@@ -74,15 +78,28 @@ fn headline(page: &mut Page, status: &ClusterStatus, problems: &[Message]) {
         (Mark::Bad, format!("{name} has no contact with the cluster"))
     } else if !status.quorum {
         (Mark::Bad, format!("The rules cannot be changed from {name} now"))
-    } else if problems.is_empty() {
-        (Mark::Protected, format!("The cluster of {} is healthy", many(hosts, "host", "hosts")))
-    } else {
+    } else if problems.len() > PROBLEMS_COUNTED_MAX {
+        (Mark::Attention, "The cluster works, but has many problems".to_owned())
+    } else if !problems.is_empty() {
         (
             Mark::Attention,
             format!("The cluster works, but has {}", many(problems.len(), "problem", "problems")),
         )
+    } else if let Some(names) = doubtful_hosts(status) {
+        (Mark::Attention, format!("The cluster works, but not all hosts are known to be protected: {names}"))
+    } else {
+        (Mark::Protected, format!("The cluster of {} is healthy", many(hosts, "host", "hosts")))
     };
     page.paragraph(0, &[page.mark(mark), Span::new(text, Tone::Strong)]);
+}
+
+/// The hosts whose state counts as no problem because it can be intended, such as an open interface, and those that have not
+/// returned after a recovery.
+fn doubtful_hosts(status: &ClusterStatus) -> Option<String> {
+    let doubtful = status.members.iter().filter(|member| members::state(member).0 != Mark::Protected);
+    let names = doubtful.map(|member| &member.name).chain(status.not_returned.iter().map(|host| &host.name));
+
+    Some(first_names(names, NAMED_MAX)).filter(|names| !names.is_empty())
 }
 
 fn what_to_do(page: &mut Page, problems: &[Message]) {

@@ -2,7 +2,7 @@
 
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
-use appliance_resources::host::state::Protection;
+use appliance_resources::host::state::{GapKind, Protection};
 
 use crate::views::page::{INDENT, Page, Span};
 use crate::views::screen::{Mark, Screen, Tone};
@@ -51,7 +51,7 @@ pub(crate) fn changed(screen: Screen, result: &str) -> Page {
 /// The result of `remove`.
 pub(crate) fn removed(screen: Screen, name: &str) -> Page {
     let mut page = Page::new(screen);
-    let text = format!("Removed {name}. It keeps enforcing its last rules.");
+    let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
     let kept = "The cluster keeps its labels and its protection for the next host with this name.";
@@ -74,11 +74,7 @@ pub(super) fn failures(page: &mut Page, status: &ClusterStatus) {
     let mut text = match voters[..] {
         _ if !status.quorum => return,
         [only] => format!("Only {} votes, so nobody can change the rules while it is down.", only.name),
-        _ if spare == 0 => format!(
-            "No host that votes may fail now: a change of the rules needs {} of the {}.",
-            status.quorum_size(),
-            voters.len()
-        ),
+        _ if spare == 0 => "If one more host that votes fails, nobody can change the rules.".to_owned(),
         _ => format!(
             "{spare} of the {} hosts that vote may fail, and you can still change the rules.",
             voters.len()
@@ -120,6 +116,9 @@ pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
 pub(super) fn state(member: &MemberStatus) -> (Mark, &'static str) {
     if member.diverged {
         return (Mark::Bad, "damaged data");
+    }
+    if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) {
+        return (Mark::Attention, "keeps old rules");
     }
     status::state(member.host_state.as_ref().map_or(Protection::Unknown, |state| state.protection))
 }

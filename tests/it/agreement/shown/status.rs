@@ -58,7 +58,7 @@ fn check_one_port(round: &Round<'_>, host: &str, choice: usize) -> Vec<Disagreem
         Service::Ping => "ping".to_owned(),
         Service::Raw(name, _) => name.to_owned(),
     };
-    let view = view(round.site, &format!("{host} {port}"));
+    let view = view(round.site, &format!("{host} --port {port}"));
     let mut lines = table::lines(&view, OPEN_TO);
     lines.retain(|line| line.cell(OPEN_TO) != "-");
 
