@@ -38,6 +38,22 @@ Usage: appliance COMMAND
 More: appliance COMMAND -h, appliance help all, man appliance
 ";
 
+/// The answer to a word that resembles no command. It names no command that deletes data or opens a host.
+pub(crate) const COMMON_COMMANDS: &str = "\
+Common commands:
+  status [--all]    Show what is open and to whom, on this host or on all
+  protect           Close the ports of a host
+  allow, deny       Open or close a port
+  block, unblock    Drop everything from an address, or end that
+  drops, trace      Show denied connections, or test one connection
+  history, undo     List the changes, or take one back
+  cluster status    Check the cluster
+  token create      Add a host
+  snapshot save     Make a backup
+
+All commands: appliance help all
+";
+
 /// The width of the help in a pipe, and the widest that is still easy to read.
 const WIDTH: usize = 80;
 const WIDTH_MAX: usize = 110;
@@ -68,11 +84,6 @@ const OPTIONS: &str = "Options";
 pub(crate) enum Length {
     Short,
     Full,
-}
-
-/// The part of [`MAIN`] that lists the commands.
-pub(crate) fn main_commands() -> &'static str {
-    MAIN.find("Usage:").map_or(MAIN, |start| &MAIN[start..])
 }
 
 /// The help of the command with which these words begin, or of all commands.

@@ -210,7 +210,7 @@ pub(crate) fn reply_to_listing(words: &[String]) -> Option<Message> {
 /// The error for a word that is no command of `ctl`, and none of the `own` commands of the program.
 pub(crate) fn unknown_command<'a>(word: &str, own: impl IntoIterator<Item = &'a str>) -> String {
     match similar_command(word, own) {
-        None => format!("unknown command \"{word}\"\n\n{}", help::main_commands()),
+        None => format!("unknown command \"{word}\"\n\n{}", help::COMMON_COMMANDS),
         similar => format!("unknown command \"{word}\" for \"appliance\"{}\n", hint(similar)),
     }
 }
