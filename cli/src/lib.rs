@@ -115,10 +115,11 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
                 Some(reply) => console.err(reply.then("\n")),
                 None => {
                     console.err(text);
-                    if let Some(pointer) =
-                        usage::pointer_to_help(&words, error).filter(|_| console.screen().is_some())
-                    {
-                        console.err(pointer.then("\n"));
+
+                    let hint = usage::hint_after_error(&words)
+                        .or_else(|| usage::examples_after_error(&words, error));
+                    if let Some(hint) = hint.filter(|_| console.screen().is_some()) {
+                        console.err(hint.then("\n"));
                     }
                 }
             }
@@ -180,6 +181,11 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
         Ok(ExitStatus::NoAnswer) => 4,
         Err(error) => {
             env.console.report(&error);
+            if env.interactive
+                && let Some(hint) = usage::hint_after_error(&usage::words_after_ctl(&env.words))
+            {
+                env.console.err(hint.then("\n"));
+            }
             failure_code
         }
     }

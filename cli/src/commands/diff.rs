@@ -28,9 +28,6 @@ pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match &args.from {
         Some(from) => between_revisions(from, args.to.as_deref(), env).await,
-        None if args.input.filename.is_none() && env.interactive => {
-            Err(Message::from("must specify --filename. To see the last changes: ").ctl("history").into())
-        }
         None => with_manifests(args, env).await,
     }
 }

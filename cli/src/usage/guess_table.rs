@@ -3,24 +3,25 @@
 /// In the place of a flag, this stands for an argument that the command does not take.
 pub(super) const ARGUMENT: &str = "ARGUMENT";
 
+/// At the end of a guess, this says that no further word follows.
+pub(super) const END: &str = "$";
+
 /// The words of the guess, what the user probably wants, and the command for it.
 ///
-/// `a|b` is either word. The last word of a guess can be PORT, ADDRESS or NUMBER, whose value the command then gets. The first match wins.
+/// `a|b` is either word. A word in capitals stands for an argument, which the command then gets. The argument can be absent, unless
+/// a `!` follows. The first match wins.
 pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     // Rules.
+    ("whitelist|allowlist|trust ADDRESS!", "To keep it from being blocked", "never-block ADDRESS"),
     ("ls|list|show|view|dump|print NUMBER!", "To show one change", "history NUMBER"),
     ("ls|list|show|view hosts|nodes|servers|members", "To list the hosts", "status --all"),
     ("ls|list|show|view blocks|bans|blocked", "To list what is blocked", "status -o wide"),
     ("ls|list|show|view changes|history", "To list the changes", "history"),
     ("ls|list|show|view tokens", "To list the tokens", "token list"),
-    ("ls|view|dump|print|info|state|listening|overview", "To see what is open", "status"),
+    ("ls|view|print|info|state|listening|overview", "To see what is open", "status"),
     ("allow|deny|rule|rules list|ls", "To list the rules", "status"),
     ("open|add|permit|accept|expose PORT", "To open a port", "allow PORT"),
-    (
-        "open|add|permit|accept|expose|whitelist|allowlist ADDRESS",
-        "To admit a client",
-        "allow PORT --from ADDRESS",
-    ),
+    ("open|add|permit|accept|expose ADDRESS", "To admit a client", "allow PORT --from ADDRESS"),
     ("close|drop|forbid PORT", "To close a port", "deny PORT"),
     ("remove|rm|del PORT", "To remove a rule", "allow PORT --remove"),
     ("remove|rm|del ADDRESS", "To see whether it has a block", "status ADDRESS"),
@@ -36,7 +37,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
         "To keep an address from being blocked",
         "never-block ADDRESS",
     ),
-    ("inspect|details|ps|scan", "To see what is open on a host", "status HOST"),
+    ("inspect|details|ps|scan HOST", "To see what is open on a host", "status HOST"),
     ("port|ports PORT!", "To see who can reach a port", "status PORT"),
     ("port|ports", "To see what is open", "status"),
     ("apps|service|profiles|profile", "To list the names of ports", "services"),
@@ -64,6 +65,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("search|grep|find", "To search the changes", "history --search TEXT"),
     ("save|persist|write", "Each change is saved at once. For a backup", "snapshot save FILE"),
     ("load", "To compare the rules with a file, before `sync`", "sync FILE --check"),
+    ("dump", "To print all rules as commands", "export"),
+    ("events|activity", "To list the changes", "history"),
     ("redo", "A second undo restores what the first took back", "undo"),
     ("plan|preview|dry-run|try", "To see what a change would do, add --impact", "allow PORT --impact"),
     ("verify|lint", "To check a file of rules", "sync FILE --check"),
@@ -94,6 +97,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("cluster join", "To join a cluster", "join ADDRESS TOKEN"),
     ("cluster init|create|bootstrap", "Each node begins as a cluster. To add a host", "token create"),
     ("init|setup|bootstrap", "The node needs no set-up. To close all ports", "protect"),
+    ("drain|cordon|maintenance|failover", "To see whether a host may go down", "cluster status"),
+    ("push|deploy|propagate|resync", "Each change reaches all hosts by itself. To check", "status --all"),
     ("invite", "To add a host", "token create"),
     ("token new|add|generate", "To create a token", "token create"),
     ("token ls|show", "To list the tokens", "token list"),
@@ -104,6 +109,37 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("snapshot list|ls|show|info|verify", "To check a backup", "snapshot status FILE"),
     ("restore", "To see how to restore a backup", "snapshot restore --help"),
     ("whoami|user|users|login", "Root is the administrator. For other users", "credential list"),
+];
+
+/// The same for commands that exist, but fail with these words. Most of them are for YAML, and have the errors of calicoctl.
+pub(super) const MISUSES: &[(&str, &str, &str)] = &[
+    ("blame|diff $", "To see who has changed what", "history"),
+    ("rollback $", "To take back the last change", "undo"),
+    ("edit $", "To edit all rules, save them, and `sync` the file", "export"),
+    ("edit rule|rules|config", "To edit all rules, save them, and `sync` the file", "export"),
+    ("sync|apply $", "Each change reaches all hosts by itself. To check", "status --all"),
+    ("get|describe rule|rules|ports|status|blocks|bans", "To list the rules and blocks", "status -o wide"),
+    ("get|describe host|hosts|members|servers $", "To list the hosts", "status --all"),
+    ("describe host|member|server HOST! $", "To see one host", "status HOST"),
+    ("get logs|drops", "To see denied connections", "drops"),
+    ("describe HOST! $", "To see one host", "status HOST"),
+    ("explain|test|describe PORT!", "To see who can reach a port", "status PORT"),
+    ("create|delete rule", "To add a rule, or with --remove to remove it", "allow PORT"),
+    ("create token", "To add a host", "token create"),
+    ("create backup|snapshot", "To make a backup", "snapshot save FILE"),
+    ("delete PORT!", "To remove a rule", "allow PORT --remove"),
+    ("delete host|member|server", "To see how to remove a host", "member remove --help"),
+    ("validate FILE! $", "For YAML add -f. For a file of `export`", "sync FILE --check"),
+    ("block ADDRESS! DURATION!", "For a limited time", "block ADDRESS --for DURATION"),
+    ("block ADDRESS! for DURATION!", "For a limited time", "block ADDRESS --for DURATION"),
+    ("block country|asn|tor", "Block a published list", "block --list NAME --url URL"),
+    ("block port", "To close a port", "deny PORT"),
+    ("block ip|from|address ADDRESS!", "The address is the only argument", "block ADDRESS"),
+    ("allow PORT! DURATION!", "For a limited time", "allow PORT --for DURATION"),
+    ("allow PORT! for DURATION!", "For a limited time", "allow PORT --for DURATION"),
+    ("unblock all", "Each block ends by its address. To list them", "status -o wide"),
+    ("status cluster", "To check the cluster", "cluster status"),
+    ("status all|hosts|nodes", "To list the hosts", "status --all"),
 ];
 
 /// The same for the commands of other programs.
@@ -126,7 +162,7 @@ pub(super) const OTHER_PROGRAMS: &[(&str, &str, &str)] = &[
     ("config|settings", "The settings are in a file", "less /etc/appliance/config.yaml"),
 ];
 
-/// The commands or `*` for all others, the flags, and the reply as above.
+/// The commands (`*` for all others, empty for none), the flags, and the reply as above.
 pub(super) const FLAGS: &[(&str, &str, &str, &str)] = &[
     (
         "allow|deny",
@@ -189,8 +225,10 @@ pub(super) const FLAGS: &[(&str, &str, &str, &str)] = &[
     ("export", "-o|--output|-f|--file", "It prints the rules, so redirect it to a file", "export"),
     ("export", ARGUMENT, "It prints the rules, so redirect it to a file", "export"),
     ("diff", ARGUMENT, "To show one change", "history NUMBER"),
+    ("block", "--file|--from-file", "To block a list", "block -f FILE --list NAME"),
     ("status", "--blocked|--bans|--rules|--numbered", "To list all rules and blocks", "status -o wide"),
     ("status", "-v|--verbose|--wide|--long", "For all details", "status -o wide"),
     ("status", "-a", "For all hosts", "status --all"),
     ("status", "-f|--follow", "To watch it", "status --watch"),
+    ("", "-v", "To see the version", "version"),
 ];

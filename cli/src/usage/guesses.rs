@@ -8,8 +8,9 @@ use appliance_planner::text::quoted_words;
 use appliance_resources::Message;
 use appliance_resources::services::services;
 
-use super::guess_table::{ARGUMENT, COMMANDS, FLAGS, OTHER_PROGRAMS};
+use super::guess_table::{ARGUMENT, COMMANDS, END, FLAGS, MISUSES, OTHER_PROGRAMS};
 use crate::change_number::ChangeNumber;
+use crate::duration;
 
 /// An argument of a guess. It can be left out, unless a `!` follows its name.
 #[derive(Clone, Copy)]
@@ -17,6 +18,9 @@ enum Placeholder {
     Port,
     Address,
     Number,
+    Duration,
+    /// A host or a file.
+    Name,
 }
 
 impl Placeholder {
@@ -25,6 +29,8 @@ impl Placeholder {
             "PORT" => Some(Placeholder::Port),
             "ADDRESS" => Some(Placeholder::Address),
             "NUMBER" => Some(Placeholder::Number),
+            "DURATION" => Some(Placeholder::Duration),
+            "HOST" | "FILE" => Some(Placeholder::Name),
             _ => None,
         }
     }
@@ -36,6 +42,8 @@ impl Placeholder {
             Placeholder::Port => start.parse::<u16>().is_ok() || services().any(|(name, _)| name == start),
             Placeholder::Address => start.parse::<IpAddr>().is_ok(),
             Placeholder::Number => word.parse::<ChangeNumber>().is_ok(),
+            Placeholder::Duration => word.ends_with(char::is_alphabetic) && duration::parse(word).is_ok(),
+            Placeholder::Name => !word.starts_with('-'),
         }
     }
 }
@@ -44,7 +52,8 @@ impl Placeholder {
 pub(super) fn can_begin(word: &str) -> bool {
     let is_command =
         |(guess, ..): &(&str, _, _)| is_one_of(guess.split(' ').next().unwrap_or_default(), word);
-    COMMANDS.iter().chain(OTHER_PROGRAMS).any(is_command) || of_flag("*", word).is_some()
+    COMMANDS.iter().chain(OTHER_PROGRAMS).any(is_command)
+        || (word.starts_with('-') && of_flag("", word).is_some())
 }
 
 /// The reply to words that begin with the command.
@@ -59,6 +68,13 @@ pub(super) fn of_command(words: &[&str]) -> Option<Message> {
     COMMANDS
         .iter()
         .find_map(|(guess, goal, command)| Some(reply(goal).ctl(fill(guess, command, &arguments)?)))
+}
+
+/// The hint below the error of a command that exists, but is for something else.
+pub(super) fn of_misuse(words: &[&str]) -> Option<Message> {
+    MISUSES.iter().find_map(|(guess, goal, command)| {
+        Some(Message::from(format!("{goal}: ")).ctl(fill(guess, command, words)?))
+    })
 }
 
 /// The reply to a flag or an argument that a command does not have.
@@ -90,22 +106,27 @@ fn reply(goal: &str) -> Message {
 /// The command with the arguments of the user, if the words fit the guess.
 fn fill(guess: &str, command: &str, words: &[&str]) -> Option<String> {
     let mut words = words.iter();
+    let mut filled = command.to_owned();
 
     for expected in guess.split(' ') {
         let name = expected.trim_end_matches('!');
 
         match (Placeholder::named(name), words.next()) {
+            (None, None) if expected == END => {}
             (None, Some(word)) if is_one_of(expected, word) => {}
             (Some(placeholder), Some(word)) if placeholder.accepts(word) => {
-                // Without the rest, `open 5432 --from db1` would get a command that opens the port to everybody.
-                let typed = Vec::from_iter(std::iter::once(word).chain(words));
-                return Some(command.replace(name, &quoted_words(typed)));
+                filled = filled.replace(name, &quoted_words([word]))
             }
             (Some(_), None) if name == expected => {}
             _ => return None,
         }
     }
-    Some(command.to_owned())
+
+    // Without the rest, `open 5432 --from db1` would get a command that opens the port to everybody.
+    if filled != command && words.len() > 0 {
+        filled += &format!(" {}", quoted_words(words));
+    }
+    Some(filled)
 }
 
 fn is_one_of(choices: &str, word: &str) -> bool {
@@ -163,6 +184,20 @@ mod tests {
     }
 
     #[test]
+    fn misuse_gets_a_hint_only_in_its_exact_form() {
+        let hint = |line: &str| {
+            of_misuse(&Vec::from_iter(line.split(' '))).map(|hint| hint.for_people()).unwrap_or_default()
+        };
+
+        assert!(
+            hint("block 192.0.2.1 1h --reason x").ends_with("appliance block 192.0.2.1 --for 1h --reason x")
+        );
+        assert!(hint("describe db1").ends_with("appliance status db1"));
+        assert_eq!(hint("describe hep eth0"), "");
+        assert_eq!(hint("rollback 38"), "");
+    }
+
+    #[test]
     fn valid_commands_get_no_reply() {
         for line in [
             "member list",
@@ -180,10 +215,12 @@ mod tests {
 
     #[test]
     fn each_reply_is_one_line_with_a_valid_command() {
-        let commands = COMMANDS.iter().map(|(_, goal, command)| (*goal, *command));
+        let commands = COMMANDS.iter().chain(MISUSES).map(|(_, goal, command)| (*goal, *command));
 
         for (goal, command) in commands.chain(FLAGS.iter().map(|(.., goal, command)| (*goal, *command))) {
-            let line = words(&command.replace("NUMBER", "1").replace("ADDRESS", "192.0.2.1"));
+            let line = words(
+                &command.replace("NUMBER", "1").replace("ADDRESS", "192.0.2.1").replace("DURATION", "1h"),
+            );
             let parsed = Calicoctl::try_parse_from([vec!["appliance".to_owned()], line].concat());
             assert!(
                 parsed.is_ok() || parsed.is_err_and(|error| error.kind() == ErrorKind::DisplayHelp),

@@ -123,6 +123,17 @@ pub(crate) fn render(screen: Screen, words: &[&str], length: Length) -> Page {
     page
 }
 
+/// The examples of the short help with their heading, or an empty text.
+pub(super) fn first_examples(command: &Command) -> String {
+    let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let (examples, _) = split_examples(&after_help);
+
+    match examples.split("\n\n").next().filter(|first| !first.is_empty()) {
+        Some(first) => format!("Examples:\n{first}\n"),
+        None => String::new(),
+    }
+}
+
 /// Divides the text after the options into its examples and its sentences. The examples are the indented lines below its first line,
 /// which is their heading.
 fn split_examples(text: &str) -> (&str, &str) {

@@ -10,7 +10,7 @@ mod nat;
 pub(crate) mod spellings;
 mod ufw;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use appliance_planner::suggestion::closest;
 use appliance_resources::Message;
@@ -132,8 +132,8 @@ pub(crate) fn help_for(screen: Screen, line: &[OsString]) -> Page {
 }
 
 /// The arguments in a command line that begins with `appliance ctl` or `calicoctl`.
-pub(crate) fn words_after_ctl(line: &[OsString]) -> Vec<String> {
-    let words = line.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
+pub(crate) fn words_after_ctl(line: &[impl AsRef<OsStr>]) -> Vec<String> {
+    let words = line.iter().skip(1).map(|word| word.as_ref().to_string_lossy().into_owned());
     words.skip_while(|word| word == "ctl").collect()
 }
 
@@ -176,8 +176,13 @@ pub(crate) fn reply_to_guess(words: &[String], error: &clap::Error) -> Option<Me
     }
 }
 
-/// The place of a command's options, for a person whose flag or argument has got no better reply.
-pub(crate) fn pointer_to_help(words: &[String], error: &clap::Error) -> Option<Message> {
+/// The hint below the error of a command that the user has probably taken for another one. `words` are those after `ctl`.
+pub(crate) fn hint_after_error(words: &[String]) -> Option<Message> {
+    guesses::of_misuse(&Vec::from_iter(words[command_position(words)..].iter().map(String::as_str)))
+}
+
+/// Examples of a command, for a person whose flag or argument has got no better reply.
+pub(crate) fn examples_after_error(words: &[String], error: &clap::Error) -> Option<Message> {
     let root = Calicoctl::command();
     let mut command = &root;
     let mut names = Vec::new();
@@ -189,7 +194,8 @@ pub(crate) fn pointer_to_help(words: &[String], error: &clap::Error) -> Option<M
 
     match error.kind() {
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument if !names.is_empty() => {
-            Some(Message::from("For examples and options: ").ctl(format!("{} -h", names.join(" "))))
+            let pointer = Message::from("All options: ").ctl(format!("{} -h", names.join(" ")));
+            Some(Message::from(help::first_examples(command)).then(pointer))
         }
         ErrorKind::InvalidSubcommand if !names.is_empty() => {
             let verbs = Vec::from_iter(command.get_subcommands().map(clap::Command::get_name));
