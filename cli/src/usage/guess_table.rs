@@ -45,6 +45,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("group|groups|zone|zones", "Labels group hosts", "label HOST KEY=VALUE"),
     ("ssh", "To limit who can log in", "protect --ssh-from NETWORK"),
     ("off|pause|suspend|deactivate|panic|emergency", "To read how to open a host for a while", "help disarm"),
+    ("disable", "To open all ports, or with `disarm` only for a while", "unprotect"),
     // Blocks.
     ("ban|blacklist|blocklist|denylist|close|drop ADDRESS!", "To block an address", "block ADDRESS"),
     ("blocks|bans|blocked|banned|blacklist|blocklist|denylist", "To list what is blocked", "status -o wide"),
@@ -221,7 +222,7 @@ pub(super) const FLAGS: &[(&str, &str, &str, &str)] = &[
     ("undo", "--last|--steps|-n", "To name the change", "undo NUMBER"),
     ("protect", "--ssh|--ssh-allow", "To limit who can log in", "protect --ssh-from NETWORK"),
     ("test", ARGUMENT, "To test a connection", "trace CLIENT HOST:PORT"),
-    ("import", ARGUMENT, "For another firewall, use -f. For a file of `export`", "sync FILE --check"),
+    ("import", ARGUMENT, "Rules need `sync`, and YAML `apply`. Otherwise", "import -f FILE"),
     ("export", "-o|--output|-f|--file", "It prints the rules, so redirect it to a file", "export"),
     ("export", ARGUMENT, "It prints the rules, so redirect it to a file", "export"),
     ("diff", ARGUMENT, "To show one change", "history NUMBER"),
