@@ -155,8 +155,7 @@ export function row(...cells) {
  */
 export function table(classes, caption, columns, ...bodies) {
   /** @param {string} column */
-  const heading = column =>
-    h(column.startsWith('#') ? 'th.num' : 'th', { role: 'columnheader', scope: 'col' }, column.replace('#', '') || h('span.hide', 'Actions'));
+  const heading = column => h(column.startsWith('#') ? 'th.num' : 'th', { role: 'columnheader', scope: 'col' }, column.replace('#', '') || h('span.hide', 'Actions'));
   return h(
     `table${classes}`,
     { role: 'table' },

@@ -155,7 +155,10 @@ export function crossings(lines, columns) {
   });
 
   let count = 0;
-  for (const { side, ends: [start, end] } of spans) {
+  for (const {
+    side,
+    ends: [start, end],
+  } of spans) {
     const isArc = side === HOSTS + HOSTS;
     const isWithin = (/** @type {number} */ position) => start < position && position < end;
 

@@ -38,7 +38,11 @@ const mark = (verdict, x, y) => svg('use', { href: `#i-${VERDICTS[verdict][0]}`,
 
 export function legend() {
   const sample = (/** @type {string} */ verdict) => svg('svg', { class: `edge ${verdict}`, 'aria-hidden': 'true' }, svg('path', { d: 'M2 8H44' }), mark(verdict, 56, 8));
-  return h('ul.legend', Object.entries(VERDICTS).map(([verdict, [, text]]) => h('li', sample(verdict), text)), h('li.dim', 'Point at a box to see its ports.'));
+  return h(
+    'ul.legend',
+    Object.entries(VERDICTS).map(([verdict, [, text]]) => h('li', sample(verdict), text)),
+    h('li.dim', 'Point at a box to see its ports.'),
+  );
 }
 
 /** @param {Line[]} lines */

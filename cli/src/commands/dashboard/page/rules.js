@@ -45,7 +45,10 @@ function endpointSheet(exposures, endpoint) {
   const [host] = exposures.hosts;
   const isOnly = host.endpoints.length === 1 && 'appliance/protected' in endpoint.labels;
   const cluster = host.clusterPorts.map(port => portText({ protocol: 6, port })).join(', ');
-  const alwaysOpen = [host.failsafes.map(failsafe), cluster && item(cluster, `from ${host.hasClusterAccess ? 'members and the networks of the ClusterAccess' : 'anywhere'}, for the cluster`)];
+  const alwaysOpen = [
+    host.failsafes.map(failsafe),
+    cluster && item(cluster, `from ${host.hasClusterAccess ? 'members and the networks of the ClusterAccess' : 'anywhere'}, for the cluster`),
+  ];
   return sheet(
     isOnly ? 'Rules' : ['Rules of ', code(endpoint.name), endpoint.interface && [' on ', code(endpoint.interface)]],
     h('span.dim', 'in the order in which a packet meets them'),
@@ -74,7 +77,12 @@ function exemptions(title, listed = []) {
  * @param {string} typed
  * @param {(string | false | undefined)[]} notes
  */
-const item = (typed, ...notes) => h('li', code(typed), notes.map(note => note && h('span.dim', note)));
+const item = (typed, ...notes) =>
+  h(
+    'li',
+    code(typed),
+    notes.map(note => note && h('span.dim', note)),
+  );
 
 /** @param {Exposures} exposures */
 function blocks({ hosts, blocks: ofCluster, moreBlocks, neverBlocked }) {

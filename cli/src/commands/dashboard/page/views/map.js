@@ -33,11 +33,16 @@ export async function mapView() {
   // Another grouping needs no new data.
   const { seconds } = filter;
   if (last?.seconds !== seconds || (!filter.isPaused && performance.now() - last.time > 5000)) {
-    last = { answers: await Promise.all([DENIED, ['Allow']].map(verdicts => traffic([], { verdicts, seconds: Number(seconds), limit: FLOWS_MAX }))), seconds, time: performance.now() };
+    last = {
+      answers: await Promise.all([DENIED, ['Allow']].map(verdicts => traffic([], { verdicts, seconds: Number(seconds), limit: FLOWS_MAX }))),
+      seconds,
+      time: performance.now(),
+    };
   }
   const heading = h('h1', { tabindex: -1 }, 'Map');
   const [denied, allowed] = last.answers;
-  if (denied instanceof Error || allowed instanceof Error) return { content: [heading, h('p.dim', last.answers.find(answer => answer instanceof Error)?.message)], command: 'flows' };
+  if (denied instanceof Error || allowed instanceof Error)
+    return { content: [heading, h('p.dim', last.answers.find(answer => answer instanceof Error)?.message)], command: 'flows' };
 
   const labels = new Map(state.cluster.members.map(({ name }) => [name, state.labels.get(name) ?? new Map()]));
   const keys = labelKeys([...labels.values()]);
@@ -55,9 +60,21 @@ export async function mapView() {
     h('p.dim', `Who has talked to whom in ${periodText(seconds)}${filter.isPaused ? ', paused' : ''}`),
     h(
       '.tools',
-      h('label', 'Last', select('seconds', seconds, PERIODS, value => change({ seconds: value }))),
-      h('label', 'Group by', select('key', key, [...keys.map(choice), [BY_HOST, 'each host']], value => change({ key: value }))),
-      h('label', 'Only', select('group', group, [['', 'all groups'], ...names.map(choice)], value => change({ group: value }))),
+      h(
+        'label',
+        'Last',
+        select('seconds', seconds, PERIODS, value => change({ seconds: value })),
+      ),
+      h(
+        'label',
+        'Group by',
+        select('key', key, [...keys.map(choice), [BY_HOST, 'each host']], value => change({ key: value })),
+      ),
+      h(
+        'label',
+        'Only',
+        select('group', group, [['', 'all groups'], ...names.map(choice)], value => change({ group: value })),
+      ),
       button(filter.isPaused ? 'Resume' : 'Pause', () => change({ isPaused: !filter.isPaused, offset: filter.offset })),
     ),
     h(
@@ -131,8 +148,20 @@ function edgeTable(edges) {
   const offset = filter.offset < edges.length ? filter.offset : 0;
   const rows = edges.slice(offset, offset + PAGE).map(edge => {
     const [name, text] = VERDICTS[edge.verdict];
-    return row(code(edge.from.name), code(edge.to.name), [icon(name), ` ${text}`], code(some(ports(edge))), h('td.num', many(edge.flows.length, 'flow')), h('.do', why(edge.flows[0])));
+    return row(
+      code(edge.from.name),
+      code(edge.to.name),
+      [icon(name), ` ${text}`],
+      code(some(ports(edge))),
+      h('td.num', many(edge.flows.length, 'flow')),
+      h('.do', why(edge.flows[0])),
+    );
   });
   const title = 'The map as a table';
-  return sheet(title, h('span.dim', '“Why” explains the first flow of a row'), table('.dense.edges', title, ['From', 'To', 'Result', 'Ports', '#Flows', ''], rows), pages(offset, PAGE, edges.length, value => change({ offset: value })));
+  return sheet(
+    title,
+    h('span.dim', '“Why” explains the first flow of a row'),
+    table('.dense.edges', title, ['From', 'To', 'Result', 'Ports', '#Flows', ''], rows),
+    pages(offset, PAGE, edges.length, value => change({ offset: value })),
+  );
 }

@@ -53,7 +53,13 @@ function hostsAnswer() {
   if (!first) return answer('ok', all.length === 1 ? 'The host is protected' : `All ${number(all.length)} hosts are protected`, 'Each has reported that it enforces its rules.');
   const title = `${number(all.length - others.length - 1)} of ${many(all.length, 'host')} protected`;
   const keeps = first.icon === 'none' ? ' It keeps its last rules without the cluster.' : '';
-  return answer('warn', title, link(['hosts', first.name], code(first.name)), ` is ${first.text}.${keeps}`, others.length > 0 && ` ${many(others.length, 'other')} too need a look.`);
+  return answer(
+    'warn',
+    title,
+    link(['hosts', first.name], code(first.name)),
+    ` is ${first.text}.${keeps}`,
+    others.length > 0 && ` ${many(others.length, 'other')} too need a look.`,
+  );
 }
 
 function clusterAnswer() {
@@ -61,34 +67,49 @@ function clusterAnswer() {
   if (!quorum) return answer('deny', 'Too few hosts answer', `${voters().long}. Hosts keep their rules; nothing can be changed.`);
   const leader = members.find(member => member.leader);
   const isWhole = alarms.length === 0 && members.every(member => member.role !== 'voter' || member.reachable);
-  return answer(isWhole ? 'ok' : 'warn', isWhole ? 'The cluster is healthy' : 'The cluster works, but needs a look', `${voters().long}. `, leader && [code(leader.name), ' leads.']);
+  return answer(
+    isWhole ? 'ok' : 'warn',
+    isWhole ? 'The cluster is healthy' : 'The cluster works, but needs a look',
+    `${voters().long}. `,
+    leader && [code(leader.name), ' leads.'],
+  );
 }
 
 /** @param {Traffic | Error} denied */
 function trafficAnswer(denied) {
   if (denied instanceof Error) return answer('none', 'The traffic is not known', denied.message);
   const broken = denied.flows.filter(isBroken);
-  if (broken.length === 0) return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in the last 15 minutes. No flow that has worked is denied now.`);
+  if (broken.length === 0)
+    return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in the last 15 minutes. No flow that has worked is denied now.`);
   return answer('warn', `${many(broken.length, 'flow')} stopped working`, ends(broken[0]), ` ${service(broken[0])} was answered before, and is denied now. `, why(broken[0]));
 }
 
 function hostsTable() {
   const all = hosts();
-  const rows = all.slice(0, ROWS).map(host =>
-    row(
-      h('.ico', icon(host.icon), h('span', link(['hosts', host.name], code(host.name)), h(host.icon === 'ok' ? 'span.hide' : '.dim', ` ${host.text}`))),
-      roleText(host),
-      h('td.nw', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
-      h('td.num', host.enforcedRevision ? String(host.enforcedRevision) : 'not known'),
-    ),
-  );
-  return [table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Report', '#Has change'], rows), all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host'))];
+  const rows = all
+    .slice(0, ROWS)
+    .map(host =>
+      row(
+        h('.ico', icon(host.icon), h('span', link(['hosts', host.name], code(host.name)), h(host.icon === 'ok' ? 'span.hide' : '.dim', ` ${host.text}`))),
+        roleText(host),
+        h('td.nw', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
+        h('td.num', host.enforcedRevision ? String(host.enforcedRevision) : 'not known'),
+      ),
+    );
+  return [
+    table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Report', '#Has change'], rows),
+    all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host')),
+  ];
 }
 
 /** @param {import('../api.js').Revision} revision */
 function change(revision) {
   const { metadata, spec } = revision;
-  return row(h('td.nw', link(['changes', metadata.name], { 'aria-label': `Change ${metadata.name}` }, metadata.name)), [code(summary(revision)), spec.reason && h('.clamp', spec.reason), h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`)]);
+  return row(h('td.nw', link(['changes', metadata.name], { 'aria-label': `Change ${metadata.name}` }, metadata.name)), [
+    code(summary(revision)),
+    spec.reason && h('.clamp', spec.reason),
+    h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`),
+  ]);
 }
 
 /** @param {RuleUsage | Error} unused */
@@ -107,6 +128,11 @@ const empty = () =>
   h(
     '.empty',
     h('h1', { tabindex: -1 }, 'No host is protected yet'),
-    h('p', `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. `, link(['hosts'], 'Choose a host to protect'), ', or run this command. It closes all ports except those of SSH, HTTPS and the cluster:'),
+    h(
+      'p',
+      `The cluster has ${many(state.cluster.members.length, 'host')}, and all ports are open. `,
+      link(['hosts'], 'Choose a host to protect'),
+      ', or run this command. It closes all ports except those of SSH, HTTPS and the cluster:',
+    ),
     h('pre', `appliance protect ${state.cluster.members[0].name} --allow https`),
   );

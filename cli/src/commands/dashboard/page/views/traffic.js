@@ -41,7 +41,8 @@ export async function trafficView(kind) {
   }
   const { answer } = last;
   const words = filter.text.toLowerCase().split(/\s+/);
-  const text = (/** @type {Flow} */ flow) => [flow.source, flow.sourceName, flow.destination, flow.destinationName, flow.service, service(flow), decisionText(flow)].join(' ').toLowerCase();
+  const text = (/** @type {Flow} */ flow) =>
+    [flow.source, flow.sourceName, flow.destination, flow.destinationName, flow.service, service(flow), decisionText(flow)].join(' ').toLowerCase();
   const flows = answer instanceof Error ? [] : answer.flows.filter(flow => words.every(word => text(flow).includes(word)));
   const content = [
     h('h1', { tabindex: -1 }, 'Traffic'),
@@ -50,17 +51,47 @@ export async function trafficView(kind) {
     h('.sheet', flows.length > 0 ? flowTable(flows) : h('.empty', h('h2', 'No flow matches'), h('p', `Nothing in ${periodText(filter.seconds)} fits this filter.`))),
     !(answer instanceof Error) && [footnote(answer), missingHosts(answer)],
   ];
-  return { content, command: [command, filter.host && shellWord(filter.host), scans && '--scans', `--since ${Number(filter.seconds) / 60}m`].filter(Boolean).join(' '), isPaused: filter.isPaused };
+  return {
+    content,
+    command: [command, filter.host && shellWord(filter.host), scans && '--scans', `--since ${Number(filter.seconds) / 60}m`].filter(Boolean).join(' '),
+    isPaused: filter.isPaused,
+  };
 }
 
 const tools = () =>
   h(
     '.tools',
     search('Host, address, port or rule', filter.text, text => change({ text })),
-    segments('Result', filter.result, Object.entries(RESULTS).map(([value, { label }]) => [value, label]), result => change({ result })),
-    h('label', 'Last', select('seconds', filter.seconds, PERIODS, seconds => change({ seconds }))),
-    h('label', 'Group by', select('groups', filter.groups, [['rule', 'rule'], ['host', 'host'], ['', 'nothing']], groups => change({ groups }))),
-    h('label', 'Host', select('host', filter.host, [['', 'all'], ...state.cluster.members.map(({ name }) => /** @type {[string, string]} */ ([name, name]))], host => change({ host }))),
+    segments(
+      'Result',
+      filter.result,
+      Object.entries(RESULTS).map(([value, { label }]) => [value, label]),
+      result => change({ result }),
+    ),
+    h(
+      'label',
+      'Last',
+      select('seconds', filter.seconds, PERIODS, seconds => change({ seconds })),
+    ),
+    h(
+      'label',
+      'Group by',
+      select(
+        'groups',
+        filter.groups,
+        [
+          ['rule', 'rule'],
+          ['host', 'host'],
+          ['', 'nothing'],
+        ],
+        groups => change({ groups }),
+      ),
+    ),
+    h(
+      'label',
+      'Host',
+      select('host', filter.host, [['', 'all'], ...state.cluster.members.map(({ name }) => /** @type {[string, string]} */ ([name, name]))], host => change({ host })),
+    ),
     button(filter.isPaused ? 'Resume' : 'Pause', () => change({ isPaused: !filter.isPaused })),
   );
 
