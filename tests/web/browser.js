@@ -12,14 +12,21 @@ const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => 
 
 const TIMEOUT_MS = 60_000;
 
-/** Without the flag, Chromium would emulate a graphics card. */
-const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--disable-gpu'] });
+/** @type {import('playwright-core').Browser[]} */
+const browsers = [];
 
 /**
  * Opens the page. Its `problems` are errors of scripts, violations of its security policy, and requests to other servers.
  * A page with its own `prepare` can get altered responses, so these are not recorded.
+ *
+ * Each page has its own Chromium. The pages of one process share the compositor, and one of them has got no further frame after another
+ * had closed. A click waits for two frames, so it never happened.
  */
-async function open(browser, url, prepare = record) {
+async function open(url, prepare = record) {
+  // Without the flag, Chromium would emulate a graphics card.
+  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--disable-gpu'] });
+  browsers.push(browser);
+
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' });
   page.setDefaultTimeout(TIMEOUT_MS);
   page.problems = [];
@@ -36,6 +43,14 @@ async function open(browser, url, prepare = record) {
   await page.locator('main h1').first().waitFor({ state: 'attached' });
   return page;
 }
+
+/** Closes a page with its browser. A route that is still running would fail the test. */
+async function close(page) {
+  await page.unrouteAll({ behavior: 'ignoreErrors' });
+  await page.context().browser().close();
+}
+
+const closeAll = () => Promise.all(browsers.map(browser => browser.close()));
 
 /** Goes to a view, and returns the milliseconds until it has its layout. It waits for no frame, because a headless browser need not paint any. */
 async function show(page, view) {
@@ -125,4 +140,4 @@ const withFleet = count => async page => {
   });
 };
 
-module.exports = { LOOKS, VIEWS, checkLooks, closeDialog, launch, open, setLook, show, skipTime, waitForCommand, withFleet };
+module.exports = { LOOKS, VIEWS, checkLooks, close, closeAll, closeDialog, open, setLook, show, skipTime, waitForCommand, withFleet };

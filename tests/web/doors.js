@@ -10,7 +10,7 @@ const { isDeepStrictEqual } = require('node:util');
 
 const RULES = require('../data/rules.json');
 const { COMMANDS, OBJECTS, REFUSED, TABLE, WARNED } = require('./awkward_values.js');
-const { launch, open, show } = require('./browser.js');
+const { close, closeAll, open, show } = require('./browser.js');
 const { Cluster, HOSTS } = require('./cluster.js');
 
 /** @typedef {string | string[]} Meaning */
@@ -33,7 +33,7 @@ const OPTIONS = { ports: 'port', from: 'from', to: 'to', on: 'interface', 'out-o
 /** @param {string} name */
 const camelCase = name => name.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
 
-let cluster, browser, page;
+let cluster, page;
 
 /**
  * @param {string} door
@@ -188,11 +188,11 @@ describe('awkward values', () => {
   const typedCases = [...new Map(CASES.map(one => [JSON.stringify([one.name, typed(one)]), one])).values()];
 
   before(async () => {
-    [cluster, browser] = await Promise.all([Cluster.form({ web1: HOSTS.web1 }), launch()]);
+    cluster = await Cluster.form({ web1: HOSTS.web1 });
   });
 
   after(async () => {
-    await browser?.close();
+    await closeAll();
     cluster?.stop();
   });
 
@@ -202,17 +202,17 @@ describe('awkward values', () => {
     check('file', typedCases, one => dryRun(one, ['sync', '-f', '-'], [one.command, ...commandArguments(one).map(word => `'${word}'`)].join(' '))));
 
   it('on the page', async () => {
-    page = await open(browser, await cluster.dashboard());
+    page = await open(await cluster.dashboard());
     await check('page', typedCases.filter(({ field }) => field !== 'hosts'), sendToPage);
 
     await show(page, 'hosts');
     assert.match((await preview('Labels…', [['label', '--remove']])).error, /invalid label/);
     assert.deepEqual(page.problems, []);
-    await page.close();
+    await close(page);
   });
 
   it('in the form for a stored rule, which loses no field', async () => {
-    page = await open(browser, await cluster.dashboard());
+    page = await open(await cluster.dashboard());
     for (const rule of RULES) assert.deepEqual((await changeOnPage(rule)).sent, { rule, insteadOf: rule });
 
     const unknown = { ports: ['80/tcp'], ofNewerVersion: ['x'] };
@@ -227,7 +227,7 @@ describe('awkward values', () => {
 
     cluster.ctl('allow 80/tcp --remove');
     assert.match((await changeOnPage({ allow: { ports: ['80/tcp'] } })).result.error, /`appliance status`/);
-    await page.close();
+    await close(page);
   });
 
   for (const version of ['ansible', 'ansible-oldest']) {

@@ -4,10 +4,10 @@ const assert = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
 const { after, afterEach, before, describe, it } = require('node:test');
 
-const { checkLooks, closeDialog, launch, open, setLook, show, waitForCommand } = require('./browser.js');
+const { checkLooks, close, closeAll, closeDialog, open, setLook, show, waitForCommand } = require('./browser.js');
 const { Cluster, HOSTS, eventually } = require('./cluster.js');
 
-let cluster, browser, url, page;
+let cluster, url, page;
 
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
 const click = (name, where = page) => where.getByRole('button', { name, exact: true }).first().click();
@@ -42,7 +42,7 @@ async function save(label = 'Save') {
 
 /** Saves the removal of a rule in a second tab, and returns the tab. `intercept` gets the request. */
 async function removeInOtherTab(rule, intercept) {
-  const tab = await open(browser, url, tab => tab.route('**/actions/run', intercept));
+  const tab = await open(url, tab => tab.route('**/actions/run', intercept));
   await go('Rules', tab);
   await click(`Remove… ${rule}`, tab);
   await click('Save', tab);
@@ -51,20 +51,20 @@ async function removeInOtherTab(rule, intercept) {
 
 describe('changes on the page', () => {
   before(async () => {
-    [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
+    cluster = await Cluster.form();
     url = await cluster.dashboard();
-    page = await open(browser, url);
+    page = await open(url);
   });
 
   after(async () => {
-    await browser?.close();
+    await closeAll();
     cluster?.stop();
   });
 
   afterEach(() => closeDialog(page));
 
   it('lets a viewer change nothing', async () => {
-    const viewer = await open(browser, await cluster.dashboard('viewer'));
+    const viewer = await open(await cluster.dashboard('viewer'));
     for (const view of ['Hosts', 'Rules', 'Blocks']) {
       await go(view, viewer);
       await viewer.getByRole('heading', { name: view, exact: true }).waitFor();
@@ -84,7 +84,7 @@ describe('changes on the page', () => {
     }
     assert.ok((await act('token', { words: [] })).error);
     assert.equal(revision(), before);
-    await viewer.close();
+    await close(viewer);
   });
 
   it('protects and labels three hosts', async () => {
@@ -214,7 +214,7 @@ describe('changes on the page', () => {
     await request.continue();
     await tab.locator('[aria-label="Last change"]').waitFor();
     assert.ok(await tab.getByLabel('Port or service').isVisible());
-    await tab.close();
+    await close(tab);
   });
 
   it('says that a change without a response may have been made', async () => {
@@ -222,7 +222,7 @@ describe('changes on the page', () => {
 
     assert.match(await tab.getByRole('dialog').getByRole('alert').innerText(), /The change may have been made/);
     assert.doesNotMatch(cluster.ctl('export'), /7403/);
-    await tab.close();
+    await close(tab);
   });
 
   it('blocks an address from its traffic, says why, and unblocks it', async () => {
@@ -354,7 +354,7 @@ describe('changes on the page', () => {
   it('tries each change if the cluster requires that, and keeps it from another machine', async () => {
     cluster.ctl('apply -f -', { input: JSON.stringify({ apiVersion: 'appliance/v1', kind: 'SafetySettings', metadata: { name: 'default' }, spec: { requireTrial: true } }) });
     assert.deepEqual(page.problems, []);
-    page = await open(browser, await cluster.dashboard('admin'));
+    page = await open(await cluster.dashboard('admin'));
 
     await go('Rules');
     await click('Add a rule…');

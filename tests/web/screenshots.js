@@ -1,6 +1,6 @@
 // Takes the pictures of the manual from a real cluster, in which a trial has cut the web servers from their database.
 
-const { LOOKS, VIEWS, launch, open, setLook, show, withFleet } = require('./browser.js');
+const { LOOKS, VIEWS, closeAll, open, setLook, show, withFleet } = require('./browser.js');
 const { Cluster } = require('./cluster.js');
 
 const PICTURES = { overview: 'overview', rules: 'policies', hosts: 'hosts', host: 'hosts/db1', map: 'map', trace: 'trace/web1/db1/TCP/5432' };
@@ -30,7 +30,7 @@ async function takeForm(page, take) {
 }
 
 async function main() {
-  const [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
+  const cluster = await Cluster.form();
   await cluster.protect();
   cluster.ctl('block 198.51.100.0/24', { reason: 'password guessing' });
   cluster.ctl('port-forward 2222/tcp --to 10.0.1.21:22 --from 10.0.9.0/24 --at web1 --comment maintenance');
@@ -39,7 +39,7 @@ async function main() {
   await cluster.startTrial('10m');
   for (let round = 0; round < 3; round++) await cluster.send();
   const url = await cluster.dashboard();
-  const page = await open(browser, url);
+  const page = await open(url);
   await setFonts(page);
   for (const [name, view] of Object.entries(PICTURES)) {
     await show(page, view);
@@ -49,11 +49,11 @@ async function main() {
   if (process.env.ALL) {
     await takeForm(page, name => takeAll(page, '', name));
     for (const view of VIEWS) await takeAll(page, view, view.split('/', 2).join('-'));
-    const large = await open(browser, url, withFleet(1_000));
+    const large = await open(url, withFleet(1_000));
     await setFonts(large);
     await takeAll(large, 'map', 'map-of-1000');
   }
-  await browser.close();
+  await closeAll();
   process.exit();
 }
 

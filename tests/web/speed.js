@@ -1,21 +1,21 @@
 // `make bench`: the time until each view is drawn, with 10,000 policies and a list of 1,000 hosts, of which three run.
 // The map gets 4,000 invented flows.
 
-const { VIEWS, launch, open, show, withFleet } = require('./browser.js');
+const { VIEWS, open, show, withFleet } = require('./browser.js');
 const { Cluster, deny } = require('./cluster.js');
 
 const TARGET_MS = 500;
 const ROUNDS = 5;
 
 async function main() {
-  const [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
+  const cluster = await Cluster.form();
   await cluster.protect();
   for (let first = 0; first < 10_000; first += 1_000) {
     const policy = number => ['GlobalNetworkPolicy', `many-${number}`, { ...deny(10_000 + number), selector: number % 100 ? `group == 'g${number % 100}'` : 'all()' }];
     cluster.apply(Array.from({ length: 1_000 }, (_, number) => policy(first + number)));
   }
   cluster.ctl('allow 8443/tcp --wait');
-  const page = await open(browser, await cluster.dashboard(), withFleet(1_000));
+  const page = await open(await cluster.dashboard(), withFleet(1_000));
   await show(page, 'trace');
   const times = VIEWS.map(() => []);
   for (let round = 0; round < ROUNDS; round++) {

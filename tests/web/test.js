@@ -4,13 +4,13 @@ const assert = require('node:assert/strict');
 const { get } = require('node:http');
 const { after, afterEach, before, describe, it } = require('node:test');
 
-const { VIEWS, checkLooks, closeDialog, launch, open, show, skipTime, waitForCommand, withFleet } = require('./browser.js');
+const { VIEWS, checkLooks, close, closeAll, closeDialog, open, show, skipTime, waitForCommand, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 const ACCESS = 'Who can reach what';
 const REVERT = /^Revert now t-/;
 
-let cluster, browser, url, page;
+let cluster, url, page;
 
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor();
 const button = (name, where = page) => where.getByRole('button', { name, exact: true });
@@ -21,13 +21,13 @@ const assertAccessible = (name, where = page) => checkLooks(name, where);
 
 describe('the page', () => {
   before(async () => {
-    [cluster, browser] = await Promise.all([Cluster.form(), launch()]);
+    cluster = await Cluster.form();
     url = await cluster.dashboard();
-    page = await open(browser, url);
+    page = await open(url);
   });
 
   after(async () => {
-    await browser?.close();
+    await closeAll();
     cluster?.stop();
   });
 
@@ -98,7 +98,7 @@ describe('the page', () => {
 
   it('asks again for the effects of a change after that query has failed', async () => {
     let isFailing = true;
-    const other = await open(browser, url, other => other.route('**/impacts?*', route => (isFailing ? route.fulfill({ status: 503, json: { message: 'no leader elected' } }) : route.continue())));
+    const other = await open(url, other => other.route('**/impacts?*', route => (isFailing ? route.fulfill({ status: 503, json: { message: 'no leader elected' } }) : route.continue())));
     await show(other, 'changes');
     await sees('no leader elected', other);
 
@@ -106,20 +106,18 @@ describe('the page', () => {
     await show(other, 'blocks');
     await show(other, 'changes');
     await tableRow('db1 after this change', /7200/, other);
-    await other.unrouteAll({ behavior: 'ignoreErrors' });
-    await other.close();
+    await close(other);
   });
 
   it('does not repeat a query for the effects that the node has refused', async () => {
     let queries = 0;
     const refuse = route => route.fulfill({ status: 422, json: { message: `refusal ${++queries}` } });
-    const other = await open(browser, url, other => other.route('**/impacts?*', refuse));
+    const other = await open(url, other => other.route('**/impacts?*', refuse));
     for (const view of ['changes', 'blocks', 'changes']) await show(other, view);
 
     await sees('refusal 1', other);
     assert.equal(queries, 1);
-    await other.unrouteAll({ behavior: 'ignoreErrors' });
-    await other.close();
+    await close(other);
   });
 
   it('names the person behind a change, and a restricted host', async () => {
@@ -130,13 +128,12 @@ describe('the page', () => {
         change(json);
         await route.fulfill({ json });
       });
-    const other = await open(browser, url, async other => {
+    const other = await open(url, async other => {
       await edit(other, '**/revisions?*', ({ items }) => items.forEach(({ spec }) => (spec.person = 'ana')));
       await edit(other, '**/cluster/status', ({ members }) => Object.assign(members.find(({ name }) => name === 'web2'), { role: 'replica', restricted: true, leader: false }));
     });
     await Promise.all([tableRow('Last changes', /ana as root/, other), tableRow('Hosts', /web2.*restricted/, other)]);
-    await other.unrouteAll({ behavior: 'ignoreErrors' });
-    await other.close();
+    await close(other);
   });
 
   it('draws who talks to whom, by a label or by host', async () => {
@@ -227,13 +224,13 @@ describe('the page', () => {
   });
 
   it('names the role of a viewer, and disables the buttons', async () => {
-    const viewer = await open(browser, await cluster.dashboard('viewer'));
+    const viewer = await open(await cluster.dashboard('viewer'));
     await sees('Your role, viewer, cannot change rules', viewer);
     assert.ok(await button(REVERT, viewer).isDisabled());
     await assertAccessible('viewer', viewer);
     await show(viewer, 'map');
     await sees('see the traffic', viewer);
-    await viewer.close();
+    await close(viewer);
   });
 
   it('reverts a trial with the keyboard alone', async () => {
@@ -253,7 +250,7 @@ describe('the page', () => {
     await sees(/^sudo appliance trial confirm t-/);
     assert.equal(await button('Keep…').count(), 0);
 
-    const remote = await open(browser, await cluster.dashboard('admin'));
+    const remote = await open(await cluster.dashboard('admin'));
     await keep(remote);
     await trialEnds(remote);
     assert.match(cluster.ctl('get gnp'), /db-lockdown/);
@@ -262,7 +259,7 @@ describe('the page', () => {
     await button('Save', remote).click();
     await Promise.all([databaseIs(true), trialEnds()]);
     assert.doesNotMatch(cluster.ctl('get gnp'), /db-lockdown/);
-    await remote.close();
+    await close(remote);
   });
 
   it('has no alarm for a flow that was stopped, and passes since its host is only observed', async () => {
@@ -327,11 +324,11 @@ describe('the page', () => {
   }
 
   it('names a lost connection as the reason why a view is missing', async () => {
-    const other = await open(browser, url, other => other.route('**/ruleusages', route => route.abort()));
+    const other = await open(url, other => other.route('**/ruleusages', route => route.abort()));
     await show(other, 'policies');
 
     assert.match(await other.locator('main').innerText(), /the connection to it is lost/);
-    await other.close();
+    await close(other);
   });
 
   it('goes on after a request that gets no response', async () => {
@@ -346,9 +343,9 @@ describe('the page', () => {
       });
     };
 
-    const lossy = await open(browser, url, loseFirstRequest);
+    const lossy = await open(url, loseFirstRequest);
     await sees('All 3 hosts are protected', lossy);
-    await lossy.close();
+    await close(lossy);
   });
 
   it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
@@ -378,7 +375,7 @@ describe('the page', () => {
 
   it('draws one page of many hosts and policies, and a bounded map', async () => {
     cluster.apply(Array.from({ length: 150 }, (_, number) => ['GlobalNetworkPolicy', `many-${number}`, deny(10_000 + number)]));
-    const large = await open(browser, url, withFleet(1_000));
+    const large = await open(url, withFleet(1_000));
     for (const [view, item, count] of [['hosts', '.fleet tbody tr', 50], ['policies', 'li.pol, .commands tbody tr', 100]]) {
       await show(large, view);
       assert.equal(await large.locator(item).count(), count);
@@ -394,7 +391,7 @@ describe('the page', () => {
     await sees('3,000 less important flows', large);
     await assertAccessible('large map', large);
     assert.deepEqual(large.problems, []);
-    await large.unrouteAll({ behavior: 'ignoreErrors' });
+    await close(large);
   });
 
   it('has had no error, no violation of its security policy and no external request', () => assert.deepEqual(page.problems, []));
