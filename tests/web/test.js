@@ -137,14 +137,24 @@ describe('the page', () => {
   });
 
   it('draws who talks to whom, by a label or by host', async () => {
-    await cluster.send();
+    cluster.ctl('allow 443/tcp --from 10.0.9.7 --to db1 --wait');
+    await Promise.all([cluster.send(), cluster.reaches('laptop', 'db1', 443)]);
     await show(page, 'map');
+    await tableRow('The map as a table', /office role=db Allowed 443\/tcp/);
     const rows = [/role=web role=db Allowed 5432\/tcp 2 flows/, /office role=db Denied 5432\/tcp/, /role=db role=web Denied 9100\/tcp/, /backup role=db Would be denied 873\/tcp/];
     for (const name of rows) await tableRow('The map as a table', name);
     const titles = await page.locator('.map .edge > title').allTextContents();
     assert.equal(titles.join('\n').split('\n').length, await page.locator('.edges tbody tr').count());
-    // Both directions between the web servers and the database share one line.
-    assert.ok(titles.some(title => title.includes('Denied: role=db to role=web, 9100/tcp') && title.includes('Allowed: role=web to role=db, 5432/tcp')), titles.join('\n'));
+    // The web servers and the database have an allowed and a denied line, each with one arrow at its server.
+    const between = page.locator('.map .edge[data-from^="1 "][data-to^="1 "]');
+    const drawn = await between.evaluateAll(edges => edges.map(edge => [edge.classList[1], edge.querySelector('title').textContent, edge.querySelectorAll('polygon').length]));
+    assert.deepEqual(drawn.sort(), [['Allow', 'Allowed: role=web to role=db, 5432/tcp', 1], ['Deny', 'Denied: role=db to role=web, 9100/tcp', 1]]);
+
+    // No mark covers another one, also if one client is allowed at one port and denied at another.
+    const marks = await page.locator('.map .edge circle').evaluateAll(all => all.map(({ cx, cy }) => [cx.baseVal.value, cy.baseVal.value]));
+    marks.forEach(([x, y], index) => marks.slice(0, index).forEach(other => assert.ok(Math.hypot(x - other[0], y - other[1]) >= 18, `${marks}`)));
+    for (const verdict of ['Allow', 'Deny']) assert.equal(await page.locator(`.map .edge.${verdict}[data-from="0 office"][data-to="1 role=db"]`).count(), 1);
+
     // The client has let these packets leave, which does not make the flow an allowed one.
     assert.doesNotMatch(titles.join('\n'), /Allowed: .*(9100|2380)/);
     const shapes = await page.locator('.map .edge').evaluateAll(edges => edges.map(edge => [getComputedStyle(edge.querySelector('path')).strokeDasharray, edge.querySelector('use').href.baseVal]));
@@ -152,7 +162,7 @@ describe('the page', () => {
 
     const lit = () => page.locator('.map .edge.lit > text').allTextContents();
     await page.getByRole('img', { name: /^office\./ }).hover();
-    assert.deepEqual(await lit(), ['5432/tcp']);
+    assert.deepEqual((await lit()).sort(), ['443/tcp', '5432/tcp']);
     await page.getByRole('img', { name: /^backup\./ }).focus();
     assert.deepEqual(await lit(), ['873/tcp']);
 

@@ -6,7 +6,7 @@ import { portText } from './protocols.js';
 
 /** @typedef {{name: string, column: number, members: Set<string>}} Group The members are its hosts or addresses that have a flow. */
 /** @typedef {{from: Group, to: Group, verdict: string, ports: Map<string, number>, flows: Flow[], count: number}} Edge */
-/** @typedef {{from: Group, to: Group, verdict: string, edges: Edge[]}} Line All edges of one pair, with the worst of their verdicts. */
+/** @typedef {{from: Group, to: Group, lines: Map<string, Edge[]>}} Pair It has one line for each verdict, with the edges of both directions. */
 
 export const [CLIENTS, HOSTS, SERVERS] = [0, 1, 2];
 
@@ -81,39 +81,42 @@ function byTurns(edges) {
 }
 
 /**
- * One line for each pair of groups, whichever of them is the client.
+ * The pairs of groups that have an edge, whichever of them is the client.
  * @param {Edge[]} edges
  */
-export function linesOf(edges) {
-  /** @type {Map<string, Line>} */
-  const lines = new Map();
+export function pairsOf(edges) {
+  /** @type {Map<string, Pair>} */
+  const pairs = new Map();
   for (const edge of edges) {
     const key = JSON.stringify([edge.from, edge.to].map(idOf).sort());
-    const line = lines.get(key) ?? { from: edge.from, to: edge.to, verdict: edge.verdict, edges: /** @type {Edge[]} */ ([]) };
+    const pair = pairs.get(key) ?? { from: edge.from, to: edge.to, lines: new Map() };
 
-    line.edges.push(edge);
-    line.verdict = VERDICT_ORDER.find(verdict => [line.verdict, edge.verdict].includes(verdict)) ?? edge.verdict;
-    lines.set(key, line);
+    pair.lines.set(edge.verdict, [...(pair.lines.get(edge.verdict) ?? []), edge]);
+    pairs.set(key, pair);
   }
-  return [...lines.values()];
+  return [...pairs.values()];
 }
 
+/** @param {Pair[]} pairs */
+export const countLines = pairs => pairs.reduce((sum, pair) => sum + pair.lines.size, 0);
+
 /**
- * The first lines that fit into the picture. One from an outside client to an outside server would run across the hosts.
- * @param {Line[]} lines
+ * The first pairs that fit into the picture. A pair gets all of its lines or none, because its denied line alone would look like an outage.
+ * A line from an outside client to an outside server would run across the hosts.
+ * @param {Pair[]} pairs
  */
-export function drawable(lines) {
+export function drawable(pairs) {
   const columns = [CLIENTS, HOSTS, SERVERS].map(() => new Set());
-  /** @type {Line[]} */
+  /** @type {Pair[]} */
   const chosen = [];
 
-  for (const line of lines) {
-    const ends = [...new Set([line.from, line.to])];
+  for (const pair of pairs) {
+    const ends = [...new Set([pair.from, pair.to])];
     const fits = columns.every((groups, column) => groups.size + ends.filter(end => end.column === column && !groups.has(end)).length <= GROUPS_MAX);
-    if (chosen.length === LINES_MAX || !fits || ends.every(end => end.column !== HOSTS)) continue;
+    if (!fits || countLines([...chosen, pair]) > LINES_MAX || ends.every(end => end.column !== HOSTS)) continue;
 
     ends.forEach(end => columns[end.column].add(end));
-    chosen.push(line);
+    chosen.push(pair);
   }
   return chosen;
 }
@@ -121,12 +124,12 @@ export function drawable(lines) {
 /**
  * The groups of each column from top to bottom. It starts from the order of their names, and moves a group wherever that leaves fewer
  * crossings. So the picture stays calm as long as its lines are the same.
- * @param {Line[]} lines
+ * @param {Pair[]} pairs
  */
-export function arrange(lines) {
-  const groups = [...new Set(lines.flatMap(line => [line.from, line.to]))].sort(byName);
+export function arrange(pairs) {
+  const groups = [...new Set(pairs.flatMap(pair => [pair.from, pair.to]))].sort(byName);
   let columns = [CLIENTS, HOSTS, SERVERS].map(column => groups.filter(group => group.column === column));
-  let least = crossings(lines, columns);
+  let least = crossings(pairs, columns);
 
   for (let before = Infinity; least < before && least > 0; ) {
     before = least;
@@ -134,7 +137,7 @@ export function arrange(lines) {
       const others = columns[group.column].filter(other => other !== group);
       for (let place = 0; place <= others.length; place++) {
         const moved = columns.map((column, number) => (number === group.column ? [...others.slice(0, place), group, ...others.slice(place)] : column));
-        const count = crossings(lines, moved);
+        const count = crossings(pairs, moved);
         if (count < least) [columns, least] = [moved, count];
       }
     }
@@ -144,12 +147,12 @@ export function arrange(lines) {
 
 /**
  * A line between two groups of hosts is an arc on their right, so it also crosses the lines to servers that start within it.
- * @param {Line[]} lines
+ * @param {Pair[]} pairs
  * @param {Group[][]} columns
  */
-export function crossings(lines, columns) {
+export function crossings(pairs, columns) {
   const place = (/** @type {Group} */ group) => columns[group.column].indexOf(group);
-  const spans = lines.map(({ from, to }) => {
+  const spans = pairs.map(({ from, to }) => {
     const ends = [place(from), place(to)];
     return { side: from.column + to.column, ends: from.column === to.column ? ends.sort((one, other) => one - other) : ends };
   });

@@ -1,6 +1,6 @@
 // Draws the map. The box under the pointer or with the focus keeps its lines, and shows their ports. All other lines fade.
 
-/** @import {Edge, Group, Line} from './graph.js' */
+/** @import {Edge, Group, Pair} from './graph.js' */
 
 import { h, svg } from './dom.js';
 import { VERDICTS } from './flows.js';
@@ -13,6 +13,9 @@ const TITLES = ['Outside clients', 'Our hosts', 'Outside servers'];
 const LEFT = [0, 370, 880];
 
 const [WIDTH, TOP, BOX_WIDTH, BOX_HEIGHT, GAP, LETTER] = [1080, 28, 200, 46, 22, 7.9];
+
+/** @type {Record<string, number>} Each verdict has its own place at a box, so lines with different verdicts do not cover each other. */
+const LANES = { Allow: -1, WouldDeny: 0, Deny: 1 };
 
 /** The id of the highlighted group. */
 let active = '';
@@ -45,9 +48,9 @@ export function legend() {
   );
 }
 
-/** @param {Line[]} lines */
-export function picture(lines) {
-  const columns = arrange(lines);
+/** @param {Pair[]} pairs */
+export function picture(pairs) {
+  const columns = arrange(pairs);
   const height = Math.max(2, ...columns.map(groups => groups.length)) * (BOX_HEIGHT + GAP);
   const middle = (/** @type {Group} */ group) => TOP + (height * (columns[group.column].indexOf(group) + 0.5)) / columns[group.column].length;
 
@@ -55,8 +58,8 @@ export function picture(lines) {
     'svg',
     { class: 'map', viewBox: `0 0 ${WIDTH} ${TOP + height}`, role: 'group', 'aria-label': 'The flows between the groups. The table below has the same.' },
     TITLES.map((title, column) => svg('text', { class: 'dim', x: LEFT[column], y: 14 }, title)),
-    columns.flat().map(group => box(group, middle(group), lines)),
-    lines.map(line => curve(line, middle(line.from), middle(line.to), height)),
+    columns.flat().map(group => box(group, middle(group), pairs)),
+    pairs.map(pair => [...pair.lines.values()].map(edges => line(pair, edges, course(pair, edges[0].verdict, middle, height)))),
   );
 }
 
@@ -66,11 +69,11 @@ const edgeText = edge => `${VERDICTS[edge.verdict][1]}: ${edge.from.name} to ${e
 /**
  * @param {Group} group
  * @param {number} middle
- * @param {Line[]} lines
+ * @param {Pair[]} pairs
  */
-function box(group, middle, lines) {
+function box(group, middle, pairs) {
   const { name, column, members } = group;
-  const own = lines.filter(line => line.from === group || line.to === group).flatMap(line => line.edges);
+  const own = pairs.filter(pair => pair.from === group || pair.to === group).flatMap(pair => [...pair.lines.values()].flat());
   const [x, y] = [LEFT[column], middle - BOX_HEIGHT / 2];
 
   return svg(
@@ -83,34 +86,59 @@ function box(group, middle, lines) {
   );
 }
 
+/** @typedef {{x1: number, y1: number, x2: number, y2: number, bend: number, x: number, y: number}} Course The ends and the bend of a line, and its mark. */
+
 /**
- * A line between two groups of hosts is an arc on their right, which is wider if they are further apart.
- * @param {Line} line
- * @param {number} start The heights of its ends.
- * @param {number} end
+ * A line between two groups of hosts is an arc on their right, which is wider if they are further apart. The arcs of one pair are nested.
+ * @param {Pair} pair
+ * @param {string} verdict
+ * @param {(group: Group) => number} middle
  * @param {number} height
+ * @returns {Course}
  */
-function curve({ from, to, verdict, edges }, start, end, height) {
+function course({ from, to, lines }, verdict, middle, height) {
+  const lane = LANES[verdict];
   const isArc = from.column === to.column;
-  const [y1, y2] = from === to ? [start - 12, end + 12] : [start, end];
+  const [start, end] = [middle(from), middle(to)];
+
+  const shift = isArc && start > end ? -12 * lane : 12 * lane;
+  const [y1, y2] = from === to ? [start - 13 + 6 * lane, end + 13 - 6 * lane] : [start + shift, isArc ? end - shift : end + shift];
   const x1 = LEFT[from.column] + BOX_WIDTH;
   const x2 = isArc ? x1 : LEFT[to.column];
-  const bend = isArc ? x1 + 30 + (170 * Math.abs(y2 - y1)) / height : (x1 + x2) / 2;
+  const bend = isArc ? x1 + 66 - 30 * lane + (150 * Math.abs(end - start)) / height : (x1 + x2) / 2;
 
-  const [x, y] = [(x1 + x2 + 6 * bend) / 8, (y1 + y2) / 2];
+  // The marks of one pair are at different points of their curves, so that they and their ports do not cover each other.
+  const along = lines.size > 1 ? 0.5 + (isArc ? 0.12 : 0.22) * lane : 0.5;
+  const rest = 1 - along;
+  const x = rest ** 3 * x1 + 3 * rest * along * bend + along ** 3 * x2;
+  const y = y1 + (y2 - y1) * along ** 2 * (3 - 2 * along);
+  return { x1, y1, x2, y2, bend, x, y };
+}
+
+/**
+ * @param {Pair} pair
+ * @param {Edge[]} edges Those with one verdict.
+ * @param {Course} course
+ */
+function line({ from, to }, edges, { x1, y1, x2, y2, bend, x, y }) {
+  const [{ verdict }] = edges;
+  const isArc = from.column === to.column;
+  const isLit = [from, to].some(group => idOf(group) === active);
+
   const all = [...new Set(edges.flatMap(ports))];
   const label = all[0] + (all.length > 1 ? ` +${all.length - 1}` : '');
-  const isLit = [from, to].some(group => idOf(group) === active);
+  const place = isArc && from !== to ? { x: x + 13, y: y + 4 } : { x, y: verdict === 'Deny' ? y + 22 : y - 13, 'text-anchor': 'middle' };
+
   return svg(
     'g',
     { class: `edge ${verdict}${isLit ? ' lit' : ''}`, 'data-from': idOf(from), 'data-to': idOf(to) },
     svg('title', edges.map(edgeText).join('\n')),
     svg('path', { d: `M${x1} ${y1}C${bend} ${y1} ${bend} ${y2} ${x2} ${y2}` }),
-    isArc && arrowhead(x2, y2),
+    isArc && edges.some(edge => edge.to === to) && arrowhead(x2, y2),
     isArc && edges.some(edge => edge.to !== to) && arrowhead(x1, y1),
     svg('circle', { cx: x, cy: y, r: 9 }),
     mark(verdict, x, y),
-    svg('text', isArc ? { x: x + 13, y: y + 4 } : { x, y: y - 13, 'text-anchor': 'middle' }, label),
+    svg('text', place, label),
   );
 }
 

@@ -1,4 +1,4 @@
-// Who talks to whom: outside clients, our hosts and outside servers, with one line for each pair. A table has the same.
+// Who talks to whom: outside clients, our hosts and outside servers, with one line for each pair and verdict. A table has the same.
 
 /** @import {Flow, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
@@ -9,7 +9,7 @@ import { button, code, h, icon, pages, row, select, sheet, table } from '../dom.
 import { DENIED, VERDICTS, missingHosts, passesNow, why } from '../flows.js';
 import { CHECK, PERIODS, many, number, periodText, some } from '../format.js';
 import { state } from '../frame.js';
-import { GROUPS_MAX, byName, drawable, edgesOf, linesOf } from '../graph.js';
+import { GROUPS_MAX, byName, countLines, drawable, edgesOf, pairsOf } from '../graph.js';
 import { legend, picture, ports } from '../picture.js';
 import { PROTOCOLS } from '../protocols.js';
 
@@ -53,8 +53,9 @@ export async function mapView() {
   const names = [...new Set([...new Set(all.flatMap(edge => [edge.from, edge.to]))].sort(byName).map(group => group.name))];
   const group = names.includes(filter.group) ? filter.group : '';
   const edges = all.filter(edge => !group || edge.from.name === group || edge.to.name === group);
-  const lines = linesOf(edges);
-  const drawn = drawable(lines);
+  const pairs = pairsOf(edges);
+  const drawn = drawable(pairs);
+
   const content = [
     heading,
     h('p.dim', `Who has talked to whom in ${periodText(seconds)}${filter.isPaused ? ', paused' : ''}`),
@@ -83,7 +84,7 @@ export async function mapView() {
         '.sheet',
         drawn.length > 0 && h('.only-wide', legend(), picture(drawn)),
         edges.length === 0 && h('.empty', h('h2', 'No flow was recorded')),
-        omissions(lines.length, drawn.length, denied.flows.length - current.length, denied, allowed),
+        omissions(countLines(pairs), countLines(drawn), denied.flows.length - current.length, denied, allowed),
       ),
       edges.length > 0 && edgeTable(edges),
     ),
