@@ -112,7 +112,7 @@ async function preview(button, fields) {
 /** @type {(one: Case) => Promise<Meaning>} */
 async function sendToPage(one) {
   const [view, button] = { protect: ['hosts', 'Protect…'], block: ['blocks', 'Block an address…'] }[one.command] ?? ['policies', 'Add a rule…'];
-  // A field without any text is omitted, as its hint shows. So a blank stands for the empty word.
+  // A field without any text is omitted, as its note says. So a blank stands for the empty word.
   const fields = typed(one).filter(([name]) => name !== 'hosts').map(([name, words]) => [view === 'policies' ? camelCase(name) : name, words.join(' ') || ' ']);
   if (view === 'policies') fields.unshift(['kind', camelCase(one.command)]);
 

@@ -151,6 +151,26 @@ describe('changes on the page', () => {
     assert.doesNotMatch(text, /order |Tier|allow-/);
   });
 
+  it('accepts the examples that its fields show', async () => {
+    const forms = [['Rules', 'Add a rule…', ['ports', 'from', 'to', 'for', 'limit']], ['Blocks', 'Block an address…', ['address', 'for']]];
+    for (const [view, opener, names] of forms) {
+      await go(view);
+      await click(opener);
+      const hints = await dialog().locator('[placeholder]').evaluateAll(inputs => inputs.map(input => [input.name, input.placeholder]));
+      for (const [name, hint] of hints) {
+        assert.match(hint, /^such as /);
+        if (names.includes(name)) await dialog().locator(`[name=${name}]`).evaluate((input, text) => (input.value = text), hint.replace('such as ', ''));
+      }
+      await sees('If empty: it does not end', dialog());
+
+      await click('Preview');
+      await sees(/--for 2h/, dialog());
+      await dialog().getByRole('button', { name: 'Save' }).waitFor();
+      await click('Cancel');
+    }
+    await go('Rules');
+  });
+
   it('changes a rule in one step, which one click undoes', async () => {
     await click('Change… allow 5432/tcp --from role=web --to role=db');
     await preview({ From: 'web2', Comment: '' });

@@ -5,7 +5,7 @@
 import { proposeButton } from './commands.js';
 import { code, h, link, row, svg, table } from './dom.js';
 import { CHECK, ago, decisionText, many, number, some } from './format.js';
-import { field, listValues, showForm, textFlag } from './forms.js';
+import { field, lifetimeField, listValues, showForm, textFlag } from './forms.js';
 import { state, writingButton } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
 
@@ -90,8 +90,8 @@ export const blockAddress = address =>
     title: 'Block an address',
     values: { address },
     fields: values => [
-      field(values, 'address', 'Address or network', { hint: '203.0.113.7', required: true }),
-      h('.halves', field(values, 'reason', 'Reason'), field(values, 'for', 'Ends after', { hint: 'never, or 2h' })),
+      field(values, 'address', 'Address or network', { example: '203.0.113.7', required: true }),
+      h('.halves', field(values, 'reason', 'Reason'), lifetimeField(values)),
     ],
     command: values => ({ words: ['block', ...textFlag(values, 'for'), ...textFlag(values, 'reason'), '--', ...listValues(values.address)] }),
   });

@@ -21,25 +21,28 @@ export const labelChoices = () => [...new Set([...state.labels.values()].flatMap
 export const hostChoices = () => ['all', ...labelChoices(), ...state.members.keys()];
 
 /**
+ * A field shows only examples that can be typed. What an empty field means is said below it, because those words are no valid value.
  * @param {Values} values
  * @param {string} name
  * @param {string} label
- * @param {{hint?: string, choices?: string[], required?: boolean}} [options]
+ * @param {{example?: string, ifEmpty?: string, choices?: string[], required?: boolean}} [options]
  */
-export function field(values, name, label, { hint, choices, required } = {}) {
+export function field(values, name, label, { example, ifEmpty, choices, required } = {}) {
   const list = choices && `choices-${name}`;
-  const input = h('input.mono', { name, value: values[name] ?? '', placeholder: hint, list, required, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+  const note = ifEmpty && `note-${name}`;
+  const attributes = { name, value: values[name] ?? '', placeholder: example && `such as ${example}`, list, required, 'aria-describedby': note };
+  const options = choices?.map(value => h('option', { value }));
 
-  return [
-    h('label', label, input),
-    choices &&
-      h(
-        'datalist',
-        { id: list },
-        choices.map(value => h('option', { value })),
-      ),
-  ];
+  return h(
+    '',
+    h('label', label, h('input.mono', attributes, { autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' })),
+    ifEmpty && h('small.dim', { id: note }, `If empty: ${ifEmpty}`),
+    options && h('datalist', { id: list }, options),
+  );
 }
+
+/** @param {Values} values */
+export const lifetimeField = values => field(values, 'for', 'Ends after', { example: '2h', ifEmpty: 'it does not end' });
 
 /** @type {(values: Values, name: string, label: string) => Content} */
 export const checkbox = (values, name, label) => h('label.check', h('input', { type: 'checkbox', name, checked: name in values }), label);
@@ -57,7 +60,7 @@ export const menu = (values, name, label, choices) =>
   );
 
 /**
- * The values in a field with a list. Blanks separate them, unless they stand beside a comma. A field with only blanks hides its hint, so
+ * The values in a field with a list. Blanks separate them, unless they stand beside a comma. A field with only blanks hides its example, so
  * it does not count as omitted: it has one empty value, which the command refuses.
  * @param {string} [text]
  */

@@ -4,7 +4,7 @@
 /** @import {Values} from './forms.js' */
 
 import { h } from './dom.js';
-import { checkbox, field, hostChoices, listValues, menu, showForm } from './forms.js';
+import { checkbox, field, hostChoices, lifetimeField, listValues, menu, showForm } from './forms.js';
 import { state } from './frame.js';
 
 /** @type {[string, string][]} */
@@ -102,36 +102,39 @@ function toCommand(values, stored) {
 /** @param {Values} values */
 function fields(values) {
   const hosts = hostChoices();
-  const port = field(values, 'ports', 'Port or service', { hint: 'https, 8080/tcp or any', choices: state.facts.services, required: true });
-  const networks = field(values, 'from', 'From', { hint: 'anywhere' });
-  const on = field(values, 'on', 'Arriving at the interface', { hint: 'any' });
-  const outOn = field(values, 'outOn', 'Leaving at the interface', { hint: 'eth0', required: values.kind === 'masquerade' });
-  const at = field(values, 'at', 'At the hosts', { hint: 'this host', choices: hosts });
+  const port = field(values, 'ports', 'Port or service', { example: 'https, 8080/tcp', choices: state.facts.services, required: true });
+  const networks = field(values, 'from', 'From', { example: '10.0.0.0/24', ifEmpty: 'all clients' });
+  const on = field(values, 'on', 'Arriving at the interface', { example: 'eth1', ifEmpty: values.kind === 'masquerade' ? '' : 'all interfaces' });
+  const outOn = field(values, 'outOn', 'Leaving at the interface', { example: 'eth0', required: values.kind === 'masquerade' });
+  const at = field(values, 'at', 'At the hosts', { example: 'role=gateway', ifEmpty: 'this host', choices: hosts });
   const pastDocker = checkbox(values, 'pastDocker', 'Pass Docker, with a rule in iptables');
 
-  let usual = [port, field(values, 'from', 'From', { hint: 'anywhere', choices: hosts }), field(values, 'to', 'To', { hint: 'this host', choices: hosts })];
+  const from = field(values, 'from', 'From', { example: 'role=web', ifEmpty: 'all clients', choices: hosts });
+  const to = field(values, 'to', 'To', { example: 'role=db', ifEmpty: 'this host', choices: hosts });
+
+  let usual = [port, from, to];
   let rare = [
     menu(values, 'direction', 'Direction', DIRECTIONS),
-    values.kind === 'deny' ? field(values, 'except', 'Except', { hint: 'nobody', choices: hosts }) : [],
+    values.kind === 'deny' ? field(values, 'except', 'Except', { example: '10.0.0.7', choices: hosts }) : [],
     on,
     h('fieldset.form', h('legend', 'For forwarded connections'), outOn, at, values.kind === 'allow' ? pastDocker : []),
-    values.kind === 'allow' ? field(values, 'limit', 'Limit for each address', { hint: '6/30s' }) : checkbox(values, 'reject', 'Answer with an error'),
+    values.kind === 'allow' ? field(values, 'limit', 'Limit for each address', { example: '6/30s' }) : checkbox(values, 'reject', 'Answer with an error'),
   ];
   if (values.kind === 'portForward') {
-    usual = [port, field(values, 'to', 'Target', { hint: '10.0.0.5:80', required: true }), at];
-    const address = field(values, 'address', 'Only at the address', { hint: 'all addresses of the host' });
+    usual = [port, field(values, 'to', 'Target', { example: '10.0.0.5:80', required: true }), at];
+    const address = field(values, 'address', 'Only at the address', { example: '192.0.2.1', ifEmpty: 'all addresses of the host' });
     rare = [address, networks, on, checkbox(values, 'masquerade', 'Hide the clients behind the address of the host'), pastDocker];
   } else if (values.kind === 'masquerade') {
     usual = [on, outOn, at];
-    const source = field(values, 'source', 'Leave with the address', { hint: 'that of the interface' });
-    rare = [networks, source, field(values, 'except', 'Except to the networks', { hint: 'none' }), pastDocker];
+    const source = field(values, 'source', 'Leave with the address', { example: '192.0.2.1', ifEmpty: 'the address of the interface' });
+    rare = [networks, source, field(values, 'except', 'Except to the networks', { example: '10.0.0.0/8' }), pastDocker];
   }
 
   const isOpen = RARE.some(name => values[name]) || (Boolean(values.from) && !['allow', 'deny'].includes(values.kind));
   return [
     menu(values, 'kind', 'Action', KINDS),
     usual,
-    h('.halves', field(values, 'comment', 'Comment'), field(values, 'for', 'Ends after', { hint: 'never, or 2h' })),
+    h('.halves', field(values, 'comment', 'Comment'), lifetimeField(values)),
     h('details', { open: isOpen }, h('summary', 'More options'), h('.form', rare)),
   ];
 }

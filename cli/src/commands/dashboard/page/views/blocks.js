@@ -59,7 +59,7 @@ function searchForm(searched) {
     location.hash = address(typed ? ['blocks', typed] : ['blocks']);
   };
 
-  const input = h('input', { type: 'search', name: 'address', value: searched, placeholder: '203.0.113.7', 'aria-label': 'Address' });
+  const input = h('input', { type: 'search', name: 'address', value: searched, placeholder: 'such as 203.0.113.7', 'aria-label': 'Address' });
   return h('form.tools', { onsubmit }, input, h('button', 'Is it blocked?'));
 }
 

@@ -151,9 +151,9 @@ const protect = ({ name }) =>
     title: `Protect ${name}`,
     fields: values => [
       h('p', 'This closes all ports except those of SSH and the cluster.'),
-      field(values, 'allow', 'Ports that stay open for everybody', { hint: 'https, 8080/tcp', choices: state.facts.services }),
-      field(values, 'label', 'Labels', { hint: 'role=web', choices: labelChoices() }),
-      field(values, 'ssh-from', 'SSH only from', { hint: 'anywhere' }),
+      field(values, 'allow', 'Ports that stay open for everybody', { example: 'https, 8080/tcp', choices: state.facts.services }),
+      field(values, 'label', 'Labels', { example: 'role=web', choices: labelChoices() }),
+      field(values, 'ssh-from', 'SSH only from', { example: '10.0.0.0/24', ifEmpty: 'the clients of SSH stay as they are' }),
       checkbox(values, 'observe', 'Close nothing yet, and only record what would be denied'),
     ],
     command: values => ({ words: ['protect', name, ...['allow', 'label', 'ssh-from'].flatMap(flag => listFlags(values, flag)), ...switchFlag(values, 'observe')] }),
@@ -174,7 +174,7 @@ function label({ name }) {
     title,
     fields: values => [
       present.size > 0 && h('ul.form', [...present].map(item)),
-      field(values, 'label', 'Add or change one label', { hint: 'role=web', choices: labelChoices(), required: true }),
+      field(values, 'label', 'Add or change one label', { example: 'role=web', choices: labelChoices(), required: true }),
     ],
     command: ({ label = '' }) => ({ words: ['label', '--', name, label.trim()].filter(Boolean) }),
     undo: ({ label }) => restore(label.trim().split('=')[0]),
@@ -188,7 +188,7 @@ function addHost() {
   const title = 'Add a host';
   const fields = [
     h('p', 'Install appliance on the new host first. The command for it works once, within an hour.'),
-    field({}, 'label', 'Labels, with which the host is protected when it joins', { hint: 'role=web', choices: labelChoices() }),
+    field({}, 'label', 'Labels, with which the host is protected when it joins', { example: 'role=web', choices: labelChoices() }),
     checkbox({}, 'restricted', 'Restricted: root on this host cannot change the cluster'),
   ];
   const form = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields));
