@@ -106,7 +106,7 @@ fn ends(args: &Trace) -> Result<(String, String), CommandError> {
 }
 
 /// Replaces the name of a service by its port, because the node does not have the names of this machine.
-fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
+pub(super) fn with_port_number(to: &str, services: &Services) -> Result<String, CommandError> {
     let is_address = to.split('/').next().is_some_and(|server| server.parse::<IpAddr>().is_ok());
     let named = to
         .rsplit_once(':')
@@ -135,7 +135,11 @@ fn with_example(problem: &str) -> CommandError {
 }
 
 /// One pair for each host that a label stands for.
-async fn pairs(client: &Client, from: &str, to: &str) -> Result<Vec<(String, String)>, CommandError> {
+pub(super) async fn pairs(
+    client: &Client,
+    from: &str,
+    to: &str,
+) -> Result<Vec<(String, String)>, CommandError> {
     let mut ends = Vec::new();
     for end in [from, to] {
         let Some(equals) = end.rfind('=') else {

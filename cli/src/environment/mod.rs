@@ -220,12 +220,18 @@ impl Environment {
     /// The client for the node that flags, environment variables and files name. Warnings about the configuration go to
     /// standard error.
     pub(crate) fn client(&mut self) -> Result<Client, CommandError> {
+        let connection = self.connection()?;
+        self.client_of(&connection)
+    }
+
+    /// The connection that the flags and the variables choose. This prints the warnings about its files.
+    pub(crate) fn connection(&mut self) -> Result<Connection, CommandError> {
         let read = |path: &Path| std::fs::read(path);
         let resolved = config::resolve(&self.flags, &self.variables, &read)?;
         for warning in &resolved.warnings {
             self.console.warn(warning);
         }
-        self.client_of(&resolved.connection)
+        Ok(resolved.connection)
     }
 
     /// The arguments with which another `ctl` uses the same node.

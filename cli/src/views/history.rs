@@ -92,7 +92,7 @@ pub(crate) fn who(spec: &RevisionSpec) -> &str {
     if spec.person.is_empty() { spec.author.trim_start_matches(NODE) } else { &spec.person }
 }
 
-fn actions(spec: &RevisionSpec, limit: usize) -> Vec<Cell> {
+pub(crate) fn actions(spec: &RevisionSpec, limit: usize) -> Vec<Cell> {
     if spec.is_join {
         return vec![plain("joined the cluster")];
     }
@@ -134,7 +134,7 @@ fn phrase(change: &ObjectChange) -> Option<(String, String)> {
 
 /// The default reason of `undo` and `rollback` has the API's word for a change. The history stores only the text of a reason, so this
 /// compares all of it, and any other reason stays as its author wrote it.
-fn reason(stored: &str) -> String {
+pub(crate) fn reason(stored: &str) -> String {
     match stored.split(' ').find_map(|word| word.parse().ok()) {
         Some(change) if stored == rollback::reason(change, true) => format!("undo change {change}"),
         Some(change) if stored == rollback::reason(change, false) => format!("rollback to change {change}"),

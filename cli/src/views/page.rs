@@ -6,6 +6,7 @@
 use appliance_resources::Message;
 use appliance_resources::message::Style;
 use appliance_resources::text::printable;
+use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::{Mark, Screen, Tone};
@@ -24,9 +25,11 @@ const TITLE_WIDTH_MAX: usize = 20;
 const CONTINUATION: &str = " \\";
 
 /// A piece of text with one tone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Span {
     text: String,
+    /// The web page gets the same field as in the parts of a message.
+    #[serde(rename = "style")]
     tone: Tone,
 }
 

@@ -1,6 +1,7 @@
 //! What a terminal can show: its width, colours, and symbols beyond ASCII.
 
 use anstyle::{AnsiColor, Style};
+use serde::Serialize;
 
 /// The width of a screen that does not tell its size. No line is wrapped there.
 pub(crate) const UNLIMITED: usize = 100_000;
@@ -14,7 +15,7 @@ pub(crate) struct Screen {
 }
 
 /// What a piece of text means. Its colour only repeats what the words say.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) enum Tone {
     #[default]
     Plain,

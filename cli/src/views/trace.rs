@@ -10,7 +10,7 @@ use appliance_protocol::queries::trace::received::{
 use appliance_resources::packet::check::Check;
 use appliance_resources::packet::{ICMP, ICMP_V6};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, EntityRule, PolicyType, Port, Rule};
+use appliance_resources::{Action, EntityRule, Kind, PolicyType, Port, Rule};
 
 use super::page::{INDENT, Page, Span};
 use super::remedy;
@@ -173,11 +173,13 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, is
         page.paragraph(INDENT, &[Span::new(text, Tone::Faint)]);
     }
 
-    let unprotected = answer.remarks.iter().find(|remark| remark.kind == NoteKind::UnprotectedClient);
-    if matches!(last.check, Some(Check::End | Check::EndOfTier)) {
-        closest_rules(page, half, asked, unprotected.is_some());
+    for (rule, why) in closest(answer, half, asked) {
+        page.paragraph(INDENT, &[&[Span::plain("Closest rule: ")], &rule[..]].concat());
+        if let Some(why) = why {
+            page.message(2 * INDENT, format!("But {why}."), Tone::Plain);
+        }
     }
-    if let Some(remark) = unprotected {
+    if let Some(remark) = answer.remarks.iter().find(|remark| remark.kind == NoteKind::UnprotectedClient) {
         page.message(INDENT, format!("{}.", remark.text), Tone::Warning);
     }
     if let Some(text) = &half.remedy {
@@ -185,27 +187,30 @@ fn decision(page: &mut Page, answer: &Answer, half: &Half, asked: &Asked<'_>, is
     }
 }
 
-/// The rules that allow the port, but not for this connection. If the client only lacks its protection, it can have the label of a rule.
-fn closest_rules(page: &mut Page, half: &Half, asked: &Asked<'_>, lacks_protection: bool) {
-    let Some((protocol, port)) = asked.service.filter(|(protocol, _)| ![ICMP, ICMP_V6].contains(protocol))
+/// If no rule allows the connection: the rules that allow its port, each with the reason why it does not match. If the client only lacks
+/// its protection, it can have the label of a rule, so that rule gets no reason.
+pub(crate) fn closest(answer: &Answer, half: &Half, asked: &Asked<'_>) -> Vec<(Cell, Option<String>)> {
+    let lacks_rule =
+        deciding_step(half).is_some_and(|step| matches!(step.check, Some(Check::End | Check::EndOfTier)));
+    let Some((protocol, port)) =
+        asked.service.filter(|(protocol, _)| lacks_rule && ![ICMP, ICMP_V6].contains(protocol))
     else {
-        return;
+        return Vec::new();
     };
     let allows_port = |step: &&Step| {
         let rule = step.content.as_ref();
         rule.is_some_and(|rule| rule.action == Action::Allow && has_port(rule, protocol, port))
     };
 
+    let lacks_protection = answer.remarks.iter().any(|remark| remark.kind == NoteKind::UnprotectedClient);
+    let reason = |step: &Step| {
+        let is_about_labels = matches!(step.mismatch, Some(Condition::Source(EntityCondition::Selector)));
+        (!(lacks_protection && is_about_labels)).then(|| mismatch(step, asked.from))
+    };
+
     let mut closest: Vec<&Step> = half.steps.iter().filter(allows_port).collect();
     closest.dedup_by(|next, one| one.policy == next.policy);
-    for step in closest.into_iter().take(CLOSEST_MAX) {
-        page.paragraph(INDENT, &[&[Span::plain("Closest rule: ")], &name(step)[..]].concat());
-
-        let is_about_labels = matches!(step.mismatch, Some(Condition::Source(EntityCondition::Selector)));
-        if !(lacks_protection && is_about_labels) {
-            page.message(2 * INDENT, format!("But {}.", mismatch(step, asked.from)), Tone::Plain);
-        }
-    }
+    closest.into_iter().take(CLOSEST_MAX).map(|step| (name(step), reason(step))).collect()
 }
 
 /// Whether a rule is for this port, whoever the client is.
@@ -254,12 +259,20 @@ fn each_rule(page: &mut Page, half: &Half) {
     let verb = if half.direction == PolicyType::Egress { "LEAVES" } else { "ARRIVES AT" };
     let interface = if half.interface == "*" { String::new() } else { format!(" ON {}", half.interface) };
 
+    page.separate();
+    page.paragraph(INDENT, &[Span::new(format!("{verb} {}{interface}", half.node), Tone::Faint)]);
+    page.table(&["", ""], &rule_rows(half));
+}
+
+/// The result and the name of each rule on the way of the packet.
+pub(crate) fn rule_rows(half: &Half) -> Vec<Vec<Cell>> {
     let mut rows = Vec::new();
     for step in &half.steps {
-        let mut text = match step.policy {
-            Some(_) => name(step),
-            None if step.action.is_some() => plain(cause(&as_live(step), None).text()),
-            None => continue,
+        // The network set of a block is no rule.
+        let mut text = match &step.policy {
+            Some(policy) if policy.kind != Kind::GlobalNetworkSet.name() => name(step),
+            _ if step.action.is_some() => plain(cause(&as_live(step), None).text()),
+            _ => continue,
         };
         if step.action.is_none() && step.rule.is_some() {
             text.push(Span::new(format!("  ({})", mismatch(step, "the client")), Tone::Faint));
@@ -267,10 +280,7 @@ fn each_rule(page: &mut Page, half: &Half) {
         rows.push(vec![action_cell(step), text]);
     }
     rows.dedup();
-
-    page.separate();
-    page.paragraph(INDENT, &[Span::new(format!("{verb} {}{interface}", half.node), Tone::Faint)]);
-    page.table(&["", ""], &rows);
+    rows
 }
 
 /// A rule as its command, or else by its policy and its content.
