@@ -281,9 +281,7 @@ impl Console {
                 self.omitted_warnings.push(warning.clone());
                 continue;
             }
-            self.outcome
-                .record()
-                .note_warning(warning.reason, &self.warnings.located(warning.text()).to_string());
+            self.outcome.record().note_warning(warning.reason, self.warnings.located(warning.text()));
             self.warnings.add(std::iter::once(warning.text()));
         }
         self.print_warnings();
@@ -312,7 +310,7 @@ impl Console {
     pub(crate) fn warn_with_reason(&mut self, reason: WarningReason, warning: impl Into<Message>) {
         let warning = warning.into();
         if self.collects_output {
-            self.outcome.record().note_warning(reason, &warning.to_string());
+            self.outcome.record().note_warning(reason, &warning);
         }
 
         let warning = self.fitting(warning);

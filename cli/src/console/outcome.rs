@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_protocol::queries::login_check::Login;
-use appliance_resources::ResourceKey;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::command_result::ResultAction;
+use appliance_resources::{Message, ResourceKey};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::lagging::{Intent, NotInForce};
@@ -154,14 +154,15 @@ impl Record {
         }
     }
 
-    /// A text keeps the reason with which it came first.
-    pub(crate) fn note_warning(&mut self, reason: WarningReason, message: &str) {
-        if self.warnings.iter().all(|known| known.message != message) {
-            self.warnings.push(CommandWarning {
-                reason,
-                message: message.to_owned(),
-                ..CommandWarning::default()
-            });
+    /// A text keeps the reason with which it came first. Only the web page also gets its parts, which have the words for people.
+    pub(crate) fn note_warning(&mut self, reason: WarningReason, warning: impl Into<Message>) {
+        let mut warning = CommandWarning::new(reason, warning);
+        if !self.is_for_person {
+            warning.parts = Message::default();
+        }
+
+        if self.warnings.iter().all(|known| known.message != warning.message) {
+            self.warnings.push(warning);
         }
     }
 }

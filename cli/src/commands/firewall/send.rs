@@ -388,7 +388,7 @@ fn applied(status: &CommandStatus) -> impl Iterator<Item = Change> {
 /// Prints the warnings that are not printed yet.
 pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
     for warning in &status.warnings {
-        env.console.outcome().record().note_warning(warning.reason, &warning.message);
+        env.console.outcome().record().note_warning(warning.reason, warning.text());
     }
     let warnings = status.warnings.iter().filter(|warning| warning.reason != WarningReason::StillBlocked);
     env.console.warn_of(warnings);
