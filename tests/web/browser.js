@@ -104,21 +104,32 @@ async function checkLooks(name, where) {
   }
 }
 
-/** Adds members to the status that the node sends, because one machine cannot run a thousand nodes. */
-const withHosts = count => page =>
+/** Adds members to the status that the node sends, because one machine cannot run a thousand nodes. Those in `silent` do not answer. */
+const withHosts = (count, silent) => page =>
   page.route('**/cluster/status', async route => {
     const json = await (await route.fetch()).json();
     const [member] = json.members;
     while (json.members.length < count) json.members.push({ ...member, id: `x${json.members.length}`, name: `z${json.members.length}`, role: 'replica', leader: false });
+    json.members.filter(({ name }) => silent.includes(name)).forEach(one => Object.assign(one, { reachable: false, lastContactMs: 7_200_000 }));
     await route.fulfill({ json });
   });
 
 const ROLES = 'web api db cache queue search mail dns proxy build metrics logs vault batch files auth billing ledger video chat'.split(' ');
 
-/** Adds hosts with labels, and answers the map's queries for traffic with the most flows that a node sends. */
-const withFleet = count => async page => {
-  await withHosts(count)(page);
+/** Adds hosts with labels and with the ports of db1, and answers the large queries for traffic with the most flows that a node sends. */
+const withFleet = (count, silentCount = 0) => async page => {
   const numbers = Array.from({ length: count - 3 }, (_, index) => index + 3);
+  const silent = numbers.slice(numbers.length - silentCount).map(number => `z${number}`);
+  await withHosts(count, silent)(page);
+
+  await page.route('**/exposures?*', async route => {
+    const { hosts } = route.request().postDataJSON().spec;
+    if (!hosts.some(name => name.startsWith('z'))) return route.fallback();
+
+    const json = await (await route.fetch({ postData: { spec: { hosts: ['db1'] } } })).json();
+    json.status.hosts = hosts.map(name => ({ ...json.status.hosts[0], name }));
+    await route.fulfill({ json });
+  });
   await page.route('**/hostendpoints?*', async route => {
     const json = await (await route.fetch()).json();
     const labels = number => ({ role: ROLES[number % ROLES.length], site: `site-${number % 7}`, rack: `a-long-name-for-the-rack-${number % 200}` });
@@ -132,11 +143,13 @@ const withFleet = count => async page => {
     return { ...ends, verdict, direction: 'Incoming', protocol: 6, port: 8000 + (index % 13), count: 1 + (index % 50), answered: 1, open: 0, perMinute: [], firstSecondsAgo: 60, lastSecondsAgo: 1 };
   };
   await page.route('**/traffics?*', async route => {
-    const { limit, verdicts } = route.request().postDataJSON().spec.filter;
-    if (limit < 2_000) return route.fallback();
-    const json = await (await route.fetch()).json();
-    const flows = Array.from({ length: limit }, (_, index) => flow(index, verdicts[index % verdicts.length]));
-    await route.fulfill({ json: { status: { ...json.status, flows, moreFlows: 1_500 } } });
+    const { hosts, filter: { limit, verdicts } } = route.request().postDataJSON().spec;
+    if (hosts.length > 0) return route.fallback();
+
+    const { status } = await (await route.fetch()).json();
+    status.unknown = Object.fromEntries(silent.map(name => [name, 'does not answer']));
+    if (limit >= 500) Object.assign(status, { flows: Array.from({ length: limit }, (_, index) => flow(index, verdicts[index % verdicts.length])), moreFlows: 1_500 });
+    await route.fulfill({ json: { status } });
   });
 };
 

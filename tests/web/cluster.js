@@ -78,8 +78,8 @@ class Cluster {
     return ['--socket', `${this.folder}/web1-run/appliance.sock`];
   }
 
-  run(parameters, input = '') {
-    return spawnSync('ip', ['netns', 'exec', 'web1', APPLIANCE, 'ctl', ...this.socket, ...parameters], { input, encoding: 'utf8', maxBuffer: Infinity });
+  run(parameters, input = '', variables = {}) {
+    return spawnSync('ip', ['netns', 'exec', 'web1', APPLIANCE, 'ctl', ...this.socket, ...parameters], { input, env: { ...process.env, ...variables }, encoding: 'utf8', maxBuffer: Infinity });
   }
 
   /** Runs a command that must succeed. `line` is divided at its blanks. */
@@ -87,6 +87,11 @@ class Cluster {
     const { status, stdout, stderr } = this.run([...line.split(' '), ...(reason ? ['--reason', reason] : [])], input);
     if (status !== 0) throw new Error(`ctl ${line}: ${stderr}`);
     return stdout;
+  }
+
+  /** What a command prints on a terminal. */
+  terminal(line) {
+    return this.run(line.split(' '), '', { APPLIANCE_OUTPUT: 'pretty' }).stdout;
   }
 
   /** Applies objects, each given as kind, name and spec. */

@@ -83,6 +83,7 @@ describe('changes on the page', () => {
       for (const trial of [false, true]) assert.ok((await act('run', { command, trial })).error, JSON.stringify(command));
     }
     assert.ok((await act('token', { words: [] })).error);
+    assert.ok((await act('remove', { name: 'db1' })).error);
     assert.equal(revision(), before);
     await close(viewer);
   });
@@ -371,6 +372,91 @@ describe('changes on the page', () => {
     assert.match(cluster.ctl('token list -o json'), /"restricted": true/);
   });
 
+  it('changes the SSH clients of a host, on trial if some lose access', async () => {
+    await show(page, 'hosts/db1');
+    await click('SSH clients… of db1');
+    assert.equal(await dialog().getByLabel('SSH only from').inputValue(), '10.0.2.0/24');
+    await checkLooks('form of the SSH clients', page);
+    await preview({ 'SSH only from': ' ' });
+    await dialog().getByRole('alert').waitFor();
+
+    await click('Back');
+    await preview({ 'SSH only from': '10.0.2.0/24 10.0.9.0/24' });
+    await tableRow('db1 after this change', /22\/tcp .*10\.0\.9\.0\/24/);
+    assert.equal(await cluster.reaches('laptop', 'db1', 22), false);
+    await save();
+    await expectOpen('laptop', 'db1', 22, true);
+
+    await click('SSH clients… of db1');
+    await preview({ 'SSH only from': '10.0.9.0/24' });
+    await sees('fewer clients can reach SSH on db1');
+    await save('Start the trial');
+    await expectOpen('backup', 'db1', 22, false);
+    await click(/^Revert now/);
+    await expectOpen('backup', 'db1', 22, true);
+    assert.match(cluster.ctl('export'), /protect db1 --label role=db --ssh-port 22 --ssh-from 10\.0\.2\.0\/24,10\.0\.9\.0\/24$/m);
+  });
+
+  it('unprotects a host after its plan, whose warnings show commands as code', async () => {
+    cluster.ctl('allow ssh --from role=web --to db1 --remove --wait');
+    await show(page, 'hosts/web2');
+    await click('Unprotect… web2');
+    await tableRow('web2 after this change', /9100\/tcp .*nobody anyone/);
+    await tableRow('db1 after this change', /5432\/tcp .*role=web \(2 hosts\) role=web \(1 host\)/);
+
+    await dialog().getByText('This closes more than the command names').click();
+    await dialog().locator('details code', { hasText: /^appliance undo$/ }).waitFor();
+    assert.doesNotMatch(await dialog().innerText(), /`|appliance ctl/);
+    assert.equal(await cluster.reaches('laptop', 'web2', 9100), false);
+    await save();
+    await expectOpen('laptop', 'web2', 9100, true);
+    await sees('It is not protected');
+    assert.equal(await page.getByRole('button', { name: /^(Unprotect|SSH clients)/ }).count(), 0);
+
+    await click('Undo');
+    await expectOpen('laptop', 'web2', 9100, false);
+    await expectOpen('web2', 'db1', 5432, true);
+  });
+
+  it('offers no SSH clients for an observed host, because that command would close it', async () => {
+    cluster.ctl('protect web2 --observe --yes --wait');
+    await sees('It is only observed');
+
+    await page.getByRole('button', { name: 'Unprotect… web2' }).waitFor();
+    assert.equal(await page.getByRole('button', { name: /^SSH clients/ }).count(), 0);
+    cluster.ctl('protect web2 --yes --wait');
+  });
+
+  it('removes a host after its plan, and the host stays closed', async () => {
+    await show(page, 'hosts/web1');
+    await click('Remove… web1');
+    await sees('This page is connected to web1', dialog());
+    await click('Close');
+
+    cluster.ctl('allow 7404/tcp --to web2 --wait');
+    await show(page, 'hosts/web2');
+    await click('Remove… web2');
+    await click('Preview');
+    await sees('stay stored', dialog());
+    await sees('Without it: 2 of 2 voting hosts in contact, 2 needed. If another one fails, nothing can be changed.');
+    await tableRow('db1 after this change', /5432\/tcp .*role=web \(2 hosts\) role=web \(1 host\)/);
+    assert.doesNotMatch(await dialog().innerText(), /web2 after this change/);
+
+    await click('Back');
+    await dialog().getByLabel(/^Also delete/).check();
+    await click('Preview');
+    await sees('appliance member remove web2 --purge');
+    await sees(/deletes its labels, its protection and \d+ own rules?\./);
+    await checkLooks('plan of a removal', page);
+    assert.match(cluster.ctl('member list'), /web2/);
+
+    await save('Remove');
+    await sees('2 of 2 hosts');
+    assert.doesNotMatch(cluster.ctl('member list') + cluster.ctl('export'), /web2/);
+    await expectOpen('web2', 'db1', 5432, false);
+    assert.equal(await cluster.reaches('laptop', 'web2', 9100), false);
+  });
+
   it('tries each change if the cluster requires that, and keeps it from another machine', async () => {
     cluster.ctl('apply -f -', { input: JSON.stringify({ apiVersion: 'appliance/v1', kind: 'SafetySettings', metadata: { name: 'default' }, spec: { requireTrial: true } }) });
     assert.deepEqual(page.problems, []);
@@ -386,6 +472,25 @@ describe('changes on the page', () => {
     await click('Keep');
     await eventually('the stored rule', () => cluster.ctl('export').includes('allow 7300/tcp --to db1'));
     assert.ok(await cluster.reaches('laptop', 'db1', 7300));
+
+    await show(page, 'hosts/db1');
+    await click('Unprotect… db1');
+    await save('Start the trial');
+    await expectOpen('laptop', 'db1', 9100, true);
+    await click(/^Revert now/);
+    await expectOpen('laptop', 'db1', 9100, false);
     assert.deepEqual(page.problems, []);
+  });
+
+  it('keeps the protection of a removed host unless the user deletes it', async () => {
+    page = await open(url);
+    await show(page, 'hosts/db1');
+    await click('Remove… db1');
+    await click('Preview');
+    await save('Remove');
+
+    await sees('1 of 1 host');
+    assert.match(cluster.ctl('get hostendpoints'), /db1/);
+    assert.equal(await cluster.reaches('laptop', 'db1', 9100), false);
   });
 });

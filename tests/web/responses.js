@@ -13,20 +13,23 @@ const { RESPONSES } = process.env;
  * @type {[request: RegExp, part: '' | 'status' | 'items', ...types: string[]][]}
  */
 const TYPES = [
+  [/^\/actions\/removal /, '', 'host_forms.js Removal'],
   [/^\/actions\//, '', 'commands.js Result'],
   [/^\/changes\//, '', 'views/changes.js Change'],
   [/^\/cluster\/status/, '', 'api.js Cluster'],
+  [/^\/effects\//, '', 'views/changes.js Effects'],
   [/^\/facts/, '', 'frame.js Facts'],
+  [/^\/history/, '', 'api.js History'],
+  [/^\/pairs/, '', 'views/trace.js Pairs'],
+  [/^\/ssh\//, '', 'host_forms.js Ssh'],
   [/\/exposures .*"address"/, 'status', 'views/blocks.js BlockedAddress'],
   [/\/exposures /, 'status', 'views/host.js WithTiers', 'frame.js OpenTrial'],
   [/\/hostendpoints /, 'items', 'api.js Endpoint'],
   [/\/impacts .*\?observed=true$/, 'status', 'stopped.js ObservedImpact'],
   [/\/impacts {"spec":{"trial"/, 'status', 'views/changes.js TrialImpact'],
-  [/\/impacts /, 'status', 'impact.js Impact'],
   [/\/nodereports\//, 'status', 'views/host.js Report'],
   [/\/nodes /, 'items', 'api.js Node'],
-  [/\/revisions /, '', 'api.js Revisions'],
-  [/\/revisions\//, '', 'api.js Revision'],
+  [/\/revisions\//, '', 'frame.js Revision'],
   [/\/ruleusages /, 'status', 'api.js RuleUsage'],
   [/\/selfsubjectreviews /, 'status', 'frame.js Identity'],
   [/\/traces /, 'status', 'views/trace.js Answer'],
@@ -46,6 +49,7 @@ const RARE = [
   ['Block', 'resources/analysis/src/exposure/host.rs', 'Block', 'host'],
   ['BlockedAddress', 'resources/protocol/src/queries/exposure.rs', 'AddressStatus', 'notes'],
   ['Cause', 'resources/analysis/src/blocked_address.rs', 'Cause', 'list owner host expires'],
+  ['Cluster', 'resources/protocol/src/status.rs', 'ClusterStatus', 'alarmParts'],
   ['Decision', 'resources/analysis/src/traffic/flow.rs', 'Description', 'command'],
   ['EndpointReport', 'resources/src/kinds/node_report.rs', 'EndpointReport', 'reason unlistedPolicies profiles'],
   ['Exposures', 'resources/protocol/src/queries/exposure.rs', 'ExposureStatus', 'neverBlocked'],
@@ -54,7 +58,7 @@ const RARE = [
   ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'ForwardedPath', 'from to isOpen partly'],
   ['Forwarding', 'resources/analysis/src/exposure/forwarding.rs', 'Forwarding', 'paths'],
   ['HostExposure', 'resources/analysis/src/exposure/host.rs', 'Exposure', 'namedBehindNat otherFirewalls'],
-  ['HostExposure', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'natAddresses relay expiredTrial'],
+  ['HostExposure', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'natAddresses relay'],
   ['HostState', 'resources/src/host/state.rs', 'Gap', 'name'],
   ['HostState', 'resources/src/host/state.rs', 'HostState', 'policyMayBeOld'],
   ['Impact', 'resources/analysis/src/policy_tests/outcome.rs', 'CaseReport', 'test case'],
@@ -64,7 +68,7 @@ const RARE = [
   ['Ports', 'resources/analysis/src/exposure/host.rs', 'HostExposure', 'followedNames'],
   ['Report', 'resources/src/kinds/node_report.rs', 'DriftReport', 'lastRepair lastChange'],
   ['Report', 'resources/src/kinds/node_report.rs', 'NodeReportStatus', 'message drift'],
-  ['Revision', 'resources/src/kinds/revision.rs', 'RevisionSpec', 'person action'],
+  ['Revision', 'resources/src/kinds/revision.rs', 'RevisionSpec', 'person'],
 ];
 
 /** @param {import('playwright-core').Page} page */

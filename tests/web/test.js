@@ -51,6 +51,92 @@ describe('the page', () => {
     for (const path of ['/cluster/snapshot', '/apis/appliance/v1/jointokens', '/apis/appliance/v1/trials/%2e%2e']) assert.equal(await status(path, secret), 404, path);
   });
 
+  it('says why it refuses a request that is too large or too deep', async () => {
+    const refusal = (path, kind) =>
+      page.evaluate(async ([path, kind]) => {
+        const nested = levels => (levels > 0 ? [nested(levels - 1)] : 1);
+        const bodies = { large: () => ({ spec: { from: 'x'.repeat(9 << 20) } }), deep: () => ({ spec: nested(200) }), long: () => ({ command: { words: ['block', '1'.repeat(1 << 20)] } }) };
+        const error = await (await import('/api.js')).request(path, bodies[kind]?.()).catch(error => error);
+        return `${error.status} ${error.message}`;
+      }, [path, kind]);
+
+    for (const path of ['/apis/appliance/v1/impacts', '/actions/preview']) {
+      assert.match(await refusal(path, 'large'), /^413 the request is too large: it has \d+ bytes, and the limit is 8388608$/);
+      assert.match(await refusal(path, 'deep'), /^400 the request is too deep: it has more than 64 levels/);
+    }
+    assert.match(await refusal('/actions/preview', 'long'), /^413 the request is too large for one command/);
+    for (const length of [10_000, 100_000]) assert.match(await refusal(`/history?search=${'x'.repeat(length)}`), /^414 the request is too large/);
+
+    await show(page, 'changes');
+    await page.getByRole('searchbox').fill('x'.repeat(10_000));
+    await sees('The history is not known: the request is too large');
+    await page.getByRole('searchbox').fill('');
+  });
+
+  it('shows no lag after a change that concerns no host', async () => {
+    cluster.ctl('token create');
+    await show(page, 'overview');
+    await tableRow('Last changes', /created token/);
+
+    for (const host of Object.keys(HOSTS)) await tableRow('Hosts', new RegExp(`${host} .* now up to date$`));
+    assert.doesNotMatch(await page.locator('#live').innerText(), /change/);
+  });
+
+  it('tells the ports that are open to anyone from those that are open to some', async () => {
+    await show(page, 'hosts');
+    const cell = (host, heading) => page.getByRole('row', { name: host }).locator(`[data-heading="${heading}"]`).innerText();
+
+    assert.deepEqual([await cell('db1', 'Open to anyone'), await cell('db1', 'Open to some')], ['22', '873, 5432']);
+    assert.deepEqual([await cell('web1', 'Open to anyone'), await cell('web1', 'Open to some')], ['22, 443', '-']);
+  });
+
+  it('traces in the words of the terminal, and takes labels and services', async () => {
+    await show(page, 'trace/10.0.9.7/db1/TCP/postgresql');
+    await sees('Denied at db1: no rule allows it');
+    await sees('Closest rule: allow 5432/tcp --from role=web --to role=db, but 10.0.9.7 is not one of its clients.');
+
+    const terminal = cluster.terminal('trace 10.0.9.7 db1:5432 --rules').replace(/\s+/g, ' ');
+    const rows = await page.getByRole('table', { name: 'Arrives at db1' }).getByRole('row').allInnerTexts();
+    assert.ok(rows.length > 2);
+    for (const row of rows) assert.ok(terminal.includes(row.replace(/\s+/g, ' ')), `${row} is not in ${terminal}`);
+    assert.doesNotMatch(await page.locator('main').innerText(), /differs in|selector|[Tt]ier|allow-/);
+    await page.getByText('Details for authors of YAML').click();
+    await sees('differs in source.selector');
+    await assertAccessible('trace with its policies');
+
+    await page.getByLabel('From').fill('role=web');
+    await page.getByLabel('To', { exact: true }).fill('role=db');
+    await button('Trace').click();
+    await sees('Allowed for each of 2 pairs of hosts');
+    await assertAccessible('trace of labels');
+    await page.getByRole('link', { name: 'Why: web2 to db1' }).click();
+    await page.getByRole('heading', { name: 'Allowed at db1 by allow 5432/tcp --from role=web --to role=db' }).waitFor();
+
+    await show(page, 'trace/role=web/role=web/TCP/9100');
+    await sees('Denied for each of 2 pairs of hosts');
+    await show(page, 'trace/role=mail/db1/TCP/25');
+    await sees('no host has role=mail');
+    assert.doesNotMatch(await page.locator('main').innerText(), /`/);
+  });
+
+  it('lists the changes that the terminal lists, with their YAML one click away', async () => {
+    await show(page, 'changes');
+    await page.getByRole('link', { name: /^joined the cluster change \d+, db1/ }).waitFor();
+    const numbers = await page.locator('.pick a').evaluateAll(links => links.map(link => link.hash.split('/')[1]));
+    assert.deepEqual(numbers, cluster.terminal('history --limit 50').match(/(?<=^ {2})\d+/gm));
+    assert.doesNotMatch(await page.locator('main').innerText(), /apply (tier|node)|system:/);
+
+    await page.getByRole('link', { name: /^apply globalnetworkset office/ }).click();
+    await page.getByRole('heading', { name: 'apply globalnetworkset office' }).waitFor();
+    assert.doesNotMatch(await page.locator('main').innerText(), /apiVersion/);
+    await page.getByText('Details in YAML').click();
+    await sees('apiVersion: projectcalico.org/v3');
+
+    await page.getByRole('link', { name: /^joined the cluster/ }).first().click();
+    await page.getByRole('heading', { name: 'joined the cluster' }).waitFor();
+    assert.equal(await page.locator('main button.writes').count(), 0);
+  });
+
   it('explains each flow as the kernel has decided it', async () => {
     await show(page, 'traffic');
     await page.getByRole('radio', { name: 'All', exact: true }).check();
@@ -62,7 +148,7 @@ describe('the page', () => {
       const { flows } = JSON.parse(cluster.ctl(`flows ${to} --address ${source} --port ${port} -o json`));
       const decided = flows.find(flow => flow.verdict !== 'WouldDeny');
       if (decided) assert.ok(verdict.includes(decided.why), verdict);
-      else await sees(`Then it would be denied by policy ${flows[0].policy.name}`);
+      else await sees(`Then it would be denied: policy ${flows[0].policy.name}`);
       assert.deepEqual([verdict.startsWith('Allowed'), await cluster.reaches(from, to, port)], [isAllowed, isAllowed], verdict);
     }
   });
@@ -98,7 +184,7 @@ describe('the page', () => {
 
   it('asks again for the effects of a change after that query has failed', async () => {
     let isFailing = true;
-    const other = await open(url, other => other.route('**/impacts?*', route => (isFailing ? route.fulfill({ status: 503, json: { message: 'no leader elected' } }) : route.continue())));
+    const other = await open(url, other => other.route('**/effects/*', route => (isFailing ? route.fulfill({ status: 503, json: { message: 'no leader elected' } }) : route.continue())));
     await show(other, 'changes');
     await sees('no leader elected', other);
 
@@ -112,7 +198,7 @@ describe('the page', () => {
   it('does not repeat a query for the effects that the node has refused', async () => {
     let queries = 0;
     const refuse = route => route.fulfill({ status: 422, json: { message: `refusal ${++queries}` } });
-    const other = await open(url, other => other.route('**/impacts?*', refuse));
+    const other = await open(url, other => other.route('**/effects/*', refuse));
     for (const view of ['changes', 'blocks', 'changes']) await show(other, view);
 
     await sees('refusal 1', other);
@@ -129,7 +215,7 @@ describe('the page', () => {
         await route.fulfill({ json });
       });
     const other = await open(url, async other => {
-      await edit(other, '**/revisions?*', ({ items }) => items.forEach(({ spec }) => (spec.person = 'ana')));
+      await edit(other, '**/history?*', ({ entries }) => entries.forEach(entry => (entry.person = 'ana')));
       await edit(other, '**/cluster/status', ({ members }) => Object.assign(members.find(({ name }) => name === 'web2'), { role: 'replica', restricted: true, leader: false }));
     });
     await Promise.all([tableRow('Last changes', /ana as root/, other), tableRow('Hosts', /web2.*restricted/, other)]);
@@ -205,6 +291,20 @@ describe('the page', () => {
     await button('Undo').click();
     await eventually('the laptop to be denied', async () => !(await cluster.reaches('laptop', 'db1', 5432)));
     await button('Dismiss').click();
+  });
+
+  it('lets no long comment or label squeeze the other cells, and shows a comment as it was typed', async () => {
+    const comment = `run \`make\` ${'for the nightly export of the orders '.repeat(6)}`.trim();
+    assert.equal(cluster.run(['allow', '7202/tcp', '--from', 'role=web', '--to', 'db1', '--comment', comment]).status, 0);
+    cluster.ctl(`label web2 owner=${'a-team-with-a-long-name-'.repeat(2)}x`);
+
+    for (const [view, text, cells] of [['policies', comment, '.commands td > code'], ['hosts', 'owner=a-team', '.fleet td:not(.long) code'], ['hosts/db1', '7202/tcp', '.access td code']]) {
+      await show(page, view);
+      await sees(text);
+      const broken = await page.locator(cells).evaluateAll(all => all.filter(cell => cell.getBoundingClientRect().height > 25).map(cell => cell.textContent));
+      assert.deepEqual(broken, [], view);
+    }
+    cluster.ctl('label web2 owner --remove');
   });
 
   it('lists only the flows that a trial stops', async () => {

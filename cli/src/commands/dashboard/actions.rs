@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::changes::is_name;
-use super::{rules, tables};
+use super::{hosts, limits, rules, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::cluster::token::join_command;
@@ -40,7 +40,8 @@ const COMMANDS: [(&str, &[&str]); 7] = [
 ];
 
 /// None of these names a file, a URL or another cluster, and none skips a check.
-const FLAGS: &str = "--for= --reason= --list= --label= --allow= --ssh-from= --remove --observe --restricted";
+const FLAGS: &str =
+    "--for= --reason= --list= --label= --allow= --ssh-from= --ssh-port= --remove --observe --restricted";
 
 /// Runs `ctl` with the connection of the page.
 pub(super) struct Actions {
@@ -77,6 +78,7 @@ impl Actions {
         body: &Value,
     ) -> Option<Result<Value, ClientError>> {
         let name = || body["name"].as_str().filter(|name| is_name(name));
+        let purges = body["purge"] == true;
 
         let result = match action {
             "words" | "preview" | "run" => {
@@ -94,10 +96,15 @@ impl Actions {
             "token" => self.token(&words(body)?).await,
             "keep" => self.json(&["trial", "confirm", name()?], &[], "").await,
             "revert" => self.json(&["trial", "abort", name()?], &[], "").await,
+            "removal" => return Some(hosts::removal(client, name()?, purges).await),
+            "remove" => {
+                let flags: &[&str] = if purges { &["--yes", "--purge"] } else { &["--yes"] };
+                self.json(&["member", "remove", name()?], flags, "").await
+            }
             "enforce" => return self.enforce(client, name()?, body["namespace"].as_str()).await,
             _ => return None,
         };
-        Some(result.map_err(ClientError::Output))
+        Some(result.map_err(|error| limits::of_process(&error)))
     }
 
     async fn preview(&self, command: &[&str]) -> io::Result<Preview> {
@@ -144,7 +151,7 @@ impl Actions {
         Some(
             self.json(&arguments, &ON_TRIAL, &staged.as_enforced()?.to_value().to_string())
                 .await
-                .map_err(ClientError::Output),
+                .map_err(|error| limits::of_process(&error)),
         )
     }
 

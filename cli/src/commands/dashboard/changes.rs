@@ -1,14 +1,15 @@
-//! The difference of a revision or a trial.
+//! The difference and the plan of a revision or a trial.
 
 use appliance_planner::as_command::{self, Line};
 use appliance_planner::facts::Facts;
-use appliance_planner::plan::{Operation, Step};
+use appliance_planner::plan::{Operation, Plan, Step};
 use appliance_planner::rollback::Rollback;
 use appliance_resources::packet::origin::Reference;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, yaml};
+use appliance_resources::{AnyResource, Kind, ResourceKey, Revision, RevisionSpec, Unknown, yaml};
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 
+use super::{history, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::diff::DIFF_TIMEOUT;
@@ -16,10 +17,14 @@ use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
+use crate::response::decode;
 
 /// The objects and the lines of each that a difference shows.
 const OBJECTS_MAX: usize = 50;
 const LINES_MAX: usize = 200;
+
+/// The objects that a change writes. `None` deletes one.
+type Writes = Vec<(ResourceKey, Option<Value>)>;
 
 /// One object before and after a change.
 struct Changed {
@@ -34,40 +39,75 @@ pub(super) fn is_name(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
 }
 
-/// The lines of the difference, and the `spec` of an Impact: for a trial what it does, and for a revision what undoes it.
+/// The entry of a change in the history, and the lines of its difference. This needs no quorum.
 pub(super) async fn describe(client: &Client, name: &str) -> Result<Value, ClientError> {
     let is_revision = name.parse::<u64>().is_ok();
-    let changes = if is_revision { of_revision(client, name).await? } else { of_trial(client, name).await? };
-    let difference = |Changed { key, before, after }: &Changed| {
-        let [before, after] = [before, after].map(|object| {
-            object
-                .clone()
-                .map(|object| yaml::write(&without_version(object::without_server_fields(object))))
-                .unwrap_or_default()
-        });
-        let lines = changed_lines(&before, &after);
-        json!({"object": key.to_string(), "lines": lines[..lines.len().min(LINES_MAX)], "moreLines": lines.len().saturating_sub(LINES_MAX)})
+    let (spec, changes) = if is_revision {
+        of_revision(client, name).await?
+    } else {
+        let changes = of_trial(client, name).await?;
+        let commands = as_command::commands(with_commands(&changes), time::OffsetDateTime::now_utc().into());
+        (RevisionSpec { commands, ..RevisionSpec::default() }, changes)
     };
-    let impact = match name.parse() {
-        // The difference is worth showing even if the revision cannot be undone any more.
-        Ok(revision) => undoing(client, revision).await.unwrap_or_default(),
-        Err(_) => changes.iter().map(|change| (change.key.clone(), change.after.clone())).collect(),
+
+    let shown: Vec<Value> = changes.iter().take(OBJECTS_MAX).map(difference).collect();
+    Ok(json!({
+        "entry": history::entry(name, &spec),
+        "differences": shown,
+        "moreObjects": changes.len() - shown.len(),
+    }))
+}
+
+/// What a trial does, or what the undo of a revision would do.
+pub(super) async fn effects(client: &Client, name: &str) -> Result<Value, ClientError> {
+    let writes = match name.parse() {
+        Ok(revision) => undoing(client, revision).await?,
+        Err(_) => {
+            of_trial(client, name).await?.into_iter().map(|change| (change.key, change.after)).collect()
+        }
     };
-    let (mut objects, mut delete) = (Vec::new(), Vec::new());
-    for (key, object) in impact {
+
+    let mut impact = impact(client, writes).await?;
+    tables::add_plan(&mut impact);
+    Ok(json!({"impact": impact}))
+}
+
+/// The status of an Impact, with its plan. It is null if there is nothing to write.
+pub(super) async fn impact(client: &Client, writes: Writes) -> Result<Value, ClientError> {
+    if writes.is_empty() {
+        return Ok(Value::Null);
+    }
+
+    let mut objects = Vec::new();
+    let mut delete = Vec::new();
+    for (key, object) in writes {
         match object {
             Some(object) => objects.push(without_version(object)),
             None => delete.push(Reference::from(&key)),
         }
     }
-    let shown: Vec<Value> = changes.iter().take(OBJECTS_MAX).map(difference).collect();
-    Ok(json!({
-        "commands": as_command::commands(with_commands(&changes), time::OffsetDateTime::now_utc().into()),
-        "needsManifest": as_command::needs_manifest(with_commands(&changes)),
-        "differences": shown,
-        "moreObjects": changes.len() - shown.len(),
-        "impact": {"objects": objects, "delete": delete},
-    }))
+
+    let request = json!({"spec": {"objects": objects, "delete": delete}});
+    let mut response = client.create("/apis/appliance/v1/impacts?plan=true", &request).await?;
+    Ok(response.get_mut("status").map(Value::take).unwrap_or_default())
+}
+
+pub(super) fn writes(plan: &Plan) -> Writes {
+    let write = |step: &Step| match &step.operation {
+        Operation::Put(object) => (step.key.clone(), Some(object.to_value())),
+        _ => (step.key.clone(), None),
+    };
+    plan.changes().map(write).collect()
+}
+
+fn difference(Changed { key, before, after }: &Changed) -> Value {
+    let text = |object: &Value| yaml::write(&without_version(object::without_server_fields(object.clone())));
+    let [before, after] = [before, after].map(|object| object.as_ref().map(text).unwrap_or_default());
+
+    let mut lines = changed_lines(&before, &after);
+    let more = lines.len().saturating_sub(LINES_MAX);
+    lines.truncate(LINES_MAX);
+    json!({"object": key.to_string(), "lines": lines, "moreLines": more})
 }
 
 /// The lines that differ, with their neighbours.
@@ -106,20 +146,16 @@ fn with_commands(changes: &[Changed]) -> Vec<as_command::Change> {
     changes.collect()
 }
 
-/// What the undo of a revision would write, and with `None` delete. It is planned here, because a viewer can make no dry run.
-async fn undoing(client: &Client, revision: u64) -> Result<Vec<(ResourceKey, Option<Value>)>, CommandError> {
+/// What the undo of a revision would write. It is planned here, because a viewer can make no dry run.
+async fn undoing(client: &Client, revision: u64) -> Result<Writes, CommandError> {
     let rollback = Rollback::undo(revision);
     let facts = Facts { past: remote_source::read_past(client, &rollback).await?, ..Facts::default() };
     let plan = RemoteSource::calculate(client, |source| rollback.plan(source, &facts)).await?;
-    let change = |step: &Step| match &step.operation {
-        Operation::Put(object) => (step.key.clone(), Some(object.to_value())),
-        _ => (step.key.clone(), None),
-    };
-    Ok(plan.changes().map(change).collect())
+    Ok(writes(&plan))
 }
 
-async fn of_revision(client: &Client, number: &str) -> Result<Vec<Changed>, ClientError> {
-    let revision = client.get(&object_path(&ResourceKey::global(Kind::Revision, number))).await?;
+async fn of_revision(client: &Client, number: &str) -> Result<(RevisionSpec, Vec<Changed>), ClientError> {
+    let revision = read_own_copy(client, &ResourceKey::global(Kind::Revision, number)).await?;
     let changed = |change: &Value| {
         Some(Changed {
             key: key(change)?,
@@ -127,24 +163,30 @@ async fn of_revision(client: &Client, number: &str) -> Result<Vec<Changed>, Clie
             after: change.get("after").cloned(),
         })
     };
-    Ok(revision["spec"]["changes"].as_array().into_iter().flatten().filter_map(changed).collect())
+
+    let changes = revision["spec"]["changes"].as_array().into_iter().flatten().filter_map(changed);
+    Ok((decode::<Revision>(&revision)?.spec, changes.collect()))
 }
 
 async fn of_trial(client: &Client, name: &str) -> Result<Vec<Changed>, ClientError> {
-    let trial = client.get(&object_path(&ResourceKey::global(Kind::Trial, name))).await?;
+    let trial = read_own_copy(client, &ResourceKey::global(Kind::Trial, name)).await?;
     let list = |field: &str| trial["spec"][field].as_array().cloned().unwrap_or_default();
     let put = list("put").into_iter().filter_map(|object| {
         Some((object::key(Kind::from_alias(object["kind"].as_str()?)?, &object), Some(object)))
     });
     let mut changes = Vec::new();
     for (key, after) in put.chain(list("delete").iter().filter_map(key).map(|key| (key, None))) {
-        let before = match client.get(&object_path(&key)).await {
+        let before = match read_own_copy(client, &key).await {
             Err(error) if error.is_not_found(&key) => None,
             stored => Some(stored?),
         };
         changes.push(Changed { key, before, after });
     }
     Ok(changes)
+}
+
+async fn read_own_copy(client: &Client, key: &ResourceKey) -> Result<Value, ClientError> {
+    client.get(&format!("{}?resourceVersion=0", object_path(key))).await
 }
 
 /// Reads `kind`, `namespace` and `name`.

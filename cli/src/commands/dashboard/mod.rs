@@ -1,15 +1,22 @@
 //! `dashboard`: serves the web page on loopback, with the rights of the caller.
 //!
-//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. Three modules have
-//! what the API does not: `changes` has the difference of a change, `tables` the words for ports and plans, and `actions` the commands
-//! behind the buttons.
+//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API within the `limits`.
+//! The other modules have what the API does not:
+//!
+//! - `history`, `tables` and `trace` add the words of the terminal.
+//! - `changes` has the difference and the plan of a change.
+//! - `actions` has the commands behind the buttons, `rules` those for rules, and `hosts` what the forms for a host must know.
 
 mod actions;
 mod changes;
+mod history;
+mod hosts;
+mod limits;
 mod older_node;
 mod requests;
 mod rules;
 mod tables;
+mod trace;
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -36,11 +43,19 @@ use crate::exit::{CommandError, ExitStatus};
 
 const CONNECTIONS_MAX: usize = 64;
 
+/// A client sends one request at a time, and a browser sends up to six. With fewer clients, a query that waits for a silent host would
+/// delay the status of the cluster, and the page would report that the node does not answer.
+const CLIENTS: usize = 6;
+
 /// The pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let client = env.client()?;
+    let connection = env.connection()?;
+    let clients = (0..CLIENTS).map(|_| env.client_of(&connection).map(Rc::new));
+    let clients = clients.collect::<Result<Vec<_>, _>>()?;
+    let client = &clients[0];
+
     // A wrong socket or kubeconfig is easier to understand here than on the page.
     client.get(appliance_protocol::path::STATUS).await?;
     let port = args.port.unwrap_or(0);
@@ -59,9 +74,9 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
         open_browser(&url);
     }
 
-    let facts = facts(env, &client).await;
+    let facts = facts(env, client).await;
     let actions = Actions { connection: env.connection_arguments() };
-    let server = Rc::new(Server { client, secret, facts, actions });
+    let server = Rc::new(Server { clients, secret, facts, actions });
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let serve = async {
         while let Ok(permit) = room.clone().acquire_owned().await {

@@ -1,12 +1,13 @@
 //! Answers the requests of the page, and refuses those of other websites and other users of this machine.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use appliance_protocol::path::STATUS;
 use appliance_protocol::status::ClusterStatus;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,7 +15,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::actions::Actions;
-use super::{changes, older_node, rules, tables};
+use super::limits::{self, refusal};
+use super::{changes, history, hosts, older_node, rules, tables, trace};
 use crate::client::Client;
 use crate::enforcement::host_states;
 use crate::error::ClientError;
@@ -35,25 +37,20 @@ const HEADERS: [(&str, &str); 4] = [
 ];
 
 /// The paths of the objects that the page reads. One that ends with `/` is followed by a name.
-const READS: [&str; 6] = [
+const READS: [&str; 5] = [
     "/apis/appliance/v1/nodereports/",
-    "/apis/appliance/v1/revisions",
     "/apis/appliance/v1/revisions/",
     "/apis/appliance/v1/trials/",
     "/apis/projectcalico.org/v3/hostendpoints",
     "/apis/projectcalico.org/v3/nodes",
 ];
 
-/// The queries whose responses get the words of the terminal.
+/// The query whose response gets the tables of `status`.
 const WITH_ACCESS: &str = "/apis/appliance/v1/exposures?view=true&access=true";
-const WITH_PLAN: &str = "/apis/appliance/v1/impacts?plan=true";
-const WITH_LAGGING: &str = "/apis/appliance/v1/traces?lagging=true";
 
-/// The queries that the page sends. None of them changes anything.
-const QUERIES: [&str; 11] = [
-    WITH_LAGGING,
+/// The queries that the page sends, besides traces. None of them changes anything.
+const QUERIES: [&str; 9] = [
     WITH_ACCESS,
-    WITH_PLAN,
     "/apis/appliance/v1/exposures",
     "/apis/appliance/v1/impacts",
     "/apis/appliance/v1/impacts?observed=true",
@@ -64,8 +61,6 @@ const QUERIES: [&str; 11] = [
     "/apis/authentication.k8s.io/v1/selfsubjectreviews",
 ];
 
-const BODY_BYTES_MAX: usize = 8 * 1_024 * 1_024;
-
 /// Longer than a calculation of a node.
 const TIME_LIMIT: Duration = Duration::from_secs(45);
 
@@ -73,7 +68,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 27] = files!(
+const FILES: [(&str, &str); 30] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -85,6 +80,7 @@ const FILES: [(&str, &str); 27] = files!(
     "/forms.js",
     "/frame.js",
     "/graph.js",
+    "/host_forms.js",
     "/impact.js",
     "/picture.js",
     "/ports.js",
@@ -92,6 +88,8 @@ const FILES: [(&str, &str); 27] = files!(
     "/rule_form.js",
     "/rules.js",
     "/stopped.js",
+    "/text.js",
+    "/unknown.js",
     "/views/overview.js",
     "/views/blocks.js",
     "/views/host.js",
@@ -104,7 +102,8 @@ const FILES: [(&str, &str); 27] = files!(
 );
 
 pub(super) struct Server {
-    pub(super) client: Client,
+    /// Each request uses the client that the fewest other requests hold.
+    pub(super) clients: Vec<Rc<Client>>,
     pub(super) secret: String,
     /// The response to `GET /facts`.
     pub(super) facts: Value,
@@ -129,73 +128,85 @@ impl Server {
         if request.headers().get(SECRET).map(Sha256::digest) != Some(Sha256::digest(&self.secret)) {
             return error(StatusCode::FORBIDDEN, "open the address that `appliance dashboard` has printed");
         }
+
         match timeout(TIME_LIMIT, self.forward(request)).await {
-            Ok(Some(Ok(answer))) => response(StatusCode::OK, "application/json", answer.to_string().into()),
-            Ok(Some(Err(ClientError::Api(refusal)))) => error(
+            Ok(Ok(answer)) => response(StatusCode::OK, "application/json", answer.to_string().into()),
+            Ok(Err(ClientError::Api(refusal))) => error(
                 StatusCode::from_u16(refusal.code).unwrap_or(StatusCode::BAD_GATEWAY),
                 &refusal.message.for_people(),
             ),
-            Ok(Some(Err(other))) => error(StatusCode::BAD_GATEWAY, &other.to_string()),
-            Ok(None) => error(StatusCode::NOT_FOUND, "the page has no such request"),
+            Ok(Err(other)) => error(StatusCode::BAD_GATEWAY, &other.message().for_people()),
             Err(_) => error(StatusCode::GATEWAY_TIMEOUT, "the node does not answer"),
         }
     }
 
-    /// `None` if the page has no such request.
-    async fn forward(&self, request: Request<Incoming>) -> Option<Result<Value, ClientError>> {
+    async fn forward(&self, request: Request<Incoming>) -> Result<Value, ClientError> {
         let (head, body) = request.into_parts();
-        let (path, whole) = (head.uri.path(), head.uri.path_and_query()?.as_str());
-        if head.method == Method::GET {
-            if path == STATUS {
-                return Some(self.cluster_status().await);
-            }
-            if path == "/facts" {
-                return Some(Ok(self.facts.clone()));
-            }
-            let (folder, name) = path.rsplit_once('/')?;
-            if folder == "/changes" && changes::is_name(name) {
-                return Some(changes::describe(&self.client, name).await);
-            }
-            let is_named = |known: &&str| known.strip_suffix('/') == Some(folder) && changes::is_name(name);
-            let is_read = (READS.contains(&path) && !name.is_empty()) || READS.iter().any(is_named);
-            return Some(self.client.get_without_retry(Some(whole).filter(|_| is_read)?).await);
-        }
-        let body = Limited::new(body, BODY_BYTES_MAX)
-            .collect()
-            .await
-            .ok()
-            .filter(|_| head.method == Method::POST)?;
-        let body: Value = serde_json::from_slice(&body.to_bytes()).ok()?;
-        match path.strip_prefix("/actions/") {
-            Some(action) => self.actions.act(&self.client, action, &body).await,
-            None if QUERIES.contains(&whole) => Some(self.query(whole, &body).await),
-            None => None,
-        }
+        let address = limits::address(&head.uri)?;
+        let client = self.clients.iter().min_by_key(|client| Rc::strong_count(client));
+        let client = Rc::clone(client.expect("the server has clients"));
+
+        let answer = match head.method {
+            Method::GET => self.get(&client, address).await,
+            Method::POST => self.post(&client, address, limits::json(body).await?).await,
+            _ => None,
+        };
+        answer.unwrap_or_else(|| Err(refusal(StatusCode::NOT_FOUND, "the page has no such request")))
     }
 
-    /// The response stays JSON, so that the page also gets the fields of a newer node.
-    async fn query(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
-        let mut response = self.client.create(path, body).await?;
-        if let Some(status) = response.get_mut("status") {
-            older_node::add_rules(status);
-            rules::add_titles(status);
-            match path {
-                WITH_ACCESS => tables::add_ports(status),
-                WITH_PLAN => tables::add_plan(status),
-                WITH_LAGGING => tables::add_lagging(status),
-                _ => {}
-            }
+    /// `None` if the page has no such request.
+    async fn get(&self, client: &Client, address: &str) -> Option<Result<Value, ClientError>> {
+        let (path, query) = address.split_once('?').unwrap_or((address, ""));
+        let (folder, name) = path.rsplit_once('/')?;
+        if !changes::is_name(name) {
+            return None;
         }
-        Ok(response)
+
+        let is_read = |known: &&str| *known == path || known.strip_suffix('/') == Some(folder);
+        Some(match (folder, name) {
+            _ if path == STATUS => cluster_status(client).await,
+            _ if READS.iter().any(is_read) => client.get_without_retry(address).await,
+            ("", "facts") => Ok(self.facts.clone()),
+            ("", "history") => history::list(client, query).await,
+            ("/changes", _) => changes::describe(client, name).await,
+            ("/effects", _) => changes::effects(client, name).await,
+            ("/ssh", _) => hosts::ssh(client, name).await,
+            _ => return None,
+        })
     }
 
-    /// The status of the cluster. It has the states of the hosts also if the nodes are older.
-    async fn cluster_status(&self) -> Result<Value, ClientError> {
-        let answer = self.client.get_without_retry(STATUS).await?;
-        let Ok(mut status) = ClusterStatus::deserialize(&answer) else { return Ok(answer) };
-        host_states::complete(&self.client, &mut status).await;
-        Ok(json!(status))
+    /// `None` if the page has no such request.
+    async fn post(&self, client: &Client, address: &str, body: Value) -> Option<Result<Value, ClientError>> {
+        match address {
+            trace::PATH => Some(trace::ask(client, body).await),
+            "/pairs" => Some(trace::pairs(client, &body).await),
+            _ if QUERIES.contains(&address) => Some(query(client, address, &body).await),
+            _ => self.actions.act(client, address.strip_prefix("/actions/")?, &body).await,
+        }
     }
+}
+
+/// The response stays JSON, so that the page also gets the fields of a newer node.
+async fn query(client: &Client, path: &str, body: &Value) -> Result<Value, ClientError> {
+    let mut response = client.create(path, body).await?;
+
+    if let Some(status) = response.get_mut("status") {
+        older_node::add_rules(status);
+        rules::add_titles(status);
+        if path == WITH_ACCESS {
+            tables::add_ports(status);
+        }
+    }
+    Ok(response)
+}
+
+/// The status of the cluster. It has the states of the hosts also if the nodes are older.
+async fn cluster_status(client: &Client) -> Result<Value, ClientError> {
+    let answer = client.get_without_retry(STATUS).await?;
+    let Ok(mut status) = ClusterStatus::deserialize(&answer) else { return Ok(answer) };
+
+    host_states::complete(client, &mut status).await;
+    Ok(json!(status))
 }
 
 /// Whether the browser has the page from this machine. Another name can point here too, and then its website could read the answers.

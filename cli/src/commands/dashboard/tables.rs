@@ -2,17 +2,17 @@
 //!
 //! The words go into a field `shown`, and replace the data from which they are made.
 
-use appliance_analysis::access::AccessTable;
+use appliance_analysis::access::{AccessTable, Unknown};
 use appliance_analysis::exposure::HostExposure;
-use appliance_protocol::enforcement::LaggingHost;
 use appliance_protocol::queries::exposure::ExposureStatus;
 use appliance_protocol::queries::impact::ImpactStatus;
+use appliance_resources::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
-use crate::facts::port_rows::{self, PortRow};
+use crate::facts::port_rows::{self, PortRow, PortState};
 use crate::facts::reason::{Reason, dropped};
 use crate::facts::service_lines::ServiceLines;
 use crate::views::words::ending;
@@ -32,41 +32,51 @@ pub(super) fn add_ports(status: &mut Value) {
 
 /// Completes the status of an Impact. An older node sends no plan, so the page gets the text of a pipe.
 pub(super) fn add_plan(status: &mut Value) {
-    let Ok(impact) = ImpactStatus::deserialize(&*status) else { return };
+    add_plan_without(status, None);
+}
 
-    status["shown"] = match &impact.plan {
-        Some(plan) => json!({"tables": facts::plan::tables(plan, false), "text": ""}),
+/// The same, but the plan leaves out one host.
+pub(super) fn add_plan_without(status: &mut Value, host: Option<&String>) {
+    let Ok(mut impact) = ImpactStatus::deserialize(&*status) else { return };
+
+    status["shown"] = match &mut impact.plan {
+        Some(plan) => {
+            plan.change.groups.retain_mut(|group| {
+                group.hosts.retain(|name| Some(name) != host);
+                !group.hosts.is_empty()
+            });
+            json!({"tables": facts::plan::tables(plan, false), "text": ""})
+        }
         None => json!({"tables": [], "text": output::impact::render(&impact)}),
     };
     status["plan"].take();
 }
 
-/// Completes the status of a Trace with a sentence about the hosts on the way that do not enforce the current rules.
-pub(super) fn add_lagging(status: &mut Value) {
-    let Ok(hosts) = Vec::<LaggingHost>::deserialize(&status["lagging"]) else { return };
-
-    status["shown"] = json!(facts::trace::not_enforced(&hosts));
-    status["lagging"].take();
-}
-
 fn ports(host: &HostExposure) -> Value {
-    let mut notes = match &host.access {
-        Some(table) => port_rows::doubts(table).map(|doubt| format!("Unknown: {doubt}")).collect(),
-        None => vec!["The node is too old to tell who can reach these ports.".to_owned()],
+    let unknown = match &host.access {
+        Some(table) => table.unknown.iter().map(Unknown::to_string).collect(),
+        None => vec!["the node is too old to tell who can reach these ports".to_owned()],
     };
     let faults = ServiceLines { exposure: &host.exposure, limit: PORTS_MAX }.faults();
-    notes.extend(faults.iter().map(|fact| format!("{}: {}", fact.kind.title(), fact.text.for_people())));
+    let notes = faults.iter().map(|fact| Message::from(format!("{}: ", fact.kind.title())).then(&fact.text));
 
     let empty = AccessTable::default();
     let table = host.access.as_ref().unwrap_or(&empty);
-    let OpenPorts { to_anyone, to_some, .. } = OpenPorts::of(host, PORTS_MAX);
+    let OpenPorts { state, to_anyone, to_some } = OpenPorts::of(host, PORTS_MAX);
 
     let mut rows = port_rows::of(host, table, false);
     rows.retain(|row| !row.is_housekeeping());
     let more = port_rows::shorten(&mut rows, ROWS_MAX);
 
-    let rows = Vec::from_iter(rows.iter().map(row));
-    json!({"rows": rows, "moreRows": more, "notes": notes, "toAnyone": to_anyone, "toSome": to_some})
+    let summary = json!({"toAnyone": to_anyone, "toSome": to_some});
+    json!({
+        "rows": Vec::from_iter(rows.iter().map(row)),
+        "moreRows": more,
+        "summary": (state != PortState::Unknown).then_some(summary),
+        "unknown": unknown,
+        "notes": Vec::from_iter(notes),
+        "problems": facts::host::all_problems(host),
+    })
 }
 
 fn row(PortRow { port, program, clients, state, reasons, .. }: &PortRow<'_>) -> Value {

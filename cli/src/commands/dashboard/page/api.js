@@ -1,13 +1,17 @@
 // The requests to `appliance dashboard`, which forwards them to a node, and the types of the responses.
 // tests/web/responses.js compares these types with real responses.
 
+/** @import {Part} from './text.js' */
+
+import { hostReasons } from './format.js';
+
 /** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
 /** @typedef {{protection: string, gaps?: {kind: string, name?: string, message: string}[], trial?: string, policyMayBeOld?: boolean}} HostState */
 /**
  * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, api: string[], peer: string[], version?: string,
  *   enforcement?: string | null, enforcedRevision?: number | null, reportedMs?: number | null, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
  */
-/** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
+/** @typedef {{quorum: boolean, revision?: number, policyRevision?: number, node: string, members: Member[], alarms: string[], alarmParts?: Part[][]}} Cluster */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}}} Node */
 /** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
@@ -24,7 +28,7 @@
  */
 /**
  * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,
- *   omitted: number, seconds: number, unknown: Record<string, string>}} Traffic
+ *   omitted: number, seconds: number, hosts: number, unknown: Record<string, string>}} Traffic
  */
 /** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
@@ -32,11 +36,8 @@
  *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[], commandSpec?: RuleCommand | null, title?: string}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
-/**
- * @typedef {{metadata: {name: string}, spec: {time: string, author: string, person?: string, source?: string, reason?: string, action?: string,
- *   commands?: string[], changes?: (Reference & {operation: string})[]}}} Revision
- */
-/** @typedef {{items: Revision[], metadata: {continue?: string}}} Revisions */
+/** @typedef {{name: string, time: string, author: string, person: string, reason: string, lines: Part[][]}} Entry A change in the words of `history`. */
+/** @typedef {{entries: Entry[], older: string}} History `older` is the token for the next page, or empty. */
 
 const KEY = 'secret';
 
@@ -46,8 +47,11 @@ const REQUEST_TIMEOUT_MS = 50_000;
 /** The dashboard returns this status on a timeout. The command keeps running. */
 const GATEWAY_TIMEOUT = 504;
 
+/** The server sends these statuses without a message if the head of a request is too long to read. */
+const HEAD_TOO_LONG = [414, 431];
+
 /** The actions that can change the rules. */
-const WRITING_ACTIONS = ['run', 'enforce', 'keep', 'revert'];
+const WRITING_ACTIONS = ['run', 'enforce', 'keep', 'revert', 'remove'];
 
 /** The query for hosts with their tables of access. */
 export const WITH_ACCESS = 'exposures?view=true&access=true';
@@ -83,7 +87,8 @@ export async function request(path, body) {
   const headers = { 'appliance-secret': sessionStorage.getItem(KEY) ?? '' };
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
   const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, signal, body: body && JSON.stringify(body) }).catch(throwLostConnection);
-  const answer = await response.json().catch(throwLostConnection);
+
+  const answer = await response.json().catch(() => (HEAD_TOO_LONG.includes(response.status) ? { message: 'the request is too large' } : throwLostConnection()));
   if (!response.ok) throw new Refusal(response.status, answer.message);
   return answer;
 }
@@ -132,23 +137,23 @@ export async function query(plural, spec) {
 export const orError = response => response.catch(error => (error instanceof Error ? error : new Error(String(error))));
 
 /**
- * The recent flows.
+ * The recent flows. If no host has answered, the result is an error instead of an empty list.
  * @param {string[]} hosts
  * @param {{verdicts: string[], limit: number, seconds?: number, scans?: boolean, address?: string, port?: number}} filter Without `seconds`, those of the last 15 minutes.
  * @returns {Promise<Traffic | Error>}
  */
-export const traffic = (hosts, filter) => orError(query('traffics?advice=true', { hosts, filter: { seconds: 900, ...filter } }));
+export async function traffic(hosts, filter) {
+  /** @type {Traffic | Error} */
+  const answer = await orError(query('traffics?advice=true', { hosts, filter: { seconds: 900, ...filter } }));
+
+  return answer instanceof Error || answer.hosts > 0 ? answer : new Error(hostReasons(answer.unknown));
+}
 
 /**
- * The newest changes of policy.
+ * The newest changes that people have made. The response can have more than `limit`.
  * @param {number} limit
  * @param {string} [token] From the previous page.
  * @param {string} [search] Words that each change must have.
- * @returns {Promise<Revisions>}
+ * @returns {Promise<History | Error>}
  */
-export async function revisions(limit, token = '', search = '') {
-  /** @type {Revisions} */
-  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, search, bans: 'none', commands: 'true' })}`);
-  const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
-  return { ...list, items: list.items.filter(isPolicy) };
-}
+export const readHistory = (limit, token = '', search = '') => orError(request(`/history?${new URLSearchParams({ limit: String(limit), continue: token, search })}`));

@@ -5,6 +5,7 @@
 import { takeSecret } from './api.js';
 import { byId, h, update } from './dom.js';
 import { drawFrame, readState, state } from './frame.js';
+import { unknown } from './unknown.js';
 import { blocksView } from './views/blocks.js';
 import { changes } from './views/changes.js';
 import { hostsView } from './views/hosts.js';
@@ -39,8 +40,7 @@ async function draw() {
   const [wanted, ...path] = location.hash.slice(1).split('/').map(decode);
   const [name, request] = [Object.hasOwn(VIEWS, wanted) ? wanted : 'overview', ++shown.request];
   shown.next = Infinity;
-  /** @type {Page} */
-  const page = await VIEWS[name](...path).catch(error => ({ content: h('.empty', h('h1', { tabindex: -1 }, 'No answer'), h('p', error.message)), command: '' }));
+  const page = await read(name, path);
   if (request !== shown.request) return;
   shown.next = page.isPaused ? Infinity : performance.now() + VIEW_MS;
   const address = [name, ...path].join('/');
@@ -51,6 +51,19 @@ async function draw() {
   shown.address = address;
   byId('command').textContent = `appliance ${page.command || 'cluster status'}`;
   drawFrame();
+}
+
+/**
+ * A view of a cluster that has never answered would show zero hosts.
+ * @param {string} name
+ * @param {string[]} path
+ * @returns {Promise<Page>}
+ */
+async function read(name, path) {
+  const missing = (/** @type {string} */ why) => ({ content: h('.empty', h('h1', { tabindex: -1 }, 'No answer'), unknown('This view is not known', why)), command: '' });
+  if (state.cluster.members.length === 0) return missing(state.error || 'the node has not answered yet');
+
+  return VIEWS[name](...path).catch(error => missing(error.message));
 }
 
 /**

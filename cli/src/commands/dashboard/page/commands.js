@@ -2,12 +2,14 @@
 
 /** @import {RuleCommand} from './api.js' */
 /** @import {Impact} from './impact.js' */
+/** @import {Part} from './text.js' */
 
 import { act } from './api.js';
 import { button, code, h, icon } from './dom.js';
 import { commandLine } from './format.js';
 import { closeDialog, confirmation, readState, say, showDialog, showNotInForce, state, writingButton } from './frame.js';
 import { plan } from './impact.js';
+import { message } from './text.js';
 
 /**
  * A rule is data, and any other command is its words. In those, typed text follows the `=` of its flag or the word `--`.
@@ -17,7 +19,7 @@ import { plan } from './impact.js';
  * `undo` replaces the command `undo`, and `back` opens the form again.
  * @typedef {{title: string, command: Command, undo?: string[], back?: () => void}} Proposal
  */
-/** @typedef {{reason: string, message: string}} Warning */
+/** @typedef {{reason: string, message: string, parts?: Part[]}} Warning */
 /**
  * The response to an action. Most fields are those of `ctl --json`.
  * @typedef {{error?: string | null, changed?: boolean, preview?: string[], warnings?: Warning[], revision?: number | null,
@@ -67,7 +69,7 @@ function showPreview(proposal, { error, changed, preview = [], warnings = [], im
 
   const text = [
     shownCommand(proposal),
-    preview.length > 0 && h('pre', preview.join('\n')),
+    preview.length > 0 && h('pre', message(preview.join('\n'))),
     changed ? impact && plan(impact) : h('p', 'This changes nothing.'),
     warningNotes(warnings, impact),
     changed && needsTrial.length > 0 && trialNote(needsTrial),
@@ -85,22 +87,25 @@ function warningNotes(warnings, impact) {
   const tables = impact?.shown.tables ?? [];
   const isComplete = tables.length > 0 && tables.every(({ unknown }) => unknown.length === 0);
   const causes = isComplete ? warnings.filter(({ reason }) => reason === 'ClosesMore') : [];
-  const paragraphs = causes.map(({ message }) => h('p.dim', message));
+  const paragraphs = causes.map(warning => h('p.dim', warningText(warning)));
 
   return [
     causes.length > 0 && h('details.objects', h('summary', 'This closes more than the command names'), paragraphs),
-    warnings.filter(warning => !causes.includes(warning)).map(({ message }) => h('p.callout', `Warning: ${message}`)),
+    warnings.filter(warning => !causes.includes(warning)).map(warning => h('p.callout', 'Warning: ', warningText(warning))),
   ];
 }
 
-/** @param {string} message */
-export const problem = message => h('p.problem', { role: 'alert' }, icon('deny'), ' ', message);
+/** @param {Warning} warning */
+const warningText = warning => message(warning.parts ?? warning.message);
+
+/** @param {string} text */
+export const problem = text => h('p.problem', { role: 'alert' }, icon('deny'), ' ', message(text));
 
 /** @param {string[]} reasons */
 const trialNote = reasons =>
   h(
     '.callout',
-    h('p', `This change needs a trial, because ${reasons.join(', and ')}. It reverts after ten minutes unless you keep it.`),
+    h('p', message(`This change needs a trial, because ${reasons.join(', and ')}. It reverts after ten minutes unless you keep it.`)),
     !state.facts.confirmsTrials && confirmation(''),
   );
 

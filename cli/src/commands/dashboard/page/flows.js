@@ -4,10 +4,11 @@
 
 import { proposeButton } from './commands.js';
 import { code, h, link, row, svg, table } from './dom.js';
-import { CHECK, ago, decisionText, many, number, some } from './format.js';
+import { CHECK, ago, decisionText, many, number, periodText } from './format.js';
 import { field, lifetimeField, listValues, showForm, textFlag } from './forms.js';
 import { state, writingButton } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
+import { unknownTraffic, whereKnown } from './unknown.js';
 
 export const DENIED = ['Deny', 'WouldDeny'];
 
@@ -127,20 +128,16 @@ export function spark({ perMinute, verdict }) {
  * @param {Traffic | Error} traffic
  */
 export function deniedTable(caption, traffic) {
-  if (traffic instanceof Error) return h('p.dim.lead', traffic.message);
+  if (traffic instanceof Error) return unknownTraffic(traffic);
+
   const { flows, scans } = traffic;
-  if (flows.length === 0 && scans.count === 0) return [h('p.dim.lead', 'Nothing was denied in the last 15 minutes.'), missingHosts(traffic)];
+  if (flows.length === 0 && scans.count === 0) return [h('p.dim.lead', `Nothing was denied in ${periodText(traffic)}${whereKnown(traffic)}.`), unknownTraffic(traffic)];
+
   const rows = flows.map(flow => {
     const text = [ends(flow), ' ', h('span.nw', service(flow)), h('.dim', decisionText(flow), ' ', tag(flow))];
     return row(h('td.num', number(flow.count)), spark(flow), text, actions(flow));
   });
   const scanText = ['Scans', h('.dim', `From ${many(scans.addresses, 'address', 'addresses')}`)];
   const scanRow = scans.count > 0 && row(h('td.num', number(scans.count)), h('td.only-wide'), scanText, link(['traffic', 'scans'], 'Show'));
-  return [table('.flows', caption, ['#Samples', 'Last 15 min', 'From → to, and what denies it', ''], [rows, scanRow]), missingHosts(traffic)];
-}
-
-/** @param {Traffic} traffic */
-export function missingHosts({ unknown }) {
-  const names = Object.keys(unknown);
-  return names.length > 0 && h('p.dim.foot', `Without ${some(names)}: ${names.length > 1 ? 'the first' : 'it'} ${unknown[names[0]]}.`);
+  return [table('.flows', caption, ['#Samples', 'Last 15 min', 'From → to, and what denies it', ''], [rows, scanRow]), unknownTraffic(traffic)];
 }

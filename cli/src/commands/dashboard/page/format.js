@@ -1,6 +1,6 @@
 // Numbers, times and rules as text.
 
-/** @import {Decision, Revision, Rule} from './api.js' */
+/** @import {Decision, Rule, Traffic} from './api.js' */
 
 /** The values of the API's enum `Check` that the page distinguishes. A source test compares them with the enum. */
 export const CHECK = Object.freeze({
@@ -48,6 +48,19 @@ export function time(date) {
 export const some = names => names.slice(0, 4).join(', ') + (names.length > 4 ? ` and ${number(names.length - 4)} more` : '');
 
 /**
+ * `a does not answer (also b, c)`, with one such part for each reason.
+ * @param {Record<string, string>} reasons By host. Each continues a sentence that begins with the host.
+ */
+export function hostReasons(reasons) {
+  const parts = [...new Set(Object.values(reasons))].map(reason => {
+    const [first, ...others] = Object.keys(reasons).filter(host => reasons[host] === reason);
+    return others.length > 0 ? `${first} ${reason} (also ${some(others)})` : `${first} ${reason}`;
+  });
+
+  return parts.slice(0, 4).join('; ');
+}
+
+/**
  * The node writes a rule as text. A node of an older version sends only the rule.
  * @param {string | undefined} text
  * @param {Rule} rule
@@ -66,17 +79,6 @@ export function decisionText({ tier, policy, rule, check, command, why }) {
   return [tier, name, rule && `rule ${rule}`, check].filter(Boolean).join(' › ');
 }
 
-/** What the tiers that commands write to are called. Any other tier is from YAML, and keeps its name. */
-const TIERS_OF_COMMANDS = new Map([
-  ['ctl-local', 'Local rules'],
-  ['ctl-deny', 'Rules that deny'],
-  ['ctl-forward', 'Rules for forwarding'],
-  ['default', 'Rules'],
-]);
-
-/** @param {string} tier */
-export const tierText = tier => TIERS_OF_COMMANDS.get(tier) ?? `Tier ${tier}`;
-
 /** The policies that all protected hosts share. */
 const DEFAULTS = new Map([
   ['protected-ping', 'default: ping'],
@@ -91,16 +93,6 @@ export const isDefault = policy => DEFAULTS.has(policy);
  * @param {string} name
  */
 export const policyText = name => DEFAULTS.get(name) ?? name;
-
-/**
- * The first command of a change. A node of an older version names only the objects.
- * @param {Revision} revision
- */
-export function summary({ spec: { commands = [], changes = [] } }) {
-  const objects = changes.filter(change => change.kind !== 'Trial').map(({ operation, name }) => `${operation} ${name}`);
-  if (commands.length === 0) return objects.length > 1 ? `${objects[0]} and ${number(objects.length - 1)} more` : (objects[0] ?? '');
-  return commands.length > 1 ? `${commands[0]}, …` : commands[0];
-}
 
 /**
  * `ana as root`, if the kernel knows the person behind the user.
@@ -136,5 +128,8 @@ export const PERIODS = [
   ['3600', 'hour'],
 ];
 
-/** @param {string} seconds */
-export const periodText = seconds => `the last ${new Map(PERIODS).get(seconds)}`;
+/**
+ * The time for which the hosts have flows. Soon after their start, it is shorter than the chosen period.
+ * @param {Traffic} traffic
+ */
+export const periodText = ({ seconds }) => `the last ${duration(Math.max(1, seconds))}`;

@@ -1,12 +1,13 @@
 // What all views share: the state of the cluster, the notices with the trial and the last change, the bottom line, and the dialog.
 
-/** @import {Cluster, Endpoint, Member, Node, Revision} from './api.js' */
+/** @import {Cluster, Endpoint, Member, Node} from './api.js' */
 /** @import {Content, Icon} from './dom.js' */
 
 import { act, query, request } from './api.js';
 import { button, byId, code, h, icon, link, update } from './dom.js';
-import { duration, many, time, who } from './format.js';
+import { ago, duration, many, time, who } from './format.js';
 import { followStopped, stoppedWorking } from './stopped.js';
+import { message } from './text.js';
 
 /** @typedef {Member & {icon: Icon, text: string}} Host */
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
@@ -14,6 +15,7 @@ import { followStopped, stoppedWorking } from './stopped.js';
 /** @typedef {{userInfo: {username: string, groups: string[]}}} Identity */
 /** @typedef {{trial?: {name: string, secondsLeft: number}}} OpenTrial */
 /** @typedef {{metadata: {resourceVersion: string}, status: {startedBy: string}}} StoredTrial */
+/** @typedef {{spec: {person?: string, reason?: string}}} Revision */
 
 /** After this time without a response, the page is marked as old. */
 const SILENCE_MS = 5000;
@@ -78,7 +80,7 @@ export async function readState() {
 }
 
 /** @param {Cluster} cluster */
-const hostStates = cluster => JSON.stringify(cluster.members.map(member => member.hostState));
+const hostStates = cluster => JSON.stringify([cluster.quorum, cluster.members.map(({ hostState, reachable, enforcedRevision }) => [hostState, reachable, enforcedRevision])]);
 
 async function readUser() {
   /** @type {{status: Identity}} */
@@ -111,7 +113,7 @@ async function readTrial() {
   /** @type {StoredTrial} */
   const { metadata, status } = await request(`/apis/appliance/v1/trials/${trial.name}?resourceVersion=0`);
   /** @type {Revision | undefined} */
-  const start = await request(`/apis/appliance/v1/revisions/${metadata.resourceVersion}`).catch(() => undefined);
+  const start = await request(`/apis/appliance/v1/revisions/${metadata.resourceVersion}?resourceVersion=0`).catch(() => undefined);
   state.trial = { name: trial.name, author: who({ author: status.startedBy, person: start?.spec.person }), reason: start?.spec.reason ?? '', seconds: trial.secondsLeft, ends };
 }
 
@@ -129,6 +131,36 @@ function health({ reachable, hostState, reportedMs, lastContactMs }) {
   if (!hostState.policyMayBeOld) return { ...shown, text };
   return { icon: shown.icon === 'ok' ? 'warn' : shown.icon, text: `${text}, and its rules may be old` };
 }
+
+/**
+ * A node reports only changes, so the age of its last report says nothing about a host that is in contact.
+ * @param {Member} member
+ */
+export const secondsOfSilence = ({ reachable, lastContactMs, reportedMs }) => (reachable ? 0 : (lastContactMs ?? reportedMs ?? Infinity) / 1000);
+
+/** @param {Member} member */
+export const contactText = member => (secondsOfSilence(member) === Infinity ? 'not known' : ago(secondsOfSilence(member)));
+
+/**
+ * Whether a host has the current rules. Its revision is no measure of that, because tokens and joins have revisions too.
+ * @param {Member} member
+ */
+export function rulesText({ reachable, enforcedRevision, hostState }) {
+  const { policyRevision } = state.cluster;
+  if (!reachable || !enforcedRevision || policyRevision === undefined) return 'not known';
+  if (hostState?.policyMayBeOld) return 'may be old';
+
+  return enforcedRevision >= policyRevision ? 'up to date' : 'behind';
+}
+
+/** The member that answers the page. */
+export const ownMember = () => state.cluster.members.find(member => member.id === state.cluster.node);
+
+/** A member that does not vote learns the state of the others only from the leader. */
+const isUninformed = () => !state.cluster.quorum && ownMember()?.role === 'replica';
+
+/** Why the page has no present facts about a host that is not reachable. It continues a sentence that begins with that host. */
+export const silenceReason = () => (isUninformed() ? `cannot be asked without a leader` : 'does not answer');
 
 /** @param {Member} member */
 export function roleText({ restricted, leader, role }) {
@@ -149,10 +181,13 @@ export function hosts() {
   return all.sort((one, other) => Number(one.icon === 'ok') - Number(other.icon === 'ok') || one.name.localeCompare(other.name));
 }
 
-export function voters() {
-  const all = state.cluster.members.filter(member => member.role === 'voter');
+export function voters(members = state.cluster.members) {
+  const all = members.filter(member => member.role === 'voter');
   const answering = all.filter(member => member.reachable).length;
-  return { short: `${answering} of ${all.length}`, long: `${answering} of ${many(all.length, 'voting host')} in contact, ${Math.floor(all.length / 2) + 1} needed` };
+  const needed = Math.floor(all.length / 2) + 1;
+
+  if (all.length === 0 || isUninformed()) return { short: 'not known', long: 'This host has no contact with a leader, so the state of the others is not known', spare: 0 };
+  return { short: `${answering} of ${all.length}`, long: `${answering} of ${many(all.length, 'voting host')} in contact, ${needed} needed`, spare: answering - needed };
 }
 
 const isOld = () => Date.now() - state.answered.getTime() > SILENCE_MS;
@@ -215,7 +250,7 @@ export function writingButton(label, onclick, description) {
 export async function runAction(action, target) {
   closeDialog();
   const { trial, error, notInForce } = await act(action, target);
-  if (error) showDialog(`Problem with ${target.name}`, [h('p', error), action === 'keep' && confirmation(target.name)]);
+  if (error) showDialog(`Problem with ${target.name}`, [h('p', message(error)), action === 'keep' && confirmation(target.name)]);
   else if (action === 'enforce') say(trial ? `${trial} is on trial` : 'Nothing has changed');
   else say(`${target.name} is ${action === 'keep' ? 'kept' : 'reverted'}`);
   if (!error) showNotInForce(notInForce);
@@ -229,7 +264,7 @@ export function showNotInForce(sentences = []) {
   if (sentences.length > 0)
     showDialog(
       'Not in force on all hosts',
-      sentences.map(sentence => h('p.callout', sentence)),
+      sentences.map(sentence => h('p.callout', message(sentence))),
     );
 }
 
@@ -246,8 +281,9 @@ export const confirmation = name =>
 
 /** @returns {Content} */
 function fault() {
-  const node = state.cluster.members.find(member => member.id === state.cluster.node)?.name ?? 'The node';
-  const note = (/** @type {string} */ text) => h('section.note', { 'aria-label': 'Notice', role: 'alert' }, icon('deny'), h('p', text));
+  const node = ownMember()?.name ?? 'The node';
+  const note = (/** @type {string} */ text) => h('section.note', { 'aria-label': 'Notice', role: 'alert' }, icon('deny'), h('p', message(text)));
+  if (isOld() && !state.user.name) return note(`The node does not answer. ${state.error}`);
   if (isOld()) return note(`${node} does not answer. What you see is from ${time(state.answered)}. ${state.error}`);
   if (!state.cluster.quorum) {
     return note(`Too few hosts answer: ${voters().long}. Each host keeps its rules, and ends a trial by itself. You see the copy of ${node}; changes are refused.`);
@@ -301,13 +337,13 @@ function savedNotice() {
     icon(isInForce ? 'ok' : 'warn'),
     h('p', isInForce ? 'Saved: ' : 'Saved, but not in force on all hosts: ', code(command)),
     h('.acts', writingButton('Undo', undo), dismiss),
-    notInForce.map(sentence => h('p.whole', sentence)),
+    notInForce.map(sentence => h('p.whole', message(sentence))),
   );
 }
 
 /** Draws the notices and the bottom line. It runs each second, so a page that has stopped does not look healthy. */
 export function drawFrame() {
-  const { cluster, user, trial } = state;
+  const { user, trial } = state;
   const left = trial ? Math.ceil((trial.ends - performance.now()) / 1000) : 0;
   if (trial && left <= 0) {
     say(`${trial.name} has ended, and is reverted`);
@@ -318,10 +354,10 @@ export function drawFrame() {
   document.querySelectorAll('button.writes').forEach(element => element.toggleAttribute('disabled', obstacle() !== ''));
   byId('notices').style.setProperty('--left', `${trial ? (100 * left) / trial.seconds : 0}%`);
   document.body.classList.toggle('old', isOld());
-  byId('node').textContent = cluster.members.find(member => member.id === cluster.node)?.name ?? '';
+  byId('node').textContent = ownMember()?.name ?? '';
   byId('who').textContent = user.name && `${user.name}, ${user.role}`;
   const live = [isOld() ? 'last answer' : 'live', time(state.answered)];
-  const parts = [['voting hosts', voters().short], ['change', String(cluster.revision ?? 0)], live];
+  const parts = [['voting hosts', isOld() ? 'not known' : voters().short], live];
   update(
     byId('live'),
     parts.map(([name, value]) => h('span', `${name} `, h('b', value))),

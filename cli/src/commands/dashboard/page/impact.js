@@ -4,8 +4,9 @@
 /** @import {Content} from './dom.js' */
 
 import { code, h, icon, row, table } from './dom.js';
-import { many, some } from './format.js';
+import { many } from './format.js';
 import { portText } from './protocols.js';
+import { unknownTraffic, whereKnown } from './unknown.js';
 
 /** @typedef {{sign: string, port: string, program: string, now: string, afterwards: string, loses: string}} PlanRow */
 /** @typedef {{title: string, rows: PlanRow[], unchanged: string, unknown: string[]}} PlanTable */
@@ -52,22 +53,23 @@ function planTable({ title, rows, unchanged, unknown }) {
 
 /** @param {Impact['tests']} tests */
 function failedTests(tests) {
-  if (!tests) return h('p.callout', 'Unknown: the results of the tests');
+  if (!tests) return h('p.callout', 'Unknown: the node has sent no results of the tests');
 
   return tests.length > 0 && h('.plan', h('h3', icon('deny'), ' Tests'), list(tests.map(failed => [code(failed.test), ` case ${failed.case} fails`])));
 }
 
 /**
  * The flows of the last hour that the open trial denies.
- * @param {Traffic} stopped
+ * @param {Traffic | Error} stopped
  */
-export function stoppedFlows({ flows, moreFlows, unknown }) {
-  const count = flows.length + moreFlows;
-  const silent = Object.keys(unknown).length > 0 && ` No answer from ${some(Object.keys(unknown))}.`;
-  if (count === 0) return h('p.lead', 'It stops no flow of the last hour.', silent);
+export function stoppedFlows(stopped) {
+  if (stopped instanceof Error) return unknownTraffic(stopped);
 
-  const lines = flows.map(flow => code(`${flow.sourceName ?? flow.source} → ${flow.destinationName ?? flow.destination} ${portText(flow)}`));
-  return h('.plan.stopped', h('p', icon('warn'), ` It stops ${many(count, 'flow')} that worked in the last hour.`, silent), list(lines));
+  const count = stopped.flows.length + stopped.moreFlows;
+  if (count === 0) return [h('p.lead', `It stops no flow of the last hour${whereKnown(stopped)}.`), unknownTraffic(stopped)];
+
+  const lines = stopped.flows.map(flow => code(`${flow.sourceName ?? flow.source} → ${flow.destinationName ?? flow.destination} ${portText(flow)}`));
+  return [h('.plan.stopped', h('p', icon('warn'), ` It stops ${many(count, 'flow')} that worked in the last hour.`), list(lines)), unknownTraffic(stopped)];
 }
 
 /** @param {Content[]} items */

@@ -1,11 +1,16 @@
 // Who can reach what on a host, in the words of `status`, and what the host forwards.
 
+/** @import {Part} from './text.js' */
+
 import { code, h, row, sheet, table } from './dom.js';
 import { number, some, time } from './format.js';
+import { message } from './text.js';
+import { unknown } from './unknown.js';
 
 /** @typedef {{text: string, isCommand: boolean, remark: string}} Reason */
 /** @typedef {{port: string, program: string, clients: string, state: string, reasons: Reason[]}} PortRow */
-/** @typedef {{rows: PortRow[], moreRows: number, notes: string[], toAnyone: string, toSome: string}} ShownPorts */
+/** @typedef {{toAnyone: string, toSome: string}} Summary The columns of `status --all`. */
+/** @typedef {{rows: PortRow[], moreRows: number, summary: Summary | null, unknown: string[], notes: Part[][], problems: Part[][]}} ShownPorts */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
 /** @typedef {{text: string}} RuleDrop */
 /** @typedef {{rule: string, expires?: string, lacksIpv6Forwarding?: boolean, drops?: RuleDrop[]}} Nat */
@@ -26,16 +31,17 @@ export function portsSheet({ shown, forwarding, nat = [] }) {
       forwarding && h('span.dim', forwardingText(forwarding, nat.length > 0)),
       shown.rows.length > 0 && table('.dense.access', TITLE, ['Port', 'Program', 'Open to', 'Rule'], shown.rows.map(portRow)),
       shown.moreRows > 0 && h('p.dim', `and ${number(shown.moreRows)} more`),
-      shown.notes.map(note => h('p.dim', note)),
+      shown.unknown.map(why => unknown('Unknown', why)),
+      shown.notes.map(note => h('p.dim', message(note))),
     )
   );
 }
 
 /** @param {PortRow} shown */
 function portRow({ port, program, clients, state, reasons }) {
-  const reason = (/** @type {Reason} */ { text, isCommand, remark }) => h('', isCommand ? code(text) : text, remark && h('span.dim', ` (${remark})`));
+  const reason = (/** @type {Reason} */ { text, isCommand, remark }) => h('', isCommand ? code(text) : text, remark && h('span.dim', message(` (${remark})`)));
 
-  return row(code(port), program || null, h(`td${TONES[state] ?? ''}`, { 'data-heading': 'Open to' }, clients || null), reasons.map(reason));
+  return row(code(port), program || null, h(`td${TONES[state] ?? ''}`, { 'data-heading': 'Open to' }, clients || null), h('td.long', reasons.map(reason)));
 }
 
 /** @param {Ports} ports */

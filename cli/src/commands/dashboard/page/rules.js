@@ -8,15 +8,16 @@ import { code, h, row, sheet, station, table } from './dom.js';
 import { duration, isDefault, many, number, ruleText, some, time } from './format.js';
 import { droppedText } from './ports.js';
 import { portText } from './protocols.js';
+import { message } from './text.js';
 
 /** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, isBypassed?: boolean, absentInterfaces?: string[], drops?: RuleDrop[]}} ListedRule */
 /** @typedef {{name: string, interface: string, labels: Record<string, string>, rules: ListedRule[], outgoing: ListedRule[]}} ListedEndpoint */
 /** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string, drops?: RuleDrop[]}} Failsafe */
 /** @typedef {{text: string}} Exemption */
 /**
- * @typedef {Ports & {name: string, hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
+ * @typedef {Ports & {name: string, hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean,
  *   withoutRule?: {incoming: Exemption[], outgoing: Exemption[]},
- *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[], expiredTrial?: string}} HostExposure
+ *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[]}} HostExposure
  */
 /** @typedef {{name: string, list: boolean, entries: number, host?: string, expires?: string}} Block */
 /** @typedef {{name: string, changed: string | null, downloaded: string | null, everySeconds: number | null, leftOut: string[], problem: string | null}} ListAge */
@@ -32,7 +33,11 @@ const BLOCKS_MAX = 10;
  */
 export function rulesSheets(exposures) {
   const [host] = exposures.hosts;
-  if (host.endpoints.length === 0) return sheet('Rules', null, h('ol.path', blocks(exposures), station('', 'warn', h('h3', 'All ports are open'))));
+  if (host.endpoints.length === 0) {
+    const open = station('', 'warn', h('h3', host.answered ? 'All ports are open' : 'All ports are open, unless the host still has older rules'));
+    return sheet('Rules', null, h('ol.path', blocks(exposures), open));
+  }
+
   const more = host.endpoints.length - ENDPOINTS_MAX;
   return [host.endpoints.slice(0, ENDPOINTS_MAX).map(endpoint => endpointSheet(exposures, endpoint)), more > 0 && h('p.dim', `and ${many(more, 'more endpoint')}`)];
 }
@@ -165,7 +170,7 @@ export function listsSheet({ lists = [] }) {
   const when = (/** @type {string | null} */ moment) => (moment ? time(new Date(moment)) : 'not known');
   const rows = lists.map(({ name, changed, downloaded, everySeconds, leftOut, problem }) =>
     row(
-      [code(name), leftOut.map(note => h('.dim', note)), problem && h('.t-deny', `Problem: ${problem}`)],
+      [code(name), leftOut.map(note => h('.dim', message(note))), problem && h('.t-deny', 'Problem: ', message(problem))],
       when(changed),
       everySeconds ? `${when(downloaded)}, every ${duration(everySeconds)}` : 'no, it is from a file',
     ),

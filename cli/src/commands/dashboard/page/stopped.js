@@ -5,8 +5,9 @@
 
 import { orError, query } from './api.js';
 import { code, h } from './dom.js';
-import { many, some } from './format.js';
+import { hostReasons, many } from './format.js';
 import { portText } from './protocols.js';
+import { message } from './text.js';
 
 /** @typedef {{stoppedWorking?: {flows: {flow: Flow}[], moreFlows: number, unknown: Record<string, string>}}} ObservedImpact An older node lacks the field. */
 
@@ -46,11 +47,10 @@ export function stoppedWorking(trial, limit) {
   const { flows, moreFlows, unknown } = last.impact.stoppedWorking;
   const listed = flows.slice(0, limit);
   const more = flows.length + moreFlows - listed.length;
-  const reasons = Object.entries(unknown).map(([host, reason]) => `${host} ${reason}`);
   return [
     listed.map(({ flow }) => connection(flow)),
     more > 0 && h('p.whole', h('b', 'Stopped working: '), many(more, listed.length > 0 ? 'more connection' : 'connection')),
-    reasons.length > 0 && notChecked(some(reasons)),
+    Object.keys(unknown).length > 0 && notChecked(hostReasons(unknown)),
   ];
 }
 
@@ -70,4 +70,4 @@ function connection(flow) {
 }
 
 /** @param {string} why */
-const notChecked = why => h('p.whole', `Not checked for dropped connections: ${why}`);
+const notChecked = why => h('p.whole', 'Not checked for dropped connections: ', message(why));

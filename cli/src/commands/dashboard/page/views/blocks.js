@@ -7,9 +7,11 @@ import { Refusal, orError, query } from '../api.js';
 import { proposeButton } from '../commands.js';
 import { address, code, h, icon, pages, row, sheet, table } from '../dom.js';
 import { blockAddress } from '../flows.js';
-import { many, number, shellWord, time } from '../format.js';
+import { hostReasons, many, number, shellWord, time } from '../format.js';
 import { valuesOf } from '../forms.js';
-import { state, writingButton } from '../frame.js';
+import { silenceReason, state, writingButton } from '../frame.js';
+import { message } from '../text.js';
+import { unknown } from '../unknown.js';
 
 /** @typedef {{net: string, list?: string, owner?: string, host?: string, expires?: string, change?: {revision: number, author: string, time: string, reason?: string}}} Cause */
 /** @typedef {{address: string, blocked: boolean, blocks: Cause[], notes?: string[]}} BlockedAddress */
@@ -29,6 +31,7 @@ export async function blocksView(searched = '') {
   if (offset >= blocks.length) offset = 0;
 
   const rows = blocks.slice(offset, offset + PAGE).map(blockRow);
+  const silent = state.cluster.members.filter(member => !member.reachable).map(({ name }) => [name, silenceReason()]);
   const content = [
     h(
       '.title',
@@ -37,11 +40,12 @@ export async function blocksView(searched = '') {
     ),
     h('p.dim', 'A block drops all packets from an address, also those for SSH. It applies on all hosts, unless it names one.'),
     searchForm(searched),
+    silent.length > 0 && unknown('The blocks in force on some hosts are not known', hostReasons(Object.fromEntries(silent))),
     h(
       '.stack',
       found,
       sheet(
-        `${many(blocks.length + moreBlocks, 'block')} in force`,
+        `The cluster has ${blocks.length > 0 ? many(blocks.length + moreBlocks, 'block') : 'no block'}`,
         moreBlocks > 0 && h('span.dim', `The list has the first ${number(blocks.length)}; the search finds all.`),
         rows.length > 0 && table('.dense', 'Blocks', ['Blocked', 'Ends', ''], rows),
         pages(offset, PAGE, blocks.length, value => ((offset = value), state.refresh())),
@@ -70,7 +74,7 @@ async function explain(searched) {
   if (answer instanceof Error) {
     // The address is the only field of the request.
     const isInvalid = answer instanceof Refusal && answer.status === 400;
-    return sheet('No answer', null, h('p', isInvalid ? `${searched} is not an IP address.` : answer.message));
+    return sheet('No answer', null, h('p', isInvalid ? `${searched} is not an IP address.` : message(answer.message)));
   }
 
   const title = [icon(answer.blocked ? 'deny' : 'ok'), ` ${answer.address} is ${answer.blocked ? 'blocked' : 'not blocked'}`];
@@ -80,7 +84,7 @@ async function explain(searched) {
     title,
     block,
     answer.blocks.length > 0 && table('.dense', 'Causes', ['Why', 'Ends', ''], answer.blocks.map(causeRow)),
-    answer.notes?.map(note => h('p.dim', note)),
+    answer.notes?.map(note => h('p.dim', message(note))),
   );
 }
 

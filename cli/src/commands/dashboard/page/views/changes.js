@@ -1,26 +1,29 @@
-// The open trial and the history. Each change shows its difference, and what it or its undoing does.
+// The open trial and the history. Each change shows its commands and what it or its undoing does, and on request its YAML.
 
-/** @import {Revision, Traffic} from '../api.js' */
+/** @import {Entry, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content} from '../dom.js' */
 /** @import {Impact} from '../impact.js' */
 
-import { Refusal, orError, query, request, revisions } from '../api.js';
+import { Refusal, orError, query, readHistory, request } from '../api.js';
 import { proposeButton } from '../commands.js';
-import { address, button, code, h, search } from '../dom.js';
-import { many, summary, time, who } from '../format.js';
+import { address, button, h, search } from '../dom.js';
+import { many, time, who } from '../format.js';
 import { obstacle, state } from '../frame.js';
 import { plan, stoppedFlows } from '../impact.js';
 import { stoppedWorking } from '../stopped.js';
+import { spans } from '../text.js';
+import { unknown } from '../unknown.js';
 
 /** @typedef {{kind: 'Equal' | 'Removed' | 'Added' | 'Omitted', text: string}} Line */
-/**
- * @typedef {{differences: {object: string, lines: Line[], moreLines: number}[], moreObjects: number, commands: string[],
- *   needsManifest: boolean, impact: {objects: object[], delete: object[]}}} Change
- */
+/** @typedef {{entry: Entry, differences: {object: string, lines: Line[], moreLines: number}[], moreObjects: number}} Change */
+/** @typedef {{impact: Impact | null}} Effects There is no impact if nothing would be written. */
 /** @typedef {{flows: Traffic}} TrialImpact */
 
 const PAGE = 50;
+
+/** The heading of a change has two lines, so a longer command is repeated in full below it. */
+const HEADING_LETTERS = 60;
 
 /** With these statuses, the node refuses the same query until the rules change. */
 const LASTING_REFUSALS = [400, 403, 404, 409, 413, 422];
@@ -30,7 +33,7 @@ const older = [];
 
 let searched = '';
 
-/** @type {{key: string, impact: Promise<Impact | Error>} | undefined} It is asked of all hosts, so only once for each revision. */
+/** @type {{key: string, effects: Promise<Effects | Error>} | undefined} It is asked of all hosts, so only once for each revision. */
 let last;
 
 /**
@@ -38,8 +41,11 @@ let last;
  * @returns {Promise<Page>}
  */
 export async function changes(id) {
-  const [history, { trial }] = [await revisions(PAGE, older.at(-1), searched), state];
-  const current = id && (/^\d+$/.test(id) || id === trial?.name) ? id : (trial?.name ?? history.items[0]?.metadata.name);
+  const history = await readHistory(PAGE, older.at(-1), searched);
+  const { entries, older: next } = history instanceof Error ? { entries: [], older: '' } : history;
+  const { trial } = state;
+  const current = id && (/^\d+$/.test(id) || id === trial?.name) ? id : (trial?.name ?? entries[0]?.name);
+
   /** @type {(name: string, title: Content, tag: Content, author: string, when: string) => Content} */
   const item = (name, title, tag, author, when) =>
     h(
@@ -48,7 +54,6 @@ export async function changes(id) {
       h('span.r', h('span', [title]), [tag]),
       h('span.r.dim', h('span', `${label(name)}, ${author}`), h('span.nw', when)),
     );
-  const next = history.metadata.continue;
   const picker = h(
     'nav.pick',
     { 'aria-label': 'Changes' },
@@ -56,18 +61,19 @@ export async function changes(id) {
     h('', trial && [h('h2', 'Not final'), item(trial.name, h('span.clamp', trial.reason || 'A change on trial'), h('span', h('span.tag.t-trial', 'on trial')), trial.author, '')]),
     h('h2', 'History, newest first'),
     search('Command, author or reason', searched, text => ((searched = text), (older.length = 0), state.refresh())),
-    history.items.length === 0 && h('p.dim', 'No change fits.'),
-    history.items.map(revision =>
-      item(revision.metadata.name, [code(summary(revision)), h('span.clamp', revision.spec.reason)], null, who(revision.spec), time(new Date(revision.spec.time))),
-    ),
+    history instanceof Error && unknown('The history is not known', history.message),
+    !(history instanceof Error) && entries.length === 0 && h('p.dim', next ? 'No change on this page fits.' : searched ? 'No change fits.' : 'Nobody has made a change yet.'),
+    entries.map(entry => item(entry.name, [h('span.clamp', summary(entry)), h('span.clamp', entry.reason)], null, who(entry), time(new Date(entry.time)))),
     (next || older.length > 0) &&
       h(
         '.pages',
         button('Newer', () => (older.pop(), state.refresh()), older.length === 0),
-        button('Older', () => (older.push(next ?? ''), state.refresh()), !next),
+        button('Older', () => (older.push(next), state.refresh()), !next),
       ),
   );
-  const detail = h(id ? 'section' : 'section.only-wide', h('a.back', { href: '#changes' }, '← Changes'), current && (await describe(current, id ? 'h1.big' : 'h2.big')));
+
+  const described = current && (await describe(current, id ? 'h1.big' : 'h2.big'));
+  const detail = h(id ? 'section' : 'section.only-wide', h('a.back', { href: '#changes' }, '← Changes'), described);
   const command = trial && current === trial.name ? 'trial status' : 'history';
   return { content: h(id ? '.pair.wide.has-detail' : '.pair.wide', picker, detail), command };
 }
@@ -76,62 +82,86 @@ export async function changes(id) {
 const label = id => (/^\d+$/.test(id) ? `change ${id}` : id);
 
 /**
+ * The first line of a change.
+ * @param {Entry} entry
+ * @returns {Content}
+ */
+export const summary = ({ lines: [first = [], ...others] }) => [spans(first), others.length > 0 && ` and ${others.length} more`];
+
+/**
  * @param {string} id
  * @param {string} heading
  * @returns {Promise<Content>}
  */
 async function describe(id, heading) {
   const trial = state.trial?.name === id ? state.trial : undefined;
-  /** @type {[Change, Revision | undefined]} */
-  const [change, revision] = await Promise.all([request(`/changes/${id}`), trial ? undefined : request(`/apis/appliance/v1/revisions/${id}`)]);
-  const [isPolicy, key] = [change.impact.objects.length + change.impact.delete.length > 0, `${id} ${state.cluster.revision} ${state.cluster.quorum}`];
-  if (isPolicy && last?.key !== key) last = { key, impact: orError(query('impacts?plan=true', change.impact)) };
-  /** @type {Promise<TrialImpact | Error> | undefined} */
-  const ofTrial = trial && orError(query('impacts', { trial: id }));
-  const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
+  /** @type {Change} */
+  const { entry, differences, moreObjects } = await request(`/changes/${id}`);
 
-  // The next update of the view repeats a query whose failure can pass.
-  const isRefused = impact instanceof Refusal && LASTING_REFUSALS.includes(impact.status);
-  if (impact instanceof Error && !isRefused) last = undefined;
+  // A join or a new token changes no object, so there is nothing to undo.
+  const hasObjects = differences.length > 0;
+  /** @type {[Effects | Error | false, TrialImpact | Error | undefined]} */
+  const [effects, stopped] = await Promise.all([hasObjects && readEffects(id), trial && orError(query('impacts', { trial: id }))]);
 
-  const origin = revision ? `${who(revision.spec)}, ${time(new Date(revision.spec.time))}` : trial?.author;
-  const commands = revision?.spec.commands ?? change.commands;
-  const [reason, title] = revision ? [revision.spec.reason, code(summary(revision))] : [trial?.reason, commands.length === 1 ? code(commands[0]) : 'A change on trial'];
-  const differences = h('ul.diff', change.differences.map(difference), change.moreObjects > 0 && line('.head', '', `and ${many(change.moreObjects, 'more object')}`));
-  // Only the objects show what a manifest has changed.
-  const hasManifest = commands.length === 0 || change.needsManifest;
+  const reason = trial ? trial.reason : entry.reason;
+  const isLong = entry.lines.flat().some(({ text = '' }) => text.length > HEADING_LETTERS);
+  const commands = entry.lines.map(parts => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), spans(parts)));
+  const yaml = h('ul.diff', differences.map(difference), moreObjects > 0 && line('.head', '', `and ${many(moreObjects, 'more object')}`));
   return [
-    h(heading, { tabindex: -1 }, title),
-    h('p.dim', `${label(id)}, ${origin}`),
+    h(heading, { tabindex: -1 }, h('span.clamp', summary(entry))),
+    h('p.dim', `${label(id)}, ${trial ? trial.author : `${who(entry)}, ${time(new Date(entry.time))}`}`),
     reason && h('p.lead', reason),
-    commands.length > 1 &&
-      h(
-        'ul.diff',
-        commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command)),
-      ),
-    impact && [
-      h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
-      impact instanceof Error ? h('p.dim.remedy', impact.message) : plan(impact),
-      trial && stoppedWorking(id),
-      stopped && !(stopped instanceof Error) && stoppedFlows(stopped.flows),
-    ],
-    hasManifest ? differences : h('details.objects', h('summary', 'Details in YAML'), differences),
-    revision &&
-      h(
-        '.acts',
-        isPolicy && proposeButton(`Undo ${label(id)}…`, { title: `Undo ${label(id)}`, command: { words: ['undo', id] } }),
-        proposeButton(`Return to ${label(id)}…`, { title: `Return to the rules after ${label(id)}`, command: { words: ['rollback', id] } }),
-        h('span.dim', obstacle()),
-      ),
+    (commands.length > 1 || isLong) && h('ul.diff', commands),
+    effects && [h('h2.effects', trial ? 'What it does' : 'What undoing it would do'), effectsText(effects)],
+    stopped && [stoppedWorking(id), stoppedFlows(stopped instanceof Error ? stopped : stopped.flows)],
+    hasObjects && h('details.objects', h('summary', 'Details in YAML'), yaml),
+    effects && !trial && buttons(id, effects),
   ];
 }
 
 /**
+ * @param {string} id
+ * @returns {Promise<Effects | Error>}
+ */
+async function readEffects(id) {
+  // The node would wait for a quorum, and delay the rest of the view.
+  if (!state.cluster.quorum) return new Error('too few hosts answer');
+
+  const key = `${id} ${state.cluster.revision}`;
+  if (last?.key !== key) last = { key, effects: orError(request(`/effects/${id}`)) };
+  const effects = await last.effects;
+
+  // The next update of the view repeats a query whose failure can pass.
+  const isRefused = effects instanceof Refusal && LASTING_REFUSALS.includes(effects.status);
+  if (effects instanceof Error && !isRefused) last = undefined;
+  return effects;
+}
+
+/** @param {Effects | Error} effects */
+function effectsText(effects) {
+  if (effects instanceof Error) return unknown('The effects are not known', effects.message);
+
+  return effects.impact ? plan(effects.impact) : h('p.lead', 'It would change nothing.');
+}
+
+/**
+ * @param {string} id
+ * @param {Effects | Error} effects
+ */
+const buttons = (id, effects) =>
+  h(
+    '.acts',
+    (effects instanceof Error || effects.impact) && proposeButton(`Undo ${label(id)}…`, { title: `Undo ${label(id)}`, command: { words: ['undo', id] } }),
+    proposeButton(`Return to ${label(id)}…`, { title: `Return to the rules after ${label(id)}`, command: { words: ['rollback', id] } }),
+    h('span.dim', obstacle()),
+  );
+
+/**
  * @param {string} classes
  * @param {Content} sign
- * @param {string} text
+ * @param {Content} text
  */
-const line = (classes, sign, text) => h(`li${classes}`, h('span', [sign]), h('span', text));
+const line = (classes, sign, text) => h(`li${classes}`, h('span', [sign]), h('span', [text]));
 
 /** @param {Change['differences'][number]} difference */
 function difference({ object, lines, moreLines }) {

@@ -8,10 +8,12 @@
 import { WITH_ACCESS, orError, query, request, traffic } from '../api.js';
 import { code, fact, h, icon, link, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
-import { ago, duration } from '../format.js';
-import { ownLabels, roleText, state } from '../frame.js';
+import { duration } from '../format.js';
+import { contactText, ownLabels, roleText, rulesText, silenceReason, state } from '../frame.js';
 import { followedSheet, natSheet, portsSheet } from '../ports.js';
 import { listsSheet, rulesSheets } from '../rules.js';
+import { message } from '../text.js';
+import { unknown } from '../unknown.js';
 
 /** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
 /** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
@@ -43,22 +45,23 @@ export async function describe(host) {
     orError(reported),
     ask(false),
     showsTiers && ask(true),
-    host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 }),
+    host.reachable ? traffic([host.name], { verdicts: DENIED, limit: 8 }) : new Error(`${host.name} ${silenceReason()}`),
   ]);
+
   const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
   const exposure = exposures instanceof Error ? undefined : exposures.hosts[0];
   const keeps = host.icon === 'none' ? 'A host keeps its last rules without the cluster.' : (report.message ?? '');
   return [
-    h('p', icon(host.icon), ` It is ${host.text}. ${keeps}`),
+    h('p', icon(host.icon), ` It is ${host.text}. `, message(keeps)),
     facts(host, exposure),
     notes(host, exposure, report).map(note => h('p.callout', [note])),
     h(
       '.stack',
       exposure && portsSheet(exposure),
-      exposures instanceof Error ? h('p.dim', `Its rules are not known: ${exposures.message}`) : rulesSheets(exposures),
+      exposures instanceof Error ? unknown('Its ports and rules are not known', exposures.message) : rulesSheets(exposures),
       exposure && natSheet(exposure),
       exposure?.answered && followedSheet(exposure),
-      denied && sheet('Denied here in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),
+      sheet('Recently denied here', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),
       !(exposures instanceof Error) && listsSheet(exposures),
       tiersDetail(host.name, report, withTiers),
     ),
@@ -72,7 +75,7 @@ export async function describe(host) {
 function facts(host, exposure) {
   const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
   const addresses = Object.entries(exposure?.addresses ?? {}).flatMap(([name, all]) => all.map(own => h('', code(own), h('span.dim', ` ${name}`))));
-  const labels = [...ownLabels(exposure?.endpoints ?? [])].map(label => h('', code(label.join('='))));
+  const labels = [...(exposure?.endpoints.length ? ownLabels(exposure.endpoints) : (state.labels.get(host.name) ?? []))].map(label => h('', code(label.join('='))));
   return h(
     'dl.facts',
     fact(
@@ -80,15 +83,12 @@ function facts(host, exposure) {
       addresses.length > 0 ? addresses.slice(0, ADDRESSES_MAX) : 'not known',
       addresses.length > ADDRESSES_MAX && h('.dim', `and ${addresses.length - ADDRESSES_MAX} more`),
     ),
-    exposure && fact('Labels', labels.length > 0 ? labels : 'none'),
+    fact('Labels', labels.length > 0 ? labels : 'none'),
     exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
     exposure?.relay && fact('Connects through', exposure.relay),
     fact('In the cluster', roleText(host)),
-    fact(
-      'Enforces',
-      host.enforcedRevision ? `change ${host.enforcedRevision}` : 'not known',
-      typeof host.reportedMs === 'number' && h('.dim', `reported ${ago(host.reportedMs / 1000)}`),
-    ),
+    fact('Its rules', rulesText(host)),
+    fact('Last contact', contactText(host)),
     fact('Version', host.version ?? 'not known', expires ? h('.dim', `certificate valid for ${duration(Math.max(0, expires))}`) : null),
   );
 }
@@ -100,10 +100,10 @@ function facts(host, exposure) {
  * @returns {Content[]}
  */
 function notes(host, exposure, { drift }) {
-  const problems = new Set([...(exposure?.problems ?? []), ...(host.hostState?.gaps ?? []).map(gap => gap.message)]);
+  const problems = exposure?.shown?.problems ?? (host.hostState?.gaps ?? []).map(gap => gap.message);
+
   return [
-    ...[...problems].map(problem => `Problem: ${problem}`),
-    exposure?.expiredTrial && `Problem: the trial ${exposure.expiredTrial} of its last protection has ended without a confirmation.`,
+    ...problems.map(problem => ['Problem: ', message(problem)]),
     exposure?.otherFirewalls && `Another firewall can drop what is open here: ${exposure.otherFirewalls.join(', ')}.`,
     exposure?.namedBehindNat && [
       `Rules name hosts behind NAT: ${exposure.namedBehindNat.slice(0, DRAWN_MAX).join(', ')}. They match only private addresses, which strangers can have too. Use `,
@@ -148,7 +148,7 @@ function endpointSheet(host, endpoint, report, tiers) {
   return sheet(
     [code(interfaces), ' ', h('code.dim', endpoint.name)],
     h('span.dim', [...labels].map(label => label.join('=')).join(', ')),
-    endpoint.reason && h('p.callout', endpoint.reason),
+    endpoint.reason && h('p.callout', message(endpoint.reason)),
     h(
       '.halves',
       h(

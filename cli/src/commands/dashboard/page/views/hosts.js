@@ -1,17 +1,16 @@
-// The table of hosts, and the forms that protect, label and add one.
+// The table of hosts.
 
 /** @import {Page} from '../app.js' */
-/** @import {Values} from '../forms.js' */
 /** @import {Host} from '../frame.js' */
 /** @import {ShownPorts} from '../ports.js' */
 /** @import {Exposures} from '../rules.js' */
 
-import { WITH_ACCESS, act, orError, query } from '../api.js';
-import { problem, proposeButton } from '../commands.js';
+import { WITH_ACCESS, orError, query } from '../api.js';
 import { button, code, h, icon, link, pages, row, search, table } from '../dom.js';
-import { ago, many } from '../format.js';
-import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from '../forms.js';
-import { hosts, showDialog, state, writingButton } from '../frame.js';
+import { many } from '../format.js';
+import { contactText, hosts, secondsOfSilence, silenceReason, state, writingButton } from '../frame.js';
+import { addHost, allButtons, usualButtons } from '../host_forms.js';
+import { unknown } from '../unknown.js';
 import { describe } from './host.js';
 
 const PAGE = 50;
@@ -23,9 +22,6 @@ const addressOf = ({ api }) => api[0]?.replace(/:\d+$/, '').replace(/[[\]]/g, ''
 /** @param {Host} host */
 const labelsOf = ({ name }) => [...(state.labels.get(name) ?? [])].map(label => label.join('='));
 
-/** @param {Host} host */
-const silenceOf = ({ lastContactMs, reportedMs }) => lastContactMs ?? reportedMs;
-
 /** @type {Record<string, (host: Host) => string>} The text by which each column sorts. Only the hosts of one page are asked for their ports. */
 const SORTED_BY = {
   Host: host => host.name,
@@ -33,13 +29,13 @@ const SORTED_BY = {
   Address: addressOf,
   Labels: host => labelsOf(host).join(),
   Version: host => host.version ?? '',
-  'Last contact': host => String(Math.round((silenceOf(host) ?? 0) / 5000)),
+  'Last contact': host => String(Math.round(secondsOfSilence(host) / 5)),
 };
 
 const list = { text: '', offset: 0, column: 'State', isReversed: false };
 
 /** The open ports of the hosts that were asked last. */
-const ports = { key: '', time: 0, byHost: /** @type {Map<string, ShownPorts | undefined>} */ (new Map()) };
+const ports = { key: '', time: 0, error: '', byHost: /** @type {Map<string, ShownPorts | undefined>} */ (new Map()) };
 
 /** @param {Partial<typeof list>} values */
 const change = values => (Object.assign(list, { offset: 0 }, values), state.refresh());
@@ -52,7 +48,7 @@ export async function hostsView(name) {
   const all = hosts();
   const host = all.find(known => known.name === name);
   if (host) {
-    const title = h('.title', h('h1', { tabindex: -1 }, code(host.name)), h('.acts', buttons(host)));
+    const title = h('.title', h('h1', { tabindex: -1 }, code(host.name)), h('.acts', allButtons(host)));
     return { content: [h('p.up', link(['hosts'], '← Hosts')), title, await describe(host)], command: `status ${host.name}` };
   }
 
@@ -66,7 +62,7 @@ export async function hostsView(name) {
       search('Name, address, label or state', list.text, text => change({ text })),
       h('span.dim', `${found.length} of ${many(all.length, 'host')}`),
     ),
-    h('.sheet', hostTable(shown)),
+    h('.sheet', ports.error && unknown('The open ports are not known', ports.error), hostTable(shown)),
     pages(list.offset, PAGE, found.length, offset => change({ offset })),
   ];
   return { content, command: 'status --all' };
@@ -105,27 +101,28 @@ async function askForPorts(shown) {
   const answer = await orError(query(WITH_ACCESS, { hosts: names }));
   if (ports.key !== key) return;
 
+  ports.error = answer instanceof Error ? answer.message : '';
   ports.byHost = new Map(answer instanceof Error ? [] : answer.hosts.map(host => [host.name, host.shown]));
   state.refresh();
 }
 
 /** @param {Host[]} shown */
 function hostTable(shown) {
-  const rows = shown.map(host => {
-    const silence = silenceOf(host);
-    const open = host.reachable && ports.byHost.get(host.name);
-    return row(
+  const rows = shown.map(host =>
+    row(
       link(['hosts', host.name], code(host.name)),
       h('.ico', icon(host.icon), h('span', host.text, host.restricted && h('span.dim', '; restricted'))),
       code(addressOf(host)),
-      labelsOf(host).map(label => [code(label), ' ']),
-      h('td', { 'data-heading': 'Open to anyone' }, open ? code(open.toAnyone || '-') : h('span.dim', 'not known')),
-      h('td', { 'data-heading': 'Open to some' }, open && code(open.toSome || '-')),
-      h('td.only-wide', host.version ?? ''),
-      h('td.nw.only-wide', typeof silence === 'number' ? ago(silence / 1000) : 'none'),
-      h('.do', buttons(host)),
-    );
-  });
+      h(
+        'td.long',
+        labelsOf(host).map(label => [code(label), ' ']),
+      ),
+      ...portCells(host),
+      h('td.only-wide', host.version ?? 'not known'),
+      h('td.nw.only-wide', contactText(host)),
+      h('.do', usualButtons(host)),
+    ),
+  );
   const element = table('.cards.fleet', 'Hosts', ['Host', 'State', 'Address', 'Labels', 'Open to anyone', 'Open to some', 'Version', 'Last contact', ''], rows);
 
   for (const heading of element.querySelectorAll('th')) {
@@ -138,65 +135,20 @@ function hostTable(shown) {
   return element;
 }
 
-/** @param {Host} host */
-function buttons(host) {
-  const isOpen = ['Open', 'Observed'].includes(host.hostState?.protection ?? '');
-
-  return [isOpen && writingButton('Protect…', () => protect(host), host.name), writingButton('Labels…', () => label(host), `of ${host.name}`)];
-}
-
-/** @param {Host} host */
-const protect = ({ name }) =>
-  showForm({
-    title: `Protect ${name}`,
-    fields: values => [
-      h('p', 'This closes all ports except those of SSH and the cluster.'),
-      field(values, 'allow', 'Ports that stay open for everybody', { example: 'https, 8080/tcp', choices: state.facts.services }),
-      field(values, 'label', 'Labels', { example: 'role=web', choices: labelChoices() }),
-      field(values, 'ssh-from', 'SSH only from', { example: '10.0.0.0/24', ifEmpty: 'the clients of SSH stay as they are' }),
-      checkbox(values, 'observe', 'Close nothing yet, and only record what would be denied'),
-    ],
-    command: values => ({ words: ['protect', name, ...['allow', 'label', 'ssh-from'].flatMap(flag => listFlags(values, flag)), ...switchFlag(values, 'observe')] }),
-  });
-
 /**
- * `undo` does not restore the labels of a host that is not protected, so each change of a label brings its own opposite.
+ * The two cells with the open ports, or one with the reason why they are not known.
  * @param {Host} host
  */
-function label({ name }) {
-  const title = `Labels of ${name}`;
-  const present = state.labels.get(name) ?? new Map();
-  const restore = (/** @type {string} */ key) => (present.has(key) ? ['label', name, `${key}=${present.get(key)}`] : ['label', name, key, '--remove']);
-  const item = (/** @type {[string, string]} */ [key, value]) =>
-    h('li.title', code(`${key}=${value}`), proposeButton('Remove…', { title, command: { words: ['label', name, key, '--remove'] }, undo: restore(key) }, `${key}=${value}`));
+function portCells({ name, reachable }) {
+  const both = (/** @type {string} */ text) => [h('td.dim', { colspan: 2, 'data-heading': 'Open ports' }, text)];
+  if (!reachable) return both(`not known: it ${silenceReason()}`);
+  if (ports.error) return both('not known');
+  if (!ports.byHost.has(name)) return both('asking…');
 
-  showForm({
-    title,
-    fields: values => [
-      present.size > 0 && h('ul.form', [...present].map(item)),
-      field(values, 'label', 'Add or change one label', { example: 'role=web', choices: labelChoices(), required: true }),
-    ],
-    command: ({ label = '' }) => ({ words: ['label', '--', name, label.trim()].filter(Boolean) }),
-    undo: ({ label }) => restore(label.trim().split('=')[0]),
-  });
-}
+  const { summary, unknown: reasons = ['the response of the node is not readable'] } = ports.byHost.get(name) ?? {};
+  if (!summary) return both(`not known: ${reasons.join('; ')}`);
 
-/** @param {Values} values */
-const tokenFlags = values => [...listFlags(values, 'label'), ...switchFlag(values, 'restricted')];
-
-function addHost() {
-  const title = 'Add a host';
-  const fields = [
-    h('p', 'Install appliance on the new host first. The command for it works once, within an hour.'),
-    field({}, 'label', 'Labels, with which the host is protected when it joins', { example: 'role=web', choices: labelChoices() }),
-    checkbox({}, 'restricted', 'Restricted: root on this host cannot change the cluster'),
-  ];
-  const form = /** @type {HTMLFormElement} */ (h('form.form', { id: 'form' }, fields));
-
-  form.onsubmit = async event => {
-    event.preventDefault();
-    const { error, joinCommand } = await act('token', { words: tokenFlags(valuesOf(form)) });
-    showDialog(title, error ? problem(error) : [h('p', 'On the new host, run this as root within an hour:'), h('pre', joinCommand)]);
-  };
-  showDialog(title, form, h('button', { type: 'submit', form: 'form' }, 'Get the command'));
+  const cell = (/** @type {string} */ text) => (text ? code(text) : reasons.length > 0 ? 'not known' : '-');
+  const doubts = reasons.map(reason => h('.dim', reason));
+  return [h('td', { 'data-heading': 'Open to anyone' }, cell(summary.toAnyone), doubts), h('td', { 'data-heading': 'Open to some' }, cell(summary.toSome))];
 }

@@ -6,12 +6,13 @@
 
 import { traffic } from '../api.js';
 import { button, code, h, icon, pages, row, select, sheet, table } from '../dom.js';
-import { DENIED, VERDICTS, missingHosts, passesNow, why } from '../flows.js';
+import { DENIED, VERDICTS, passesNow, why } from '../flows.js';
 import { CHECK, PERIODS, many, number, periodText, some } from '../format.js';
 import { state } from '../frame.js';
 import { GROUPS_MAX, byName, countLines, drawable, edgesOf, pairsOf } from '../graph.js';
 import { legend, picture, ports } from '../picture.js';
 import { PROTOCOLS } from '../protocols.js';
+import { isComplete, unknownTraffic, whereKnown } from '../unknown.js';
 
 /** The most that a node sends. Denied and allowed flows have a query each, because the denied ones come first. */
 const FLOWS_MAX = 2000;
@@ -41,8 +42,11 @@ export async function mapView() {
   }
   const heading = h('h1', { tabindex: -1 }, 'Map');
   const [denied, allowed] = last.answers;
-  if (denied instanceof Error || allowed instanceof Error)
-    return { content: [heading, h('p.dim', last.answers.find(answer => answer instanceof Error)?.message)], command: 'flows' };
+  if (denied instanceof Error || allowed instanceof Error) {
+    return { content: [heading, unknownTraffic(denied instanceof Error ? denied : allowed)], command: 'flows' };
+  }
+
+  const partial = isComplete(denied) ? allowed : denied;
 
   const labels = new Map(state.cluster.members.map(({ name }) => [name, state.labels.get(name) ?? new Map()]));
   const keys = labelKeys([...labels.values()]);
@@ -58,7 +62,8 @@ export async function mapView() {
 
   const content = [
     heading,
-    h('p.dim', `Who has talked to whom in ${periodText(seconds)}${filter.isPaused ? ', paused' : ''}`),
+    h('p.dim', `Who has talked to whom in ${periodText(allowed)}${filter.isPaused ? ', paused' : ''}`),
+    unknownTraffic(partial),
     h(
       '.tools',
       h(
@@ -83,7 +88,7 @@ export async function mapView() {
       h(
         '.sheet',
         drawn.length > 0 && h('.only-wide', legend(), picture(drawn)),
-        edges.length === 0 && h('.empty', h('h2', 'No flow was recorded')),
+        edges.length === 0 && h('.empty', h('h2', `No flow was recorded${whereKnown(partial)}`)),
         omissions(countLines(pairs), countLines(drawn), denied.flows.length - current.length, denied, allowed),
       ),
       edges.length > 0 && edgeTable(edges),
@@ -140,7 +145,6 @@ function omissions(lines, drawn, passing, denied, allowed) {
   return [
     drawn < lines && h('p.foot.only-wide', `The picture has ${drawn} of ${number(lines)} lines, the largest that fit. The table has all; “Only” draws those of one group.`),
     h('p.dim.foot', `Left out: ${parts.filter(Boolean).join('; ')}.`),
-    missingHosts(denied) || missingHosts(allowed),
   ];
 }
 

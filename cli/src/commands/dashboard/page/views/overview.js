@@ -1,16 +1,20 @@
 // Answers three questions in sentences: are the hosts protected, is the cluster healthy, and has a change broken something?
 
-/** @import {RuleUsage, Traffic} from '../api.js' */
+/** @import {Entry, RuleUsage, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content, Icon} from '../dom.js' */
 
-import { orError, query, revisions, traffic } from '../api.js';
+import { orError, query, readHistory, traffic } from '../api.js';
 import { code, h, icon, link, row, sheet, table } from '../dom.js';
 import { DENIED, deniedTable, ends, isBroken, service, why } from '../flows.js';
-import { ago, many, number, policyText, summary, time, who } from '../format.js';
-import { hosts, roleText, state, voters } from '../frame.js';
+import { hostReasons, many, number, periodText, policyText, time, who } from '../format.js';
+import { contactText, hosts, roleText, rulesText, state, voters } from '../frame.js';
+import { message } from '../text.js';
+import { isComplete, unknown } from '../unknown.js';
+import { summary } from './changes.js';
 
 const ROWS = 8;
+const CHANGES = 3;
 const UNUSED_DAYS = 30;
 
 /** @returns {Promise<Page>} */
@@ -18,15 +22,17 @@ export async function overview() {
   if (isNewCluster()) return { content: empty(), command: 'status --all' };
   /** @type {Promise<RuleUsage>} */
   const usage = query('ruleusages', { unusedSeconds: UNUSED_DAYS * 86400, limit: 3 });
-  const [denied, history, unused] = await Promise.all([traffic([], { verdicts: DENIED, limit: ROWS }), orError(revisions(20)), orError(usage)]);
-  const changes = history instanceof Error ? h('p.dim.lead', history.message) : table('.dense', 'Last changes', [], history.items.slice(0, 3).map(change));
+  const [denied, history, unused] = await Promise.all([traffic([], { verdicts: DENIED, limit: ROWS }), readHistory(CHANGES), orError(usage)]);
+  const changes =
+    history instanceof Error ? unknown('The changes are not known', history.message) : table('.dense', 'Last changes', [], history.entries.slice(0, CHANGES).map(change));
+
   const content = [
     h('h1.hide', { tabindex: -1 }, 'Overview'),
     h('ul.answers', hostsAnswer(), clusterAnswer(), trafficAnswer(denied)),
     h(
       '.two',
       sheet('Hosts', link(['hosts'], 'All hosts'), hostsTable()),
-      sheet('Denied in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows, new ones first', denied)),
+      sheet('Recently denied', link(['traffic'], 'All traffic'), deniedTable('Denied flows, new ones first', denied)),
       sheet('Last changes', link(['changes'], 'History'), changes),
       findings(unused),
     ),
@@ -47,19 +53,20 @@ function isNewCluster() {
  */
 const answer = (name, title, ...text) => h('li', h('h2', icon(name), h('span', title)), h('p', text));
 
+/** A host without an answer is counted neither as protected nor as open. */
 function hostsAnswer() {
   const all = hosts();
   const [first, ...others] = all.filter(host => host.icon !== 'ok');
   if (!first) return answer('ok', all.length === 1 ? 'The host is protected' : `All ${number(all.length)} hosts are protected`, 'Each has reported that it enforces its rules.');
-  const title = `${number(all.length - others.length - 1)} of ${many(all.length, 'host')} protected`;
+
+  const known = all.filter(host => host.icon !== 'none');
+  const count = known.filter(host => host.hostState?.protection === 'Protected').length;
+  let title = `${number(count)} of ${many(all.length, 'host')} protected`;
+  if (known.length < all.length) title = known.length > 0 ? `${title}, ${number(all.length - known.length)} not known` : 'The state of the hosts is not known';
+
   const keeps = first.icon === 'none' ? ' It keeps its last rules without the cluster.' : '';
-  return answer(
-    'warn',
-    title,
-    link(['hosts', first.name], code(first.name)),
-    ` is ${first.text}.${keeps}`,
-    others.length > 0 && ` ${many(others.length, 'other')} too need a look.`,
-  );
+  const more = others.length > 0 && ` ${many(others.length, 'other host needs', 'other hosts need')} a look too.`;
+  return answer('warn', title, link(['hosts', first.name], code(first.name)), ` is ${first.text}.${keeps}`, more);
 }
 
 function clusterAnswer() {
@@ -77,11 +84,17 @@ function clusterAnswer() {
 
 /** @param {Traffic | Error} denied */
 function trafficAnswer(denied) {
-  if (denied instanceof Error) return answer('none', 'The traffic is not known', denied.message);
+  if (denied instanceof Error) return answer('none', 'The traffic is not known', message(denied.message));
+
   const broken = denied.flows.filter(isBroken);
-  if (broken.length === 0)
-    return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in the last 15 minutes. No flow that has worked is denied now.`);
-  return answer('warn', `${many(broken.length, 'flow')} stopped working`, ends(broken[0]), ` ${service(broken[0])} was answered before, and is denied now. `, why(broken[0]));
+  if (broken.length > 0) {
+    const [first] = broken;
+    const count = `${broken.length === denied.flows.length && denied.moreFlows > 0 ? 'At least ' : ''}${many(broken.length, 'flow')}`;
+    return answer('warn', `${count} stopped working`, ends(first), ` ${service(first)} was answered before, and is denied now. `, why(first));
+  }
+
+  if (!isComplete(denied)) return answer('none', 'Some traffic is not known', `${hostReasons(denied.unknown)}. On the other hosts, no flow that has worked is denied now.`);
+  return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in ${periodText(denied)}. No flow that has worked is denied now.`);
 }
 
 function hostsTable() {
@@ -91,36 +104,40 @@ function hostsTable() {
     .map(host =>
       row(
         h('.ico', icon(host.icon), h('span', link(['hosts', host.name], code(host.name)), h(host.icon === 'ok' ? 'span.hide' : '.dim', ` ${host.text}`))),
-        roleText(host),
-        h('td.nw', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
-        h('td.num', host.enforcedRevision ? String(host.enforcedRevision) : 'not known'),
+        h('td.nw', roleText(host)),
+        h('td.nw', contactText(host)),
+        h('td.nw', rulesText(host)),
       ),
     );
-  return [
-    table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Report', '#Has change'], rows),
-    all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host')),
-  ];
+  return [table('.dense.hosts', 'Hosts, problems first', ['Host', 'Cluster', 'Seen', 'Rules'], rows), all.length > ROWS && h('p.dim', many(all.length - ROWS, 'more host'))];
 }
 
-/** @param {import('../api.js').Revision} revision */
-function change(revision) {
-  const { metadata, spec } = revision;
-  return row(h('td.nw', link(['changes', metadata.name], { 'aria-label': `Change ${metadata.name}` }, metadata.name)), [
-    code(summary(revision)),
-    spec.reason && h('.clamp', spec.reason),
-    h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`),
+/** @param {Entry} entry */
+function change(entry) {
+  const { name, reason } = entry;
+
+  return row(h('td.nw', link(['changes', name], { 'aria-label': `Change ${name}` }, name)), [
+    h('.clamp', summary(entry)),
+    reason && h('.clamp', reason),
+    h('.dim', `${who(entry)}, ${time(new Date(entry.time))}`),
   ]);
 }
 
 /** @param {RuleUsage | Error} unused */
 function findings(unused) {
+  const { alarms, alarmParts = [] } = state.cluster;
   const policies = unused instanceof Error ? [] : unused.policies.filter(policy => policy.silentHosts.length === 0);
+
   const rows = [
-    ...state.cluster.alarms.slice(0, ROWS).map(alarm => row(alarm, link(['hosts'], 'Hosts'))),
-    ...policies.map(({ name, command, endpoints }) =>
-      row([code(command ?? policyText(name)), endpoints === 0 ? ' applies to no host' : ` has a rule without a match in ${UNUSED_DAYS} days`], link(['policies', name], 'Rule')),
+    ...alarms.slice(0, ROWS).map((alarm, index) => row(message(alarmParts[index] ?? alarm), link(['hosts'], 'Hosts'))),
+    ...policies.map(({ name, title, command, endpoints }) =>
+      row(
+        [code(title ?? command ?? policyText(name)), endpoints === 0 ? ' applies to no host' : ` has a rule without a match in ${UNUSED_DAYS} days`],
+        link(['policies', name], 'Rule'),
+      ),
     ),
   ];
+  if (unused instanceof Error) rows.push(row(unknown('The unused rules are not known', unused.message), null));
   return rows.length > 0 && sheet('Worth a look', null, table('.dense.look', 'Worth a look', [], rows));
 }
 

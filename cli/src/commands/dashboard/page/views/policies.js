@@ -6,9 +6,10 @@
 import { query } from '../api.js';
 import { proposeButton } from '../commands.js';
 import { code, h, icon, link, pages, row, search, segments, sheet, station, table } from '../dom.js';
-import { ago, duration, isDefault, many, number, policyText, ruleText, time } from '../format.js';
-import { runAction, state, writingButton } from '../frame.js';
+import { ago, duration, hostReasons, isDefault, many, number, policyText, ruleText, time } from '../format.js';
+import { runAction, silenceReason, state, writingButton } from '../frame.js';
 import { addRule, changeRule } from '../rule_form.js';
+import { unknown } from '../unknown.js';
 
 const PAGE = 100;
 const UNUSED_SECONDS = 30 * 86400;
@@ -50,15 +51,29 @@ export async function policies(linked = '') {
       ),
       h('label.check', tiersBox, 'Show tiers and policy names'),
     ),
+    unknownUse(usage.policies),
     h(
       '.stack',
-      commands.length > 0 && h('.sheet', table('.cards.commands', 'Rules', ['Rule', 'Comment', 'Hosts', 'Author', 'Last use', ''], commands.map(commandRow))),
+      commands.length > 0 && h('.sheet', table('.cards.commands', 'Rules', ['Rule', 'Hosts', 'Author', 'Last use', ''], commands.map(commandRow))),
       others.length > 0 && sheet(hasTiers ? 'Policies' : 'Policies in YAML', h('span.dim', 'in the order in which a packet meets them'), inTiers(others, usage.tiers)),
       usage.policies.length === 0 && h('p.sheet', text || show ? 'No rule fits the filter.' : 'There is no rule yet.'),
     ),
     pages(offset, PAGE, usage.total, value => change({ offset: value })),
   ];
   return { content, command: { unused: 'unused', staged: 'get stagedglobalnetworkpolicies' }[show] ?? 'export' };
+}
+
+/** @param {Policy[]} listed */
+function unknownUse(listed) {
+  const reason = (/** @type {string} */ host) => {
+    const member = state.members.get(host);
+    if (!member) return 'is not in the cluster';
+    if (!member.reachable) return silenceReason();
+    return member.hostState?.protection === 'Observed' ? 'is only observed' : 'has sent no counts';
+  };
+
+  const hosts = [...new Set(listed.flatMap(policy => policy.silentHosts))];
+  return hosts.length > 0 && unknown('The use of some rules is not known', hostReasons(Object.fromEntries(hosts.map(host => [host, reason(host)]))));
 }
 
 /** @param {Policy} policy */
@@ -72,8 +87,7 @@ function commandRow(policy) {
   ];
 
   return row(
-    [code(rule), expires && h('.dim', `until ${time(new Date(expires))}`)],
-    String(spec?.comment ?? ''),
+    h('td.long', code(rule), spec?.comment && h('.dim', spec.comment), expires && h('.dim', `until ${time(new Date(expires))}`)),
     h('td.nw', hosts > 0 ? many(hosts, 'host') : 'none protected'),
     author ?? '',
     h('td.nw', lastUse(policy)),
@@ -163,5 +177,8 @@ function matches({ silentHosts }, { packets, unused, lastSecondsAgo, watchedSeco
   if (silentHosts.length > 0 && (unused || !packets)) return [h('span.num', h('span.dim', 'not known')), h('span', 'a host has no data')];
   if (watchedSeconds === null) return [h('span.num', h('b.t-trial', 'unused')), h('span', 'on no host')];
   if (unused) return [h('span.num', h('b.t-trial', 'unused')), h('span', `for ${duration(lastSecondsAgo ?? watchedSeconds)}`)];
-  return [h('span.num', many(packets ?? 0, 'match', 'matches')), h('span', lastSecondsAgo === null ? `none in ${duration(watchedSeconds)}` : ago(lastSecondsAgo))];
+  return [
+    h('span.num', silentHosts.length > 0 && '≥ ', many(packets ?? 0, 'match', 'matches')),
+    h('span', lastSecondsAgo === null ? `none in ${duration(watchedSeconds)}` : ago(lastSecondsAgo)),
+  ];
 }

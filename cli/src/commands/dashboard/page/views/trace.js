@@ -3,21 +3,32 @@
 /** @import {Advice, Flow, Reference, Rule} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content, Icon} from '../dom.js' */
+/** @import {Part} from '../text.js' */
 
-import { orError, query, traffic } from '../api.js';
-import { address, code, h, icon, link, select, station } from '../dom.js';
+import { orError, query, request, traffic } from '../api.js';
+import { address, code, h, icon, link, row, select, table } from '../dom.js';
 import { DENIED, allowButton, ends, passesNow, service, tracePath } from '../flows.js';
-import { CHECK, decisionText, policyText, ruleText, shellWord, tierText } from '../format.js';
+import { decisionText, many, ruleText, shellWord } from '../format.js';
+import { labelChoices } from '../forms.js';
 import { state } from '../frame.js';
 import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
+import { message, spans } from '../text.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string, command?: string}} Step */
-/** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, decidedBy?: {index?: number}, advice?: Advice, steps: Step[]}} Half */
+/** @typedef {{rows: Part[][][], closest: {rule: Part[], why: string}[]}} ShownHalf The words of the terminal. Each row has a result and a rule. */
+/** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, decidedBy?: {index?: number}, advice?: Advice, steps: Step[], shown?: ShownHalf}} Half */
 /** @typedef {{verdict?: string, halves: Half[], shown?: string[], notes: string[], remarks?: {kind: string, text: string}[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
+/** @typedef {{pairs: string[][]}} Pairs The clients and servers that labels stand for. */
 
 /** The last steps of one endpoint that are drawn. */
 const STEPS_MAX = 100;
+
+/** The traces that run at once. A browser has six connections, and the rest of the page needs some. */
+const TRACES_AT_ONCE = 4;
+
+/** Only their host has the policies of this tier, so they have no page. */
+const LOCAL_TIER = 'ctl-local';
 
 /** The kinds of remarks that are a part of the verdict. */
 const IN_VERDICT = ['Unprotected', 'ForeignDrop'];
@@ -25,28 +36,105 @@ const IN_VERDICT = ['Unprotected', 'ForeignDrop'];
 /** @returns {Promise<Page>} */
 export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now', via = '', arriving = '') {
   const question = { from, to, protocol, port, policy, via, arriving };
-  const server = serverText(question);
-  const way = (via && ` --via ${shellWord(via)}`) + (arriving && ` --interface ${shellWord(arriving)}`);
   const onTrial = policy === 'now' && state.trial !== undefined;
-  /** @type {(trial: boolean) => Promise<Answer | Error>} */
-  const ask = trial => orError(query('traces?lagging=true', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
-  const isAsked = from !== '' && to !== '';
-  const denied = (/** @type {object} */ filter) =>
-    traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow))));
-  const own = /^[\d.]+$|:/.test(from)
-    ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 })
-    : [];
-  const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
-  const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
-  const result = h(
-    '',
-    answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, an address, or a name in DNS.')),
-  );
+
+  let answering;
+  if (from === '' || to === '') answering = verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host, a label such as role=web, an address, or a name in DNS.'));
+  else answering = (from + to).includes('=') ? traceLabels(question, onTrial) : traceOne(question, onTrial);
+  const [answer, flows] = await Promise.all([answering, denied({})]);
+
+  const result = h('', [answer]);
+  const way = (via && ` --via ${shellWord(via)}`) + (arriving && ` --interface ${shellWord(arriving)}`);
   return {
     content: h('.pair', form(question, flows), result),
-    command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${way}${onTrial ? ' --trial' : ''}`,
+    command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? serverText(question) : 'SERVER:PORT')}${way}${onTrial ? ' --trial' : ''}`,
     announcement: result.querySelector('h2')?.textContent ?? '',
   };
+}
+
+/**
+ * @param {Question} question
+ * @param {boolean} trial
+ * @returns {Promise<Answer | Error>}
+ */
+function ask(question, trial) {
+  const { from, via, arriving } = question;
+
+  return orError(query('traces?lagging=true', { from, to: serverText(question), via: via || undefined, interface: arriving || undefined, trial, rules: true }));
+}
+
+/**
+ * The flows that are still denied. They only add links and buttons, so the view does without them after an error.
+ * @param {{address?: string, port?: number, limit?: number}} filter
+ */
+async function denied(filter) {
+  const all = await traffic([], { verdicts: DENIED, limit: 8, ...filter });
+
+  return all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow));
+}
+
+/**
+ * @param {Question} question
+ * @param {boolean} onTrial
+ */
+async function traceOne(question, onTrial) {
+  const { from, to, protocol, port } = question;
+  const isAddress = /^[\d.]+$|:/.test(from);
+  const filter = { address: `${from}/${from.includes(':') ? 128 : 32}`, port: (WITH_PORTS.includes(protocol) && Number(port)) || undefined, limit: 100 };
+  const [answer, stored, ofClient] = await Promise.all([ask(question, onTrial), onTrial && ask(question, false), isAddress ? denied(filter) : []]);
+
+  const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
+  return explain(question, answer, stored, flow);
+}
+
+/**
+ * One row for each pair of hosts that the labels stand for.
+ * @param {Question} question
+ * @param {boolean} onTrial
+ * @returns {Promise<Content>}
+ */
+async function traceLabels(question, onTrial) {
+  /** @type {Pairs | Error} */
+  const found = await orError(request('/pairs', { from: question.from, to: question.to }));
+  if (found instanceof Error) return noAnswer(found);
+
+  // No rule applies to the connection of a host to itself, so such a pair would always count as allowed.
+  const distinct = found.pairs.filter(([from, to]) => from !== to);
+  const questions = (distinct.length > 0 ? distinct : found.pairs).map(([from, to]) => ({ ...question, from, to }));
+  if (questions.length === 1) return traceOne(questions[0], onTrial);
+
+  /** @type {(Answer | Error)[]} */
+  const answers = [];
+  while (answers.length < questions.length) {
+    const next = questions.slice(answers.length, answers.length + TRACES_AT_ONCE);
+    answers.push(...(await Promise.all(next.map(one => ask(one, onTrial)))));
+  }
+
+  const headlines = answers.map(headline);
+  const rows = questions.map(({ from, to, protocol, port, policy, via, arriving }, index) => {
+    const why = link(['trace', from, to, protocol, port, policy, via, arriving], { 'aria-label': `Why: ${from} to ${to}` }, 'Why');
+    return row([code(from), h('span.arrow', ' → '), code(to)], h('td.long', h('.ico', icon(headlines[index].icon), h('span', [headlines[index].text]))), why);
+  });
+  const warnings = new Set(answers.flatMap(answer => (answer instanceof Error ? [] : (answer.shown ?? []))));
+
+  return [
+    verdict(new Set(headlines.map(({ icon }) => icon)).size === 1 ? headlines[0].icon : 'warn', tally(answers), h('p', connection(question))),
+    [...warnings].map(warning => h('p.callout', message(warning))),
+    h('.sheet', table('.dense', 'Pairs of hosts', ['From → to', 'Result', ''], rows)),
+  ];
+}
+
+/** @param {(Answer | Error)[]} answers */
+function tally(answers) {
+  const count = (/** @type {string} */ wanted) => answers.filter(answer => !(answer instanceof Error) && answer.verdict === wanted).length;
+  const allowed = count('Allow');
+  const refused = count('Deny');
+  const pairs = many(answers.length, 'pair of hosts', 'pairs of hosts');
+
+  if (allowed === answers.length) return `Allowed for each of ${pairs}`;
+  if (refused === answers.length) return `Denied for each of ${pairs}`;
+  const parts = Object.entries({ allowed, denied: refused, 'not known': answers.length - allowed - refused });
+  return `${pairs}: ${parts.flatMap(([word, number]) => (number > 0 ? [`${number} ${word}`] : [])).join(', ')}`;
 }
 
 /** @param {Question} question */
@@ -84,7 +172,7 @@ function form({ from, to, protocol, port, policy, via, arriving }, denied) {
     h(
       'datalist',
       { id: 'hosts' },
-      state.cluster.members.map(({ name }) => h('option', { value: name })),
+      [...labelChoices(), ...state.members.keys()].map(value => h('option', { value })),
     ),
     h(
       '.halves.three',
@@ -98,7 +186,7 @@ function form({ from, to, protocol, port, policy, via, arriving }, denied) {
           () => {},
         ),
       ),
-      h('label', 'Port', h('input.mono', { name: 'port', value: port, inputmode: 'numeric' })),
+      h('label', 'Port', h('input.mono', { name: 'port', value: port, spellcheck: 'false', autocapitalize: 'off' })),
       h('label', 'Rules', select('policy', policy, versions, go)),
     ),
     h(
@@ -130,7 +218,7 @@ const verdict = (name, title, ...text) => h('.verdict', icon(name), h('', h('h2.
  * The rest of a sentence that begins with the verdict.
  * @param {(Step & {why?: string}) | Flow} decision
  */
-const because = decision => (decision.policy ? [' by ', code(decisionText(decision))] : `: ${decisionText(decision)}`);
+const because = decision => (decision.command ? [' by ', code(decisionText(decision))] : `: ${decisionText(decision)}`);
 
 /**
  * The step that has decided, if one has. An older node does not say which.
@@ -154,10 +242,36 @@ const decidingHalf = ({ halves }) => halves.find(half => half.verdict === 'Deny'
  * @param {Flow | undefined} flow
  */
 function remedy(advice, flow) {
-  if (!advice) return flow?.remedy && h('p.remedy', 'To admit it:', code(flow.remedy));
+  if (!advice) return flow?.remedy && h('p.remedy', 'To allow it:', code(flow.remedy));
 
   const commands = [advice, ...(advice.further ?? [])].map(({ command }) => code(`appliance ${command}`));
-  return h('p.remedy', 'To admit it:', commands, flow && allowButton({ ...flow, advice }));
+  return h('p.remedy', 'To allow it:', commands, flow && allowButton({ ...flow, advice }));
+}
+
+/** @param {Error} error */
+const noAnswer = error => verdict('none', 'There is no answer', h('p', { role: 'alert' }, message(error.message)));
+
+/** @param {Question} question */
+const connection = ({ from, to, protocol, port }) => [code(from), h('span.arrow', ' → '), code(to), ` ${serviceText(protocol, port)}, new connection`];
+
+/**
+ * The first sentence of an answer. If another program drops the connection, `ours` says what our rules do.
+ * @param {Answer | Error} answer
+ * @returns {{icon: Icon, text: Content, ours?: Content}}
+ */
+function headline(answer) {
+  if (answer instanceof Error) return { icon: 'none', text: ['Not known: ', message(answer.message)] };
+  if (!answer.verdict) return { icon: 'none', text: answer.choices ? 'It depends on the way' : 'No host is known to be on the way' };
+
+  const half = decidingHalf(answer);
+  const isAllowed = answer.verdict === 'Allow';
+  const isUnprotected = answer.remarks?.some(({ kind }) => kind === 'Unprotected');
+  const place = half && ` at ${half.node}${half.direction === 'Egress' ? ' on the way out' : ''}`;
+  const cause = half ? [place, because(deciding(half))] : isUnprotected && ': no protected host is on the way';
+
+  const dropped = answer.remarks?.flatMap(({ kind, text }) => (kind === 'ForeignDrop' ? [text] : [])).join('; ');
+  if (dropped) return { icon: 'warn', text: message(dropped), ours: ['It is allowed', cause] };
+  return { icon: answer.shown?.length ? 'warn' : isAllowed ? 'ok' : 'deny', text: [isAllowed ? 'Allowed' : 'Denied', cause] };
 }
 
 /**
@@ -167,40 +281,37 @@ function remedy(advice, flow) {
  * @param {Flow | undefined} flow
  * @returns {Content}
  */
-function explain({ from, to, protocol, port }, answer, stored, flow) {
-  if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
+function explain(question, answer, stored, flow) {
+  if (answer instanceof Error) return noAnswer(answer);
+
   // An older node sends only the notes.
   const texts = answer.remarks?.filter(({ kind }) => !IN_VERDICT.includes(kind)).map(({ text }) => text) ?? answer.notes;
-  const notes = texts.map(note => h('p.dim.foot', `Note: ${note}`));
-  if (!answer.verdict && !answer.choices) return [verdict('none', 'No host is known to be on the way'), notes];
-  if (!answer.verdict) {
-    const choices = answer.choices?.map(choice =>
-      h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`),
-    );
-    return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
-  }
+  const notes = texts.map(note => h('p.dim.foot', 'Note: ', message(note)));
+
+  const { icon, text, ours } = headline(answer);
+  if (!answer.verdict) return [verdict(icon, text, h('ul', answer.choices?.map(choice))), notes];
+
   const half = decidingHalf(answer);
-  const [step, isAllowed] = [half && deciding(half), answer.verdict === 'Allow'];
-  const isUnprotected = answer.remarks?.some(({ kind }) => kind === 'Unprotected');
-  const cause = step ? because(step) : isUnprotected && ': no protected host is on the way';
-  const dropped = answer.remarks?.flatMap(({ kind, text }) => (kind === 'ForeignDrop' ? [text] : [])).join('; ');
+  const step = half && deciding(half);
+  const isAllowed = answer.verdict === 'Allow';
   const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && decidingHalf(stored);
   return [
     verdict(
-      answer.shown || dropped ? 'warn' : isAllowed ? 'ok' : 'deny',
-      dropped || [isAllowed ? 'Allowed' : 'Denied', cause],
-      Boolean(dropped) && h('p', 'It is allowed', cause),
-      h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
-      step?.policy && step.revision && h('p.dim', `It was last changed in change ${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
+      icon,
+      text,
+      ours && h('p', [ours]),
+      h('p', flow ? [ends(flow), ` ${service(flow)}, new connection`] : connection(question)),
+      step?.policy && step.revision && h('p.dim', `Added by ${step.author} in change ${step.revision}${step.reason ? `: “${step.reason}”` : ''}`),
+      half?.shown?.closest.map(({ rule, why }) => h('p.lead', 'Closest rule: ', spans(rule), `, but ${why}.`)),
     ),
-    answer.shown?.map(warning => h('p.callout', warning)),
+    answer.shown?.map(warning => h('p.callout', message(warning))),
     before &&
       state.trial &&
-      h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
+      h('p.callout', `Without the trial, it is ${isAllowed ? 'denied' : 'allowed'}`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
     flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
     flow?.verdict === 'Deny' &&
       isAllowed &&
-      !dropped &&
+      !ours &&
       h('p.callout', 'Its packets were denied', because(flow), '. A limit, an earlier rule or a ban by another program does not show here.'),
     (!isAllowed || flow?.verdict === 'WouldDeny') && remedy(half?.advice ?? flow?.advice, flow),
     h(
@@ -208,67 +319,48 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
       answer.halves.map(known => hop(known, known === half)),
     ),
     notes,
+    answer.halves.length > 0 && h('details.objects', h('summary', 'Details for authors of YAML'), h('.stack', answer.halves.map(policySteps))),
   ];
 }
 
+/** @param {NonNullable<Answer['choices']>[number]} way */
+const choice = ({ from, to, via, interface: arriving, verdict }) =>
+  h('li', code(`${from} → ${to}`), via && ` via ${via}`, arriving && ` at ${arriving}`, verdict === 'Allow' ? ': allowed' : ': denied');
+
+/** @param {Half} half */
+const hopTitle = ({ direction, node }) => `${direction === 'Ingress' ? 'Arrives at' : 'Leaves'} ${node}`;
+
 /**
+ * The rules of one host on the way, as `trace --rules` lists them.
  * @param {Half} half
  * @param {boolean} isOpen
  */
 function hop(half, isOpen) {
-  const [isAllowed, isIngress, omitted] = [half.verdict === 'Allow', half.direction === 'Ingress', Math.max(0, half.steps.length - STEPS_MAX)];
-  const groups = runs(half.steps.slice(omitted), step => step.tier ?? step.check ?? 'profiles');
-  const stations = groups.map((steps, index) => {
-    const [{ tier, check }, isLast] = [steps[0], index === groups.length - 1];
-    const title = tier
-      ? tierText(tier)
-      : check === CHECK.Failsafe
-        ? 'Ports that always stay open'
-        : check === CHECK.End
-          ? 'Everything else'
-          : (check ?? 'Blocks and other settings');
-    const parts = runs(steps, step => step.policy?.name ?? '').map(policySteps);
-    return station(isLast ? '.stop' : '', isLast ? (isAllowed ? 'ok' : 'deny') : 'pass', h('h3', title), parts);
-  });
+  const isAllowed = half.verdict === 'Allow';
   const summary = [
     icon(isAllowed ? 'ok' : 'deny'),
-    h('h2', isIngress ? ' Arrives at ' : ' Leaves ', code(half.node)),
-    half.interface !== '*' && [isIngress ? ' on ' : ' by ', code(half.interface)],
+    h('h2', ` ${hopTitle(half)}`),
+    half.interface !== '*' && [' on ', code(half.interface)],
     h('span.dim', isAllowed ? ', allowed' : ', denied', because(deciding(half))),
   ];
-  return h('section.sheet.hop', h('details', { open: isOpen }, h('summary', summary), omitted > 0 && h('p.dim', `${omitted} earlier rules do not match.`), h('ol.path', stations)));
+
+  const rows = half.shown?.rows ?? [];
+  const drawn = rows.slice(-STEPS_MAX).map(([result, rule]) => row(h('td.nw', spans(result)), h('td.long', spans(rule))));
+  const omitted = rows.length > STEPS_MAX && h('p.dim', `${rows.length - STEPS_MAX} earlier rules do not decide.`);
+  return h('section.sheet.hop', h('details', { open: isOpen }, h('summary', summary), omitted, drawn.length > 0 && table('.dense', hopTitle(half), [], drawn)));
 }
 
 /**
- * @param {Step[]} steps Those of one policy, or a check.
+ * The same steps in the terms of Calico.
+ * @param {Half} half
  */
-function policySteps(steps) {
-  const [{ policy, command, check, message, action }] = steps;
-  if (check === CHECK.EndOfTier || check === CHECK.End) return h('p', 'No rule allows it, so it is ', h('b', 'denied'), '.');
-  if (check === CHECK.Failsafe || check === CHECK.Cluster) return h(action ? 'p' : 'p.dim', action ? 'No rule can close this port.' : 'The port is not one of them.');
-  if (!policy) return h(action ? 'p' : 'p.dim', message);
-
-  const rule = (/** @type {Step} */ step) => {
-    const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
-    return h(
-      `li${classes}`,
-      h('span', step.rule),
-      code(step.content ? ruleText(step.text, step.content) : step.action),
-      h('span', step.action && step.rule ? 'matches' : step.message),
-    );
+function policySteps(half) {
+  const line = (/** @type {Step} */ { tier, policy, check, rule, action, content, text, message }) => {
+    const name = policy && (tier && tier !== LOCAL_TIER ? link(['policies', policy.name], code(policy.name)) : code(policy.name));
+    const what = [name ?? check, rule && `, rule ${rule}`, content && h('', code(ruleText(text, content)))];
+    return row(tier, h('td.long', what), [action, message].filter(Boolean).join(': ') || 'no match');
   };
-  return h('', link(['policies', policy.name], code(command ?? policyText(policy.name))), h('ol.rules', steps.map(rule)));
-}
 
-/**
- * Divides a list where the key changes.
- * @template T
- * @param {T[]} items
- * @param {(item: T) => string} key
- */
-function runs(items, key) {
-  /** @type {T[][]} */
-  const all = [];
-  items.forEach((item, index) => (index > 0 && key(items[index - 1]) === key(item) ? all[all.length - 1].push(item) : all.push([item])));
-  return all;
+  const rows = half.steps.slice(-STEPS_MAX).map(line);
+  return h('.sheet', h('h2', hopTitle(half)), table('.dense', `Policies: ${hopTitle(half)}`, ['Tier', 'Policy', 'Result'], rows));
 }

@@ -4,10 +4,11 @@
 /** @import {Page} from '../app.js' */
 
 import { traffic } from '../api.js';
-import { button, code, h, icon, row, search, segments, select, table } from '../dom.js';
-import { DENIED, VERDICTS, actions, ends, missingHosts, service, spark, tag } from '../flows.js';
+import { button, code, h, icon, row, search, segments, select, sheet, table } from '../dom.js';
+import { DENIED, VERDICTS, actions, ends, service, spark, tag } from '../flows.js';
 import { PERIODS, decisionText, duration, many, number, periodText, shellWord } from '../format.js';
 import { state } from '../frame.js';
+import { isComplete, unknownTraffic, whereKnown } from '../unknown.js';
 
 const FLOWS_MAX = 500;
 
@@ -39,23 +40,27 @@ export async function trafficView(kind) {
   if (last?.request !== request || (!filter.isPaused && performance.now() - last.time > 5000)) {
     last = { request, answer: await traffic(filter.host ? [filter.host] : [], { verdicts, scans, seconds: Number(filter.seconds), limit: FLOWS_MAX }), time: performance.now() };
   }
+
   const { answer } = last;
-  const words = filter.text.toLowerCase().split(/\s+/);
-  const text = (/** @type {Flow} */ flow) =>
-    [flow.source, flow.sourceName, flow.destination, flow.destinationName, flow.service, service(flow), decisionText(flow)].join(' ').toLowerCase();
-  const flows = answer instanceof Error ? [] : answer.flows.filter(flow => words.every(word => text(flow).includes(word)));
-  const content = [
-    h('h1', { tabindex: -1 }, 'Traffic'),
-    h('p.dim', answer instanceof Error ? answer.message : `${many(flows.length, 'flow')} in ${periodText(filter.seconds)}${filter.isPaused ? ', paused' : ''}`),
-    tools(),
-    h('.sheet', flows.length > 0 ? flowTable(flows) : h('.empty', h('h2', 'No flow matches'), h('p', `Nothing in ${periodText(filter.seconds)} fits this filter.`))),
-    !(answer instanceof Error) && [footnote(answer), missingHosts(answer)],
-  ];
+  const content = [h('h1', { tabindex: -1 }, 'Traffic'), tools(), unknownTraffic(answer), !(answer instanceof Error) && results(answer)];
   return {
     content,
     command: [command, filter.host && shellWord(filter.host), scans && '--scans', `--since ${Number(filter.seconds) / 60}m`].filter(Boolean).join(' '),
     isPaused: filter.isPaused,
   };
+}
+
+/** @param {Traffic} answer */
+function results(answer) {
+  const words = filter.text.toLowerCase().split(/\s+/);
+  const text = (/** @type {Flow} */ flow) =>
+    [flow.source, flow.sourceName, flow.destination, flow.destinationName, flow.service, service(flow), decisionText(flow)].join(' ').toLowerCase();
+  const flows = answer.flows.filter(flow => words.every(word => text(flow).includes(word)));
+
+  // The text filter sees only the flows that the node has sent.
+  const which = answer.moreFlows > 0 ? ` among the first ${number(answer.flows.length)}` : whereKnown(answer);
+  const summary = `${flows.length > 0 ? many(flows.length, 'flow') : 'No such flow'} in ${periodText(answer)}${which}${filter.isPaused ? ', paused' : ''}`;
+  return [sheet(summary, null, flows.length > 0 && flowTable(flows)), footnote(answer)];
 }
 
 const tools = () =>
@@ -132,11 +137,15 @@ function flowRow(flow, byRule) {
 }
 
 /** @param {Traffic} traffic */
-const footnote = ({ denied, sampled, scans, moreFlows, omitted }) =>
-  h(
+function footnote(traffic) {
+  const { denied, sampled, scans, moreFlows, omitted } = traffic;
+  const total = isComplete(traffic) ? `Exactly ${many(denied, 'packet')} denied` : `${many(denied, 'packet')} denied${whereKnown(traffic)}`;
+
+  return h(
     'p.dim.foot',
-    `Exactly ${many(denied, 'packet')} denied; the rows count the ${number(sampled)} that were sampled. Allowed flows count new connections. `,
+    `${total}; the rows count the ${number(sampled)} that were sampled. Allowed flows count new connections. `,
     scans.count > 0 && [h('a', { href: '#traffic/scans' }, `Scans from ${many(scans.addresses, 'address', 'addresses')}`), ' are not listed. '],
     moreFlows > 0 && `${many(moreFlows, 'more flow')} not shown; choose a host. `,
     omitted > 0 && `${number(omitted)} are missing, because there were too many for the memory.`,
   );
+}
