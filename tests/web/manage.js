@@ -446,7 +446,7 @@ describe('changes on the page', () => {
     await dialog().getByLabel(/^Also delete/).check();
     await click('Preview');
     await sees('appliance member remove web2 --purge');
-    await sees(/deletes its labels, its protection and \d+ own rules?\./);
+    await sees(/deletes its labels and its protection, and \d+ rules? for this host alone\./);
     await checkLooks('plan of a removal', page);
     assert.match(cluster.ctl('member list'), /web2/);
 

@@ -76,7 +76,7 @@ describe('what the page cannot know', () => {
       hosts: [/1 to 50 of 250/, /z210\s+silent for 2 h.*?not known: it does not answer/s, /22\s+873, 5432/],
       'hosts/db1': [/It is protected/],
       map: [silent, /The picture has \d+ of \d+ lines/],
-      traffic: [silent, /500 flows in the last .* among the first 500/, /1,500 more flows not shown/],
+      traffic: [silent, /500 flows in the last .*, among the first 500 of 2,000/, /1,500 more flows not shown/],
       [TRACE]: [/Allowed at db1/],
       policies: [/allow 443\/tcp/],
       blocks: [silent],
@@ -113,6 +113,11 @@ describe('what the page cannot know', () => {
       await page.getByText('The traffic is not known: db1 does not answer').waitFor();
       assert.doesNotMatch(await page.locator('main').innerText(), /No such flow|packets denied/);
       await checkLooks('traffic of a silent host', page);
+
+      // A dead host is the usual reason for a removal, so its plan must not need that host.
+      await show(page, 'hosts/db1');
+      for (const name of ['Remove… db1', 'Preview']) await page.getByRole('button', { name }).click();
+      await page.getByText('Without it: 2 of 2 voting hosts in contact').waitFor();
       await close(page);
     });
   });

@@ -161,7 +161,7 @@ async function previewRemoval(host, values) {
 function removalPlan({ id, name }, { isVoter, ownRules, impact }, purges) {
   const { long, spare } = voters(state.cluster.members.filter(member => member.id !== id));
   const stored = purges
-    ? `The cluster deletes its labels, its protection and ${ownRules > 0 ? many(ownRules, 'own rule') : 'no rule'}.`
+    ? `The cluster deletes its labels and its protection${ownRules > 0 ? `, and ${many(ownRules, 'rule')} for this host alone` : ''}.`
     : 'Its labels, its protection and its own rules stay stored, for a host that joins with this name.';
 
   return [

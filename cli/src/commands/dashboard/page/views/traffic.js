@@ -58,7 +58,7 @@ function results(answer) {
   const flows = answer.flows.filter(flow => words.every(word => text(flow).includes(word)));
 
   // The text filter sees only the flows that the node has sent.
-  const which = answer.moreFlows > 0 ? ` among the first ${number(answer.flows.length)}` : whereKnown(answer);
+  const which = answer.moreFlows > 0 ? `, among the first ${number(answer.flows.length)} of ${number(answer.flows.length + answer.moreFlows)}` : whereKnown(answer);
   const summary = `${flows.length > 0 ? many(flows.length, 'flow') : 'No such flow'} in ${periodText(answer)}${which}${filter.isPaused ? ', paused' : ''}`;
   return [sheet(summary, null, flows.length > 0 && flowTable(flows)), footnote(answer)];
 }
