@@ -1,9 +1,10 @@
-// Takes the pictures of the manual from a real cluster, in which a trial has cut the web servers from their database.
+// Takes the pictures of the manual from a real cluster. In the last ones, a trial has cut the web servers from their database.
 
-const { LOOKS, VIEWS, closeAll, open, setLook, show, withFleet } = require('./browser.js');
-const { Cluster } = require('./cluster.js');
+const { LOOKS, VIEWS, close, closeAll, closeDialog, open, setLook, show, withFleet } = require('./browser.js');
+const { Cluster, eventually } = require('./cluster.js');
 
-const PICTURES = { overview: 'overview', rules: 'policies', hosts: 'hosts', host: 'hosts/db1', map: 'map', trace: 'trace/web1/db1/TCP/5432' };
+const PICTURES = { map: 'map', rules: 'policies', hosts: 'hosts', host: 'hosts/db1' };
+const WITH_TRIAL = { overview: 'overview', trace: 'trace/web1/db1/TCP/5432' };
 
 /** The page uses the fonts of the system, and a server has only a wide one. */
 const setFonts = page => page.evaluate(() => Object.entries({ '--sans': 'Inter', '--mono': 'JetBrains Mono' }).forEach(font => document.documentElement.style.setProperty(...font)));
@@ -29,29 +30,68 @@ async function takeForm(page, take) {
   await page.getByRole('button', { name: 'Cancel' }).click();
 }
 
+/** The dialogs of a host, each with the buttons that lead to it. */
+async function takeHostDialogs(page) {
+  const dialogs = { ssh: ['SSH clients… of web2'], unprotect: ['Unprotect… web2'], remove: ['Remove… web2', 'Preview'] };
+
+  await show(page, 'hosts/web2');
+  for (const [name, buttons] of Object.entries(dialogs)) {
+    for (const label of buttons) await page.getByRole('button', { name: label }).click();
+    await page.locator('dialog [role=status]').waitFor({ state: 'detached' });
+    await takeAll(page, '', name);
+    await closeDialog(page);
+  }
+}
+
+/** Takes each view of a new page. */
+async function takeViews(prefix, url, prepare) {
+  const page = await open(url, prepare);
+  await setFonts(page);
+
+  for (const view of VIEWS) await takeAll(page, view, prefix + view.split('/', 2).join('-'));
+  await close(page);
+}
+
+async function takeForManual(page, view, name) {
+  await show(page, view);
+  await page.getByText('asking…').first().waitFor({ state: 'detached' });
+  await page.screenshot({ path: `docs/images/dashboard-${name}.png` });
+}
+
 async function main() {
   const cluster = await Cluster.form();
   await cluster.protect();
   cluster.ctl('block 198.51.100.0/24', { reason: 'password guessing' });
   cluster.ctl('port-forward 2222/tcp --to 10.0.1.21:22 --from 10.0.9.0/24 --at web1 --comment maintenance');
-  await cluster.reaches('web1', 'internet', 443);
+  await Promise.all([cluster.reaches('web1', 'internet', 443), cluster.reaches('laptop', 'db1', 22)]);
   cluster.ctl('flows');
-  await cluster.startTrial('10m');
-  for (let round = 0; round < 3; round++) await cluster.send();
+
   const url = await cluster.dashboard();
   const page = await open(url);
   await setFonts(page);
-  for (const [name, view] of Object.entries(PICTURES)) {
-    await show(page, view);
-    await page.screenshot({ path: `docs/images/dashboard-${name}.png` });
-  }
+  for (const [name, view] of Object.entries(PICTURES)) await takeForManual(page, view, name);
   await takeForm(page, name => name === 'preview' && page.screenshot({ path: 'docs/images/dashboard-preview.png' }));
+
+  if (process.env.ALL) {
+    await takeHostDialogs(page);
+    await takeAll(page, 'trace/role=web/role=db/TCP/5432', 'trace-labels');
+    await setLook(page, { width: 1280, colorScheme: 'light' });
+  }
+
+  await cluster.startTrial('10m');
+  for (let round = 0; round < 3; round++) await cluster.send();
+  await page.getByRole('timer').waitFor();
+  for (const [name, view] of Object.entries(WITH_TRIAL)) await takeForManual(page, view, name);
+
   if (process.env.ALL) {
     await takeForm(page, name => takeAll(page, '', name));
-    for (const view of VIEWS) await takeAll(page, view, view.split('/', 2).join('-'));
-    const large = await open(url, withFleet(1_000));
-    await setFonts(large);
-    await takeAll(large, 'map', 'map-of-1000');
+    await close(page);
+    await takeViews('', url);
+    await takeViews('fleet-', url, withFleet(250, 40));
+    await cluster.without(['db1', 'web2'], async () => {
+      await eventually('the loss of the quorum', () => !JSON.parse(cluster.run(['cluster', 'status', '-o', 'json']).stdout).quorum);
+      await takeViews('no-quorum-', url);
+    });
   }
   await closeAll();
   process.exit();
