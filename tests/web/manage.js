@@ -413,6 +413,12 @@ describe('changes on the page', () => {
     await sees('It is not protected');
     assert.equal(await page.getByRole('button', { name: /^(Unprotect|SSH clients)/ }).count(), 0);
 
+    // The host still has the label, so the trace must name the real cause.
+    await show(page, 'trace/web2/db1/TCP/5432');
+    await page.locator('.verdict').getByText(/web2 .*not protected/).waitFor();
+    assert.doesNotMatch(await page.locator('.verdict').innerText(), /not one of its clients/);
+
+    await show(page, 'hosts/web2');
     await click('Undo');
     await expectOpen('laptop', 'web2', 9100, false);
     await expectOpen('web2', 'db1', 5432, true);

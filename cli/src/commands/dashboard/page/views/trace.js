@@ -15,7 +15,7 @@ import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 import { message, spans } from '../text.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string, command?: string}} Step */
-/** @typedef {{rows: Part[][][], closest: {rule: Part[], why: string}[]}} ShownHalf The words of the terminal. Each row has a result and a rule. */
+/** @typedef {{rows: Part[][][], closest: {rule: Part[], why: string | null}[]}} ShownHalf The words of the terminal. Each row has a result and a rule. */
 /** @typedef {{node: string, interface: string, direction: string, verdict: string, why?: string, decidedBy?: {index?: number}, advice?: Advice, steps: Step[], shown?: ShownHalf}} Half */
 /** @typedef {{verdict?: string, halves: Half[], shown?: string[], notes: string[], remarks?: {kind: string, text: string}[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
@@ -31,7 +31,7 @@ const TRACES_AT_ONCE = 4;
 const LOCAL_TIER = 'ctl-local';
 
 /** The kinds of remarks that are a part of the verdict. */
-const IN_VERDICT = ['Unprotected', 'ForeignDrop'];
+const IN_VERDICT = ['Unprotected', 'UnprotectedClient', 'ForeignDrop'];
 
 /** @returns {Promise<Page>} */
 export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now', via = '', arriving = '') {
@@ -302,7 +302,8 @@ function explain(question, answer, stored, flow) {
       ours && h('p', [ours]),
       h('p', flow ? [ends(flow), ` ${service(flow)}, new connection`] : connection(question)),
       step?.policy && step.revision && h('p.dim', `Added by ${step.author} in change ${step.revision}${step.reason ? `: “${step.reason}”` : ''}`),
-      half?.shown?.closest.map(({ rule, why }) => h('p.lead', 'Closest rule: ', spans(rule), `, but ${why}.`)),
+      half?.shown?.closest.map(({ rule, why }) => h('p.lead', 'Closest rule: ', spans(rule), why && `, but ${why}.`)),
+      answer.remarks?.map(({ kind, text }) => kind === 'UnprotectedClient' && h('p.lead.t-trial', message(`${text}.`))),
     ),
     answer.shown?.map(warning => h('p.callout', message(warning))),
     before &&
