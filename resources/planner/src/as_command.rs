@@ -314,12 +314,6 @@ pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
     lines
 }
 
-/// Whether a change has an object that only `apply` or `delete` can write.
-pub fn needs_manifest(changes: Vec<Change>) -> bool {
-    let (_, others) = explained(changes, Time(0));
-    !others.is_empty()
-}
-
 /// The commands without a manifest, and the objects that they do not explain.
 fn explained(changes: Vec<Change>, now: Time) -> (Vec<String>, Vec<Change>) {
     let (groups, mut others) = grouped(changes);
