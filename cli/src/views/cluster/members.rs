@@ -54,7 +54,7 @@ pub(crate) fn removed(screen: Screen, name: &str) -> Page {
     let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
-    let kept = "The cluster keeps its labels and its protection for the next host with this name.";
+    let kept = "Rules for its name or its labels no longer admit it. The cluster keeps its labels and its protection for the next host with this name.";
     page.message(INDENT, kept, Tone::Plain);
     for (goal, command) in [
         ("To add that host: ", format!("token create --node-name {name}")),
