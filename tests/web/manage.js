@@ -397,6 +397,19 @@ describe('changes on the page', () => {
     assert.match(cluster.ctl('export'), /protect db1 --label role=db --ssh-port 22 --ssh-from 10\.0\.2\.0\/24,10\.0\.9\.0\/24$/m);
   });
 
+  it('does not remove a host with one click if that takes SSH from a client', async () => {
+    await show(page, 'hosts/web2');
+    await click('Remove… web2');
+    await click('Preview');
+    await sees(/needs a trial, because .*SSH on db1/, dialog());
+
+    await dialog().getByLabel('Type web2').fill('web1');
+    await click('Remove');
+    await dialog().locator('input:invalid').waitFor();
+    assert.match(cluster.ctl('member list'), /web2/);
+    await page.keyboard.press('Escape');
+  });
+
   it('unprotects a host after its plan, whose warnings show commands as code', async () => {
     cluster.ctl('allow ssh --from role=web --to db1 --remove --wait');
     await show(page, 'hosts/web2');
@@ -493,6 +506,7 @@ describe('changes on the page', () => {
     await show(page, 'hosts/db1');
     await click('Remove… db1');
     await click('Preview');
+    await dialog().getByLabel('Type db1').fill('db1');
     await save('Remove');
 
     await sees('1 of 1 host');

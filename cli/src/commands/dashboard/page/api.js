@@ -53,6 +53,9 @@ const HEAD_TOO_LONG = [414, 431];
 /** The actions that can change the rules. */
 const WRITING_ACTIONS = ['run', 'enforce', 'keep', 'revert', 'remove'];
 
+/** Only their host has the policies of this tier, so they have no page. */
+export const LOCAL_TIER = 'ctl-local';
+
 /** The query for hosts with their tables of access. */
 export const WITH_ACCESS = 'exposures?view=true&access=true';
 

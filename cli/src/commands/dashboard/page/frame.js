@@ -154,7 +154,7 @@ export function rulesText({ reachable, enforcedRevision, hostState }) {
 }
 
 /** The member that answers the page. */
-export const ownMember = () => state.cluster.members.find(member => member.id === state.cluster.node);
+const ownMember = () => state.cluster.members.find(member => member.id === state.cluster.node);
 
 /** A member that does not vote learns the state of the others only from the leader. */
 const isUninformed = () => !state.cluster.quorum && ownMember()?.role === 'replica';

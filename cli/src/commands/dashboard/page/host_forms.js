@@ -12,6 +12,7 @@ import { commandLine, many } from './format.js';
 import { checkbox, field, labelChoices, listFlags, showForm, switchFlag, valuesOf } from './forms.js';
 import { closeDialog, readState, say, showDialog, state, voters, writingButton } from './frame.js';
 import { plan } from './impact.js';
+import { message } from './text.js';
 
 /** @typedef {{ports: number[], from: string[], on: string[]}} Ssh The options with which a host is protected. */
 /** @typedef {{isVoter: boolean, ownRules: number, impact: Impact | null}} Removal */
@@ -109,6 +110,7 @@ async function changeSsh({ name }) {
  */
 function askToRemove(host, values = {}) {
   const title = `Remove ${host.name}`;
+  if (state.user.role !== 'admin') return showDialog(title, h('p', `Your role, ${state.user.role}, cannot remove hosts. That needs the role admin.`));
   if (host.id === state.cluster.node) {
     const advice = ['Open the page on another host, or run ', code('appliance leave'), ` on ${host.name}.`];
     return showDialog(title, h('p', `This page is connected to ${host.name}, so it cannot remove that host. `, advice));
@@ -143,13 +145,44 @@ async function previewRemoval(host, values) {
     const { error } = await act('remove', target);
     if (error) return void showDialog(title, [command, problem(error)]);
 
-    if (isWaiting()) closeDialog();
+    // The bar with "Undo" belongs to an earlier change.
+    state.saved = undefined;
     say(`${host.name} is removed`);
     await readState();
-    location.hash = '#hosts';
+    if (isWaiting()) {
+      closeDialog();
+      location.hash = '#hosts';
+    }
     state.refresh();
   };
-  showDialog(title, [command, removalPlan(host, removal, target.purge)], [back, button('Remove', remove)]);
+
+  if (removal.isVoter && votersWithout(host).spare < 0) {
+    return void showDialog(title, problem(`Without ${host.name}, too few voting hosts would answer. First start or remove those that do not answer.`), back);
+  }
+
+  const shown = [command, removalPlan(host, removal, target.purge)];
+  const risks = removal.impact?.needsTrial ?? [];
+  if (risks.length === 0) return void showDialog(title, shown, [back, button('Remove', remove)]);
+
+  showPlainForm(title, [shown, riskFields(host.name, risks)], 'Remove', remove);
+}
+
+/** @param {Host} host */
+const votersWithout = ({ id }) => voters(state.cluster.members.filter(member => member.id !== id));
+
+/**
+ * Any other change with these risks would be a trial. A removal cannot be one, so the user must type the name of the host.
+ * @param {string} name
+ * @param {string[]} risks
+ * @returns {Content}
+ */
+function riskFields(name, risks) {
+  const input = h('input.mono', { required: true, pattern: name.replaceAll('.', '\\.'), autocomplete: 'off' });
+
+  return [
+    h('p.callout', 'A change with this effect needs a trial, because ', message(risks.join('; ')), `. A removal has none. To try its effect first, unprotect ${name} on trial.`),
+    h('label', `Type ${name} to remove it anyway`, input),
+  ];
 }
 
 /**
@@ -158,14 +191,17 @@ async function previewRemoval(host, values) {
  * @param {boolean} purges
  * @returns {Content}
  */
-function removalPlan({ id, name }, { isVoter, ownRules, impact }, purges) {
-  const { long, spare } = voters(state.cluster.members.filter(member => member.id !== id));
+function removalPlan(host, { isVoter, ownRules, impact }, purges) {
+  const { name } = host;
+  const { long, spare } = votersWithout(host);
+  const isOpen = ['Open', 'Observed'].includes(host.hostState?.protection ?? '');
+  const own = isOpen ? 'stays open, and the cluster can no longer protect it' : 'keeps enforcing its last rules, and gets no further changes';
   const stored = purges
     ? `The cluster deletes its labels and its protection${ownRules > 0 ? `, and ${many(ownRules, 'rule')} for this host alone` : ''}.`
     : 'Its labels, its protection and its own rules stay stored, for a host that joins with this name.';
 
   return [
-    h('p', `${name} keeps enforcing its last rules, and gets no further changes. Rules that name it or its labels no longer admit it. ${stored}`),
+    h('p', `${name} ${own}. Rules that name it or its labels no longer match it. ${stored}`),
     isVoter && h(spare > 0 ? 'p' : 'p.callout', `${name} votes. Without it: ${long}.`, spare <= 0 && ' If another one fails, nothing can be changed.'),
     impact && plan(impact),
     h('p.callout', 'A removal has no trial, and cannot be undone.'),

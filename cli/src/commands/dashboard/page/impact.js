@@ -11,7 +11,7 @@ import { unknownTraffic, whereKnown } from './unknown.js';
 /** @typedef {{sign: string, port: string, program: string, now: string, afterwards: string, loses: string}} PlanRow */
 /** @typedef {{title: string, rows: PlanRow[], unchanged: string, unknown: string[]}} PlanTable */
 /** @typedef {{tables: PlanTable[], text: string}} ShownPlan An older node sends no plan, so `text` has its impact as `ctl` prints it. */
-/** @typedef {{shown: ShownPlan, tests: {test: string, case: number}[] | null}} Impact */
+/** @typedef {{shown: ShownPlan, tests: {test: string, case: number}[] | null, needsTrial?: string[] | null}} Impact */
 
 const LISTED_MAX = 20;
 

@@ -95,8 +95,11 @@ export const summary = ({ lines: [first = [], ...others] }) => [spans(first), ot
  */
 async function describe(id, heading) {
   const trial = state.trial?.name === id ? state.trial : undefined;
-  /** @type {Change} */
-  const { entry, differences, moreObjects } = await request(`/changes/${id}`);
+
+  /** @type {Change | Error} */
+  const change = await orError(request(`/changes/${id}`));
+  if (change instanceof Error) return [h(heading, { tabindex: -1 }, label(id)), unknown('This change is not known', change.message)];
+  const { entry, differences, moreObjects } = change;
 
   // A join or a new token changes no object, so there is nothing to undo.
   const hasObjects = differences.length > 0;

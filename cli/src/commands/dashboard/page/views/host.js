@@ -5,7 +5,7 @@
 /** @import {Host} from '../frame.js' */
 /** @import {Exposures, HostExposure} from '../rules.js' */
 
-import { WITH_ACCESS, orError, query, request, traffic } from '../api.js';
+import { LOCAL_TIER, WITH_ACCESS, orError, query, request, traffic } from '../api.js';
 import { code, fact, h, icon, link, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
 import { duration } from '../format.js';
@@ -25,9 +25,6 @@ import { unknown } from '../unknown.js';
 /** The endpoints of a host, and the policies of a report, that are drawn. */
 const DRAWN_MAX = 20;
 const ADDRESSES_MAX = 6;
-
-/** Only their host has the policies of this tier, so they have no page. */
-const LOCAL_TIER = 'ctl-local';
 
 /** The tiers need a second query to the host, so they are read only while they are open. */
 let showsTiers = false;
@@ -126,9 +123,10 @@ function tiersDetail(host, report, answer) {
     showsTiers = open;
     state.refresh();
   };
+  const failure = answer instanceof Error && unknown('Its tiers are not known', answer.message);
   const sheets =
     answer && report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host, endpoint, report, answer instanceof Error ? [] : (answer.hosts[0].tiers ?? [])));
-  return Boolean(report.endpoints?.length) && h('details', { open: showsTiers, ontoggle }, h('summary', 'Details for authors of YAML'), h('.stack', sheets));
+  return Boolean(report.endpoints?.length) && h('details', { open: showsTiers, ontoggle }, h('summary', 'Details for authors of YAML'), failure, h('.stack', sheets));
 }
 
 /**

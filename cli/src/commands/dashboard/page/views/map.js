@@ -33,7 +33,10 @@ const change = values => (Object.assign(filter, { offset: 0 }, values), state.re
 export async function mapView() {
   // Another grouping needs no new data.
   const { seconds } = filter;
-  if (last?.seconds !== seconds || (!filter.isPaused && performance.now() - last.time > 5000)) {
+
+  // The view of an error has no button to resume, so a pause must not keep it.
+  const isKept = filter.isPaused && !last?.answers.some(answer => answer instanceof Error);
+  if (last?.seconds !== seconds || (!isKept && performance.now() - last.time > 5000)) {
     last = {
       answers: await Promise.all([DENIED, ['Allow']].map(verdicts => traffic([], { verdicts, seconds: Number(seconds), limit: FLOWS_MAX }))),
       seconds,

@@ -138,6 +138,9 @@ function findings(unused) {
     ),
   ];
   if (unused instanceof Error) rows.push(row(unknown('The unused rules are not known', unused.message), null));
+  else if (policies.length < unused.policies.length) {
+    rows.push(row(unknown('The use of some rules is not known', 'some of their hosts have sent no counts'), link(['policies'], 'Rules')));
+  }
   return rows.length > 0 && sheet('Worth a look', null, table('.dense.look', 'Worth a look', [], rows));
 }
 

@@ -5,7 +5,7 @@
 /** @import {Content, Icon} from '../dom.js' */
 /** @import {Part} from '../text.js' */
 
-import { orError, query, request, traffic } from '../api.js';
+import { LOCAL_TIER, orError, query, request, traffic } from '../api.js';
 import { address, code, h, icon, link, row, select, table } from '../dom.js';
 import { DENIED, allowButton, ends, passesNow, service, tracePath } from '../flows.js';
 import { decisionText, many, ruleText, shellWord } from '../format.js';
@@ -26,9 +26,6 @@ const STEPS_MAX = 100;
 
 /** The traces that run at once. A browser has six connections, and the rest of the page needs some. */
 const TRACES_AT_ONCE = 4;
-
-/** Only their host has the policies of this tier, so they have no page. */
-const LOCAL_TIER = 'ctl-local';
 
 /** The kinds of remarks that are a part of the verdict. */
 const IN_VERDICT = ['Unprotected', 'UnprotectedClient', 'ForeignDrop'];
