@@ -44,7 +44,6 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("comment|note|modify|change|update-rule", "To change a rule, repeat it", "allow PORT --comment TEXT"),
     ("group|groups|zone|zones", "Labels group hosts", "label HOST KEY=VALUE"),
     ("ssh", "To limit who can log in", "protect --ssh-from NETWORK"),
-    ("off|pause|suspend|deactivate|panic|emergency", "To read how to open a host for a while", "help disarm"),
     ("disable", "To open all ports, or with `disarm` only for a while", "unprotect"),
     // Blocks.
     ("ban|blacklist|blocklist|denylist|close|drop ADDRESS!", "To block an address", "block ADDRESS"),
@@ -159,6 +158,7 @@ pub(super) const OTHER_PROGRAMS: &[(&str, &str, &str)] = &[
         "less /usr/share/doc/appliance/docs/start/installation.md",
     ),
     ("man|manual|docs", "To read the manual", "man appliance"),
+    ("off|pause|suspend", "To read how to open a host for a while", "appliance help disarm"),
     ("journal", "To read the log of the node", "journalctl -u appliance"),
     ("config|settings", "The settings are in a file", "less /etc/appliance/config.yaml"),
 ];

@@ -13,6 +13,8 @@ use appliance_tests::prerequisites::appliance;
 use appliance_tests::snapshots::snapshot_of;
 use serde_json::{Value, json};
 
+use crate::firewall::assert_has;
+
 #[test]
 fn first_rules_are_saved_soon_and_the_status_shows_them() {
     let started = SystemTime::UNIX_EPOCH.elapsed().expect("the time").as_secs();
@@ -43,11 +45,8 @@ fn first_rules_are_saved_soon_and_the_status_shows_them() {
     assert!(date.0 >= started, "{fields}");
 
     let view = status(&early, "pretty", "");
-    assert!(
-        view.starts_with(&format!("Date:          {date}\nHosts:         h1\nRules:         2\n")),
-        "{view}"
-    );
-    assert!(status(&first, "pretty", "").contains("Not protected: h1\n"));
+    assert_has(&view, &[&format!("Date: {date} Hosts: h1 Rules: 2 ")]);
+    assert_has(&status(&first, "pretty", ""), &["Not protected: h1 "]);
 
     let text = status(&early, "plain", "");
     let names: Vec<&str> = text.lines().filter_map(|line| line.split(':').next()).collect();

@@ -163,7 +163,10 @@ impl Check {
         let mut problems = Vec::new();
 
         for (position, word) in words.iter().enumerate() {
-            if begins_command(&words, position, typed.is_some()) {
+            // In `member replace`, the second word is not the command `replace`.
+            let with_previous = position.checked_sub(1).and_then(|previous| self.named(&words[previous..]));
+            let is_verb = with_previous.is_some_and(|command| command.get_name() == bare(word));
+            if !is_verb && begins_command(&words, position, typed.is_some()) {
                 quoted = self.named(&words[position..]).or(quoted);
             }
 
