@@ -2,8 +2,9 @@
 
 const { execFileSync, spawn, spawnSync } = require('node:child_process');
 const { once } = require('node:events');
-const { mkdtempSync, rmSync, writeFileSync } = require('node:fs');
+const { mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } = require('node:fs');
 const { tmpdir } = require('node:os');
+const { basename } = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 
 const { APPLIANCE } = process.env;
@@ -13,6 +14,9 @@ const ADDRESSES = { ...HOSTS, ...OTHERS };
 const SERVER = 'for (const port of [22, 443, 873, 5432, 7300, 9100]) net.createServer(client => client.on("error", () => {}).end()).listen(port)';
 /** Its time begins with the connection, because the start of a process can take longer on a busy machine. */
 const CLIENT = 'net.connect(process.argv[2], process.argv[1], () => process.exit(0)); setTimeout(() => setImmediate(() => process.exit(1)), 1500)';
+
+/** The standard error of each process stays here after the test. */
+const LOGS = 'target/test-logs/test-web';
 
 const shell = line => execFileSync('sh', ['-ec', line]);
 
@@ -55,7 +59,10 @@ class Cluster {
   }
 
   start(name, program, parameters, stdout = 'ignore') {
-    return (this.processes[name] = spawn(program, parameters, { stdio: ['ignore', stdout, 'ignore'], env: { ...process.env, TEST_CLOCK_DIR: this.folder } }));
+    mkdirSync(LOGS, { recursive: true });
+    const log = openSync(`${LOGS}/${basename(process.argv[1], '.js')}.${name}.log`, 'w');
+
+    return (this.processes[name] = spawn(program, parameters, { stdio: ['ignore', stdout, log], env: { ...process.env, TEST_CLOCK_DIR: this.folder } }));
   }
 
   stop() {
@@ -71,7 +78,11 @@ class Cluster {
     } finally {
       hosts.forEach(name => this.processes[name].kill('SIGCONT'));
     }
-    await eventually('a healthy cluster', () => this.run(['cluster', 'check']).status === 0);
+
+    const check = () => this.run(['cluster', 'check']);
+    await eventually('a healthy cluster', () => check().status === 0).catch(error => {
+      throw new Error(`${error.message}; the logs are in ${LOGS}:\n${check().stdout}`);
+    });
   }
 
   get socket() {
