@@ -4,9 +4,9 @@ use appliance_analysis::evaluator::{Evaluation, Evaluator};
 use appliance_dataplane::live_trace::{Enforced, Recorder, add_rules};
 use appliance_dataplane::nft::Expr;
 use appliance_resources::Action;
-use appliance_resources::packet::Packet;
 use appliance_resources::packet::live_trace::{self, Flow, Object};
 use appliance_resources::packet::stage::Stage;
+use appliance_resources::packet::{ConnectionState, Packet};
 use appliance_resources::rule::verdict::Verdict;
 
 use super::comparison::{random_case, read};
@@ -71,6 +71,14 @@ fn compare(traced: &live_trace::Packet, evaluation: &Evaluation<'_>, context: &s
     let mut found: Vec<Match> = traced.steps.iter().cloned().filter_map(matched).collect();
     // The evaluator has this stage only for the packets that are translated afterwards.
     let has_published = evaluation.stages.iter().any(|stage| stage.stage == Stage::Published);
+
+    // A packet without a tracked connection cannot get the label of `published`, so `input` evaluates the same chain again.
+    let has_no_label =
+        matches!(evaluation.packet.connection, ConnectionState::Invalid | ConnectionState::Untracked);
+    if has_no_label && !has_published && found.iter().any(|(stage, ..)| stage == "input") {
+        found.retain(|(stage, ..)| stage != "published");
+    }
+
     let stage_of = |stage: &str| {
         let other = match stage {
             "published" if !has_published => Stage::Input,
