@@ -70,7 +70,7 @@ pub(crate) fn of<'a>(host: &'a HostExposure, table: &'a AccessTable, is_wide: bo
     let reader = Reader::new(host, table, is_wide);
 
     let mut rows =
-        Vec::from_iter(incoming(table).map(|row| reader.row(row)).filter(|row| reader.is_listed(row)));
+        Vec::from_iter(incoming(table).filter(|row| reader.is_listed(row)).map(|row| reader.row(row)));
     if !is_complete(table) {
         reader.add_unknown_services(&mut rows);
     }
@@ -180,8 +180,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Closed ports that neither a program nor a rule uses are left out, unless they would look like a part of an open row.
-    fn is_listed(&self, row: &PortRow<'_>) -> bool {
-        !row.is_unused() || self.has_open_rest || row.source.is_some_and(|source| self.has_own_rule(source))
+    fn is_listed(&self, row: &AccessRow) -> bool {
+        !is_unused(row) || self.has_open_rest || self.has_own_rule(row)
     }
 
     fn has_own_rule(&self, row: &AccessRow) -> bool {
@@ -189,16 +189,7 @@ impl<'a> Reader<'a> {
     }
 
     fn row(&self, row: &'a AccessRow) -> PortRow<'a> {
-        let AccessRow { target, access } = row;
-
-        let is_bypassed = access.admitted.is_nobody() && access.detour().is_some();
-        let state = if access.passing().any(is_unfiltered) || is_bypassed {
-            PortState::Unfiltered
-        } else if !access.admitted.is_nobody() {
-            PortState::Open
-        } else {
-            PortState::Closed
-        };
+        let target = &row.target;
 
         let mut port = self.text(target);
         if target.way == Way::Forwarded && target.at.is_all() {
@@ -209,7 +200,7 @@ impl<'a> Reader<'a> {
             port,
             program: self.program(row),
             clients: self.clients(row),
-            state,
+            state: state(row),
             reasons: self.reasons(row),
             is_standard: !self.has_own_rule(row) && self.is_standard(row),
             source: Some(row),
@@ -452,7 +443,7 @@ impl<'a> PortRow<'a> {
 
     /// Whether its ports are closed, and no program listens there.
     pub(crate) fn is_unused(&self) -> bool {
-        self.state == PortState::Closed && !self.source.is_some_and(AccessRow::has_server)
+        self.source.is_some_and(is_unused)
     }
 
     /// Whether the row is only about DHCP, IGMP or the DNS of guests.
@@ -486,6 +477,22 @@ pub(crate) fn causes(row: &AccessRow) -> impl Iterator<Item = &Cause> {
 /// A range of ports without its protocol.
 pub(super) fn numbers_text(first: u16, last: u16) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
+}
+
+fn state(AccessRow { access, .. }: &AccessRow) -> PortState {
+    let is_bypassed = access.admitted.is_nobody() && access.detour().is_some();
+
+    if access.passing().any(is_unfiltered) || is_bypassed {
+        PortState::Unfiltered
+    } else if access.admitted.is_nobody() {
+        PortState::Closed
+    } else {
+        PortState::Open
+    }
+}
+
+fn is_unused(row: &AccessRow) -> bool {
+    state(row) == PortState::Closed && !row.has_server()
 }
 
 fn is_for_all_others(row: &AccessRow) -> bool {
