@@ -24,9 +24,8 @@ impl FromStr for ChangeNumber {
 
     fn from_str(text: &str) -> Result<ChangeNumber, String> {
         let parsed = match text.strip_prefix(PREFIX) {
-            Some(digits) => {
-                digits.parse().ok().filter(|_| digits.len() == DIGITS).map(ChangeNumber::LastDigits)
-            }
+            Some(digits) if digits.len() == DIGITS => digits.parse().ok().map(ChangeNumber::LastDigits),
+            Some(_) => None,
             None => text.parse().ok().map(ChangeNumber::Full),
         };
         parsed.ok_or_else(|| "must be the number of a change, as `history` lists it".to_owned())

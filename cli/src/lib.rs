@@ -118,7 +118,9 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
 
                     let hint = usage::hint_after_error(&words)
                         .or_else(|| usage::examples_after_error(&words, error));
-                    if let Some(hint) = hint.filter(|_| console.screen().is_some()) {
+                    if console.screen().is_some()
+                        && let Some(hint) = hint
+                    {
                         console.err(hint.then("\n"));
                     }
                 }

@@ -58,7 +58,11 @@ pub(crate) fn has_cursor() -> bool {
 
 /// The height of the terminal, if standard output is one that can move its cursor.
 pub(crate) fn rows() -> Option<usize> {
-    let size = tcgetwinsize(io::stdout()).ok().filter(|_| has_cursor())?;
+    if !has_cursor() {
+        return None;
+    }
+
+    let size = tcgetwinsize(io::stdout()).ok()?;
     Some(usize::from(size.ws_row)).filter(|rows| *rows > 0)
 }
 

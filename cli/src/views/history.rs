@@ -42,9 +42,11 @@ pub(crate) fn render(screen: Screen, revisions: &[Revision], current: u64, now: 
         }
 
         let when = if is_wide { spec.time.clone() } else { since(&spec.time, now) };
-        let short = metadata.name.parse().ok().filter(|_| !is_wide).map(|number| shorten(number, current));
-        let mut first_cells =
-            [cell(short.as_ref().unwrap_or(&metadata.name), Tone::Strong), plain(when), plain(who(spec))];
+        let number = match metadata.name.parse() {
+            Ok(number) if !is_wide => shorten(number, current),
+            _ => metadata.name.clone(),
+        };
+        let mut first_cells = [cell(number, Tone::Strong), plain(when), plain(who(spec))];
         for action in actions {
             rows.push(std::mem::take(&mut first_cells).into_iter().chain([action]).collect());
         }

@@ -10,14 +10,11 @@ use appliance_resources::host::state::Protection;
 use super::page::{INDENT, Page, Span};
 use super::port_cells::state_cell;
 use super::screen::{Screen, Tone};
-use super::status::{cluster_facts, labels, state};
+use super::status::{BLOCKS_MAX, cluster_facts, labels, state};
 use super::table::{Cell, cell, plain};
 use super::words::duration;
 use crate::facts::open_ports::{OpenPorts, PORTS_MAX};
 use crate::facts::{host, port_rows};
-
-/// The blocks, unless the view is wide.
-const BLOCKS_MAX: usize = 5;
 
 const HEADINGS: [&str; 7] = ["HOST", "STATE", "ADDRESS", "SEEN", "OPEN TO ANYONE", "OPEN TO SOME", "LABELS"];
 

@@ -8,12 +8,10 @@ use super::hosts;
 use super::page::Page;
 use super::port_cells::{lines, reason_cell, state_cell};
 use super::screen::{Screen, Tone};
-use super::status::cluster_facts;
+use super::status::{BLOCKS_MAX, cluster_facts};
 use super::table::{cell, plain};
 use crate::facts::fact::FactKind;
 use crate::facts::port_rows::PortRow;
-
-const BLOCKS_MAX: usize = 5;
 
 pub(crate) fn render(
     screen: Screen,

@@ -26,7 +26,7 @@ use crate::facts::service_lines::ServiceLines;
 
 /// The rows of a table and the blocks, unless the view is wide.
 const ROWS_MAX: usize = 30;
-const BLOCKS_MAX: usize = 5;
+pub(super) const BLOCKS_MAX: usize = 5;
 
 /// The default of a direction that `protect` has closed.
 const CLOSED: &str = "closed unless allowed";

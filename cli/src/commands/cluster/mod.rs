@@ -45,7 +45,7 @@ use crate::views::screen::Screen;
 
 /// The screen for the view of a command. With `-o wide`, a terminal gets the table for programs, which has all columns.
 fn screen_for(env: &Environment, format: args::OutputFormat) -> Option<Screen> {
-    env.console.screen().filter(|_| format == args::OutputFormat::Table)
+    if format == args::OutputFormat::Table { env.console.screen() } else { None }
 }
 
 /// The status of the cluster from the connected member.

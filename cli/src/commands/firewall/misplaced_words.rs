@@ -4,8 +4,8 @@ use appliance_planner::text::quoted_words;
 use appliance_resources::{Message, parse_net};
 
 use crate::environment::Environment;
-use crate::fleet;
 use crate::services::Services;
+use crate::{fleet, usage};
 
 /// Improves the error `why` about the arguments `ports`. The result of `--json` keeps the released text.
 pub(super) async fn explain(
@@ -51,11 +51,9 @@ async fn of_peer(env: &mut Environment, services: &Services, ports: &[String]) -
 
 /// The user's command line in backticks, with other words in the place of the `wrong` ones.
 fn corrected(env: &Environment, wrong: &[String], right: &[&str]) -> Option<String> {
-    // The first word is the program, which can have any path and name.
-    let mut words =
-        Vec::from_iter(env.words.iter().skip(1).map(String::as_str).skip_while(|word| *word == "ctl"));
+    let mut words = usage::words_after_ctl(&env.words);
 
     let position = words.windows(wrong.len()).position(|typed| typed == wrong)?;
-    words.splice(position..position + wrong.len(), right.iter().copied());
+    words.splice(position..position + wrong.len(), right.iter().map(ToString::to_string));
     Some(format!("`appliance {}`", quoted_words(&words)))
 }

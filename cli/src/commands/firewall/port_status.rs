@@ -30,7 +30,7 @@ pub(super) async fn split_words(
     let takes_names = env.console.screen().is_some();
     let as_port = |word: &str| {
         let is_number = word.starts_with(|letter: char| letter.is_ascii_digit());
-        PortFilter::parse(word).ok().filter(|_| is_number || takes_names)
+        if is_number || takes_names { PortFilter::parse(word).ok() } else { None }
     };
 
     let can_be_port = args.hosts.iter().any(|word| as_port(word).is_some());
@@ -39,9 +39,12 @@ pub(super) async fn split_words(
     let mut words = Vec::new();
     let mut port = args.port;
     for word in &args.hosts {
-        let is_host = members.iter().any(|member| member.name.eq_ignore_ascii_case(word));
+        // Without the list of members, any word can be a host.
+        let can_be_host =
+            members.is_empty() || members.iter().any(|member| member.name.eq_ignore_ascii_case(word));
+        let named_port = if can_be_host { None } else { as_port(word) };
 
-        match as_port(word).filter(|_| !is_host && !members.is_empty()) {
+        match named_port {
             None => words.push(word.clone()),
             Some(_) if port.is_some() => {
                 return Err("name only one port; without a port, `status` shows them all".into());

@@ -46,10 +46,12 @@ fn details(info: &TokenInfo) -> Cell {
 
     let mut remarks = Vec::from_iter(info.node_name.as_ref().map(|name| format!("only for {name}")));
     remarks.push(token::protection(info));
-    remarks.extend(
-        (!info.used_by.is_empty()).then(|| format!("used by {}", first_names(&info.used_by, NAMED_MAX))),
-    );
-    remarks.extend((!info.description.is_empty()).then(|| format!("\"{}\"", info.description)));
+    if !info.used_by.is_empty() {
+        remarks.push(format!("used by {}", first_names(&info.used_by, NAMED_MAX)));
+    }
+    if !info.description.is_empty() {
+        remarks.push(format!("\"{}\"", info.description));
+    }
     remarks.retain(|remark| !remark.is_empty());
 
     details.extend(remarks.iter().map(|remark| Span::plain(format!("  {remark}"))));
