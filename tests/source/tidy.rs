@@ -1,5 +1,6 @@
 //! Rules for the source tree that the compiler does not check: headers, dependencies and import cycles.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -124,6 +125,23 @@ fn each_crate_with_debug_assertions_has_them_switched_on() {
         let name = folder.rsplit('/').next().unwrap_or(folder);
         let is_on = manifest.contains(&format!("{name} = {{ debug-assertions = true"));
         assert!(is_on, "{} has debug assertions; add its crate to [profile.dev.package]", user.display());
+    }
+}
+
+/// `borrow` holds the read lock of a watch channel until the end of the statement. If a sender begins to wait between two such calls,
+/// both threads block for ever. That moment is too short for a test to hit it.
+#[test]
+fn no_statement_borrows_a_watch_channel_twice() {
+    for path in files_with_extension(&["rs"]) {
+        for statement in read(&path).split([';', '{', '}']) {
+            let mut channels = BTreeSet::new();
+
+            for (position, _) in statement.match_indices(".borrow()") {
+                let before = statement[..position].trim_end();
+                let channel = before.rsplit([' ', '(', '&', '*', '!']).next();
+                assert!(channels.insert(channel), "{}: {statement}", path.display());
+            }
+        }
     }
 }
 

@@ -32,8 +32,14 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
         loop {
             tokio::time::sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
-            let revision;
-            (revision, repairs) = (report.borrow().revision, report.borrow().drift.repairs);
+
+            // A second `borrow` while the first is alive would block for ever if the next report waits for the lock.
+            let revision = {
+                let status = report.borrow();
+                repairs = status.drift.repairs;
+                status.revision
+            };
+
             let purpose = Purpose::Preview { objects: Vec::new(), delete: Vec::new() };
             let operator =
                 Operator { name: String::new(), session: None, other_sessions: Vec::new(), address: None };
