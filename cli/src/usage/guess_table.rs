@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("open|add|permit|accept|expose", "To open a port", "allow PORT"),
     ("remove|rm|del rule|port|allow|deny", "To remove a rule, repeat it", "allow PORT --remove"),
     ("remove|rm|del", "To see how to remove a host", "member remove --help"),
-    ("flush|clear|purge|wipe", "Remove rules one by one. To list them", "status"),
+    ("flush|clear|purge|wipe|reset", "Remove rules one by one. To list them", "status"),
     ("lock|lockdown|secure|harden|on|activate", "To close all ports", "protect"),
     ("rate-limit|ratelimit|throttle", "To limit a port", "allow PORT --limit 6/30s"),
     (
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("comment|note|modify|change|update-rule", "To change a rule, repeat it", "allow PORT --comment TEXT"),
     ("group|groups|zone|zones", "Labels group hosts", "label HOST KEY=VALUE"),
     ("ssh", "To limit who can log in", "protect --ssh-from NETWORK"),
-    ("disable", "To open all ports, or with `disarm` only for a while", "unprotect"),
+    ("disable", "To read how to end the protection of a host", "unprotect --help"),
     // Blocks.
     ("ban|blacklist|blocklist|denylist|close|drop ADDRESS!", "To block an address", "block ADDRESS"),
     ("blocks|bans|blocked|banned|blacklist|blocklist|denylist", "To list what is blocked", "status -o wide"),
@@ -102,7 +102,7 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("invite", "To add a host", "token create"),
     ("token new|add|generate", "To create a token", "token create"),
     ("token ls|show", "To list the tokens", "token list"),
-    ("token rm|del|delete|remove", "To end a token", "token revoke ID"),
+    ("token rm|del|delete|remove|disable", "To end a token", "token revoke ID"),
     ("tokens", "To list the tokens", "token list"),
     ("backup", "To make a backup", "snapshot save FILE"),
     ("snapshot|cluster create|new|take|backup", "To make a backup", "snapshot save FILE"),

@@ -1,6 +1,7 @@
 //! Answers a guessed command or flag with the right one, in one line. None of these guesses has a meaning here.
 //!
-//! A reply names a command that deletes data or opens a host only if the guess asks for exactly that, as `member rm` does.
+//! Pasting a reply never deletes data or opens a host. If the guess asks for exactly that, as `disable` and `member rm` do, the reply
+//! leads to the help, or lacks the name of the host.
 
 use std::net::IpAddr;
 
@@ -174,6 +175,8 @@ mod tests {
             ("help backup", "snapshot save FILE"),
             ("--socket s member rm web1", "member remove NAME"),
             ("block list", "status -o wide"),
+            ("disable", "unprotect --help"),
+            ("reset", "status"),
         ] {
             assert!(
                 reply(guess).is_some_and(|reply| reply.ends_with(&format!(": appliance {command}"))),

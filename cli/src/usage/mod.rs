@@ -39,10 +39,8 @@ const LEADING_WITH_VALUE: [&str; 12] = [
 ];
 
 /// The commands of ufw and of other programs that have another name here.
-const UFW: [(&str, &str); 15] = [
+const UFW: [(&str, &str); 13] = [
     ("enable", "protect"),
-    ("disable", "unprotect"),
-    ("reset", "unprotect"),
     ("reject", "deny PORT --reject"),
     ("limit", "allow PORT --limit 6/30s"),
     ("show", "status"),
@@ -285,6 +283,8 @@ mod tests {
         check(&["alow"], "unknown command \"alow\" for \"calicoctl\"\n\nDid you mean this?\n\tallow\n");
         check(&["allow", "--form"], "unknown flag: --form\n\nDid you mean this?\n\t--from\n");
         check(&["member", "rename"], "unknown command \"rename\" for \"calicoctl\"");
+        check(&["token", "disable"], "unknown command \"disable\" for \"calicoctl\"");
+        check(&["trial", "reset"], "unknown command \"reset\" for \"calicoctl\"");
         check(&["repair"], "unknown command \"repair\" for \"calicoctl\"");
         check(&["server"], "unknown command \"server\" for \"calicoctl\"");
         check(&["lease"], "unknown command \"lease\" for \"calicoctl\"");

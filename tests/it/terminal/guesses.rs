@@ -102,6 +102,9 @@ fn harmless_guess_never_leads_to_a_command_that_deletes_or_opens() {
         "flush",
         "stop",
         "node reseat",
+        "token disable",
+        "member disable",
+        "cluster disable",
     ] {
         let shown = terminal.run(&format!("appliance {guess}"));
         let text = shown.text();
