@@ -69,9 +69,11 @@ fn remedy(cluster: &ClusterHandle, voters: &[u64]) -> Message {
             .then(format!(" on {name} while its node still runs. Then stop the node, run "))
             .mention(format!("snapshot restore rescue.snapshot --data-dir {directory} --node-name {name}"))
             .then(", and start the node"),
-        2 => {
-            backup.then("stop its node, run ").mention("recover").then(format!(" on the other voter, {join}"))
-        }
+        2 => backup
+            .then("stop its node, run ")
+            .mention("recover")
+            .either(" on the other voter, ", " on the other voting host, ")
+            .then(join),
         _ => backup.then(remove),
     }
 }

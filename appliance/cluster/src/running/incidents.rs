@@ -31,29 +31,28 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         let now = OffsetDateTime::now_utc();
         let incidents = cluster.transport.incidents();
 
-        let mut texts = Vec::new();
+        let wrong_clock =
+            || Message::from(format!("the clock of {} is wrong: it shows {}", cluster.node_name, now.date()));
+
+        let mut alarms = Vec::new();
         if now < clock::EARLIEST {
-            texts.push(format!(
-                "the clock of {} is wrong: it shows {}; set it",
-                cluster.node_name,
-                now.date()
-            ));
+            alarms.push(wrong_clock().then("; set it"));
         }
-        texts.extend(cluster.entry.as_ref().and_then(Entry::refusal));
+        alarms.extend(cluster.entry.as_ref().and_then(Entry::refusal).map(Message::from));
+
         let status = cluster.records.raft().status();
         if round == 0 || valid_until < Some(now) {
             valid_until = last_expiry(&cluster, &status.voters);
         }
         // An end before the earliest possible time shows that the other clock is wrong.
         if status.has_quorum() && valid_until.is_some_and(|end| (clock::EARLIEST..now).contains(&end)) {
-            texts.push(format!(
-                "the clock of {} is wrong: it shows {}, when the certificates of the other voters have expired; set it",
-                cluster.node_name,
-                now.date()
-            ));
+            let alarm = wrong_clock()
+                .then(", when the certificates of the other ")
+                .either("voters", "voting hosts")
+                .then(" have expired; set it");
+            alarms.push(alarm);
         }
 
-        let mut alarms = Vec::from_iter(texts.iter().map(Message::from));
         if !incidents.is_empty() {
             let members = cluster.records.members_local().unwrap_or_default();
             let has_quorum = status.has_quorum();
@@ -124,8 +123,10 @@ impl Observer<'_> {
             Incident::Displaced(member) => {
                 let MemberRecord { name, peer, .. } = record_of(member)?;
                 let alarm = Message::from(format!("the real {name} receives no policy, "))
-                    .then(format!("because the quorum depends on a copy of it at {}: ", peer.join(", ")))
-                    .then("start the voters that are off, or remove them with ")
+                    .either("because the quorum depends on", "because the cluster needs the vote of")
+                    .then(format!(" a copy of it at {}: start the ", peer.join(", ")))
+                    .either("voters", "voting hosts")
+                    .then(" that are off, or remove them with ")
                     .mention_in_quotes("member remove");
                 Some(alarm.then(format!("; {name} then replaces the copy")))
             }

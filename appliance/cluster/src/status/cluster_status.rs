@@ -134,7 +134,7 @@ impl StatusInputs<'_> {
         status.add_alarms(alarms_of_members);
 
         let is_member_missing = status.missing().next().is_some();
-        status.note_parts.extend(self.missing_voters().map(Message::from));
+        status.note_parts.extend(self.missing_voters());
         status.note_parts.extend(trust_notes::all(
             self.records,
             self.absent,
@@ -170,35 +170,36 @@ impl StatusInputs<'_> {
     }
 
     /// The problems that this member sees in the state and the records of the members.
-    fn alarms_of_members(&self, members: &[MemberStatus], quorum: bool) -> Vec<String> {
+    fn alarms_of_members(&self, members: &[MemberStatus], quorum: bool) -> Vec<Message> {
         let mut alarms = Vec::from_iter(members.iter().filter(|member| member.diverged).map(|member| {
             format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
+                .into()
         }));
-        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
+        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)).map(Message::from));
         if quorum {
             alarms.extend(self.behind(members));
         }
         alarms.extend(self.outdated_members());
         alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
-            format!(
+            Message::from(format!(
                 "the disk of {} is nearly full, and a full disk stops its node: free some space (for example with `journalctl \
                  --vacuum-size=50M`), or lower historyLimitMiB in the SafetySettings",
                 record.name
-            )
+            ))
         }));
         alarms
     }
 
     /// Why a cluster with enough hosts has too few voters to survive the loss of one.
-    fn missing_voters(&self) -> Option<String> {
+    fn missing_voters(&self) -> Option<Message> {
         let is_outside = |record: &&MemberRecord| record.may_vote() && !self.raft.is_in_group(record.id.0);
         let MemberRecord { name, peer, .. } = self.records.iter().find(is_outside)?;
         (self.raft.group().count() < 3 && !self.removed).then(|| {
-            format!(
-                "{name} stays a replica until the leader can connect to {}. That is normal behind NAT, and for 15 s after a \
-                 join. Otherwise open this port, or correct the address with --advertise-address",
-                peer.join(", ")
-            )
+            Message::from(format!("{name} "))
+                .either("stays a replica until the leader", "does not vote until the voting hosts")
+                .then(format!(" can connect to {}. ", peer.join(", ")))
+                .then("That is normal behind NAT, and for 15 s after a join. ")
+                .then("Otherwise open this port, or correct the address with --advertise-address")
         })
     }
 
@@ -243,7 +244,7 @@ impl StatusInputs<'_> {
     }
 
     /// An alarm about the members that answer, but do not report the current policy. Other states have their own advice.
-    fn behind(&self, members: &[MemberStatus]) -> Option<String> {
+    fn behind(&self, members: &[MemberStatus]) -> Option<Message> {
         let behind = members.iter().filter(|member| {
             let enforces =
                 member.enforcement.as_ref().is_none_or(|state| *state == EnforcementState::Enforcing);
@@ -251,25 +252,27 @@ impl StatusInputs<'_> {
         });
         let names: Vec<&str> = behind.map(|member| member.name.as_str()).take(ALARMS_MAX).collect();
         (!names.is_empty()).then(|| {
-            format!(
-                "the policy of revision {} is not reported by {}: if this stays, see the log there",
-                self.policy_revision,
-                names.join(", ")
-            )
+            let names = names.join(", ");
+            let released =
+                format!("the policy of revision {} is not reported by {names}", self.policy_revision);
+
+            Message::default()
+                .either(released, format!("the current rules may not be in force on {names}"))
+                .then(": if this stays, see the log there")
         })
     }
 
     /// Alarms about members that are too old for the feature level of the cluster.
-    fn outdated_members(&self) -> impl Iterator<Item = String> {
+    fn outdated_members(&self) -> impl Iterator<Item = Message> {
         let outdated = self.records.iter().filter(|record| record.supported_level() < self.feature_level);
         outdated.map(|record| {
-            format!(
-                "{} needs an upgrade: its version {} supports feature level {}, the cluster has {}; it keeps its last ruleset",
-                record.name,
-                record.version,
-                record.supported_level(),
-                self.feature_level
-            )
+            let supported = record.supported_level();
+            let levels =
+                format!("supports feature level {supported}, the cluster has {}", self.feature_level);
+
+            Message::from(format!("{} needs an upgrade: its version {} ", record.name, record.version))
+                .either(levels, "is too old for the cluster")
+                .then("; it keeps its last ruleset")
         })
     }
 
@@ -413,7 +416,18 @@ mod tests {
             connected: true,
             ..HostStatus::default()
         };
-        let inputs = StatusInputs {
+        let hosts = [(MemberId(2), host)].into();
+
+        StatusInputs { removed, ..inputs(raft, records, &hosts, connections) }.status()
+    }
+
+    fn inputs<'a>(
+        raft: &'a Status,
+        records: &'a [MemberRecord],
+        hosts: &'a BTreeMap<MemberId, HostStatus>,
+        connections: &'a BTreeMap<u64, PeerConnections>,
+    ) -> StatusInputs<'a> {
+        StatusInputs {
             absent: &[],
             has_cluster_access: false,
             policy_revision: 0,
@@ -424,13 +438,12 @@ mod tests {
             revision: 42,
             feature_level: 0,
             records,
-            hosts: &[(MemberId(2), host)].into(),
+            hosts,
             replace_after: Some(Duration::from_secs(600)),
-            removed,
+            removed: false,
             alarms: vec!["the disk is slow".into()],
             connections,
-        };
-        inputs.status()
+        }
     }
 
     /// One connected member, one that does not answer, and one that refuses the connection.
@@ -494,6 +507,23 @@ mod tests {
         assert!(unreachable.contains("(c) at 10.0.0.3:2380: timed out; if that"), "{unreachable}");
         for alarm in [loopback, unreachable] {
             assert!(alarm.ends_with("with --advertise-address"), "{alarm}");
+        }
+    }
+
+    #[test]
+    fn terms_of_raft_are_only_in_the_texts_for_scripts() {
+        let alone = Status { voters: vec![1], learners: Vec::new(), peers: BTreeMap::new(), ..raft() };
+        let records = [record(1, "a"), record(2, "b")];
+        let hosts = BTreeMap::new();
+        let connections = BTreeMap::new();
+
+        let usual = inputs(&alone, &records, &hosts, &connections);
+        let status = StatusInputs { policy_revision: 42, feature_level: u32::MAX, ..usual }.status();
+        let texts = Message::join([status.alarm_parts, status.note_parts].concat(), "\n");
+
+        for term in ["replica", "leader", "revision", "feature level"] {
+            assert!(texts.to_string().contains(term), "{term}: {texts}");
+            assert!(!texts.for_people().contains(term), "{term}: {}", texts.for_people());
         }
     }
 
