@@ -100,7 +100,8 @@ class Selection(WithLogs):
 
     def selected(self, suite, *names):
         unit = self.program("agent", "parses trial_simulation::runs", "measures", needs_root=False)
-        live = self.program("tests-it", "nat::short interop::newest", "nat::long interop::oldest node::platforms::old", needs_root=True)
+        ignored = "nat::long interop::oldest node::platforms::old node::other_kernel::ipvs"
+        live = self.program("tests-it", "nat::short interop::newest", ignored, needs_root=True)
         return [test for job in suites.jobs(suite, [unit, live], list(names), self.logs) for test in job.tests]
 
     def test_each_suite_has_its_tests(self):

@@ -26,6 +26,9 @@ SIMULATIONS = {"consensus": ("no_schedule_breaks_a_guarantee", 2_000), "agent": 
 # The tests of these modules take minutes. They start first, so that they do not run alone at the end.
 SLOW_MODULES = ("agreement::", "docs::examples::")
 
+# The ignored tests of these modules need another kernel or another nft. `tests/platforms` runs them.
+PLATFORM_MODULES = ("node::platforms::", "node::other_kernel::")
+
 # A program reads only the data in its own folder and in these. Only the tests of the source tree read all files.
 SHARED_DATA = ["docs", "images", "resources/testdata"]
 READS_ALL_FILES = "tests-source"
@@ -61,8 +64,7 @@ class Suite(Enum):
         if self in (Suite.INTEROP, Suite.OLDER_RELEASES):
             return [test for test in tests if test.startswith("interop::")]
 
-        # The ignored tests in `platforms` need another kernel or another nft. `tests/platforms` runs them.
-        elsewhere = ("interop::", "node::platforms::") if self == Suite.LONG else ("interop::",)
+        elsewhere = ("interop::", *PLATFORM_MODULES) if self == Suite.LONG else ("interop::",)
         return [test for test in tests if not test.startswith(elsewhere)]
 
 
