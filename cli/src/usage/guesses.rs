@@ -1,7 +1,7 @@
 //! Answers a guessed command or flag with the right one, in one line. None of these guesses has a meaning here.
 //!
-//! Pasting a reply never deletes data or opens a host. If the guess asks for exactly that, as `disable` and `member rm` do, the reply
-//! leads to the help, or lacks the name of the host.
+//! Pasting a reply never deletes the data of a node, or ends the protection of a host. If the guess asks for such a step, as `disable`
+//! and `member rm` do, the reply leads to the help, or lacks the name of the host.
 
 use std::net::IpAddr;
 
@@ -177,6 +177,8 @@ mod tests {
             ("block list", "status -o wide"),
             ("disable", "unprotect --help"),
             ("reset", "status"),
+            ("unlabel web1 env", "label HOST KEY --remove"),
+            ("backup restore", "snapshot restore --help"),
         ] {
             assert!(
                 reply(guess).is_some_and(|reply| reply.ends_with(&format!(": appliance {command}"))),
@@ -196,6 +198,7 @@ mod tests {
             hint("block 192.0.2.1 1h --reason x").ends_with("appliance block 192.0.2.1 --for 1h --reason x")
         );
         assert!(hint("describe db1").ends_with("appliance status db1"));
+        assert!(hint("history show 3").ends_with("appliance history 3"));
         assert_eq!(hint("describe hep eth0"), "");
         assert_eq!(hint("rollback 38"), "");
     }
