@@ -118,7 +118,7 @@ fn describe_result(open: bool) -> Message {
         .then(", also after a reboot. To join a cluster, ")
         .either(
             "create a HostEndpoint for this host there",
-            "create a token with --label there, so that the host stays protected",
+            "create a token there (with --label, unless that cluster already protects this host)",
         )
         .then(", then run: ")
         .ctl("join HOST:6443")
@@ -139,11 +139,16 @@ fn is_used_by_service(path: &Path) -> bool {
 fn describe(path: &Path, open: bool) -> Message {
     let cluster = match node_identity::load(path).ok().flatten() {
         Some(identity) if identity.removed => Message::default(),
-        Some(identity) if !peers_file::load_others(path, &identity).is_empty() => {
-            Message::from(format!("\n{} is still a member. Unless it leaves first, run ", identity.node_name))
-                .mention(format!("member remove {}", identity.node_name))
-                .then(" on another member.")
-        }
+        Some(identity) if !peers_file::load_others(path, &identity).is_empty() => Message::from(format!(
+            "\n{} is still a member. Unless it leaves first, run ",
+            identity.node_name
+        ))
+        .mention(format!("member remove {}", identity.node_name))
+        .then(" on another member.")
+        .either(
+            "",
+            " You need neither if this host is about to join a cluster that you have restored from a backup.",
+        ),
         _ => "\nNo other member is known, so this may be the only copy of the policy.".into(),
     };
     let state = if open {

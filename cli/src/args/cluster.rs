@@ -355,8 +355,8 @@ pub(crate) enum Snapshot {
         appliance snapshot restore /backup/appliance.snapshot --data-dir /var/lib/appliance\n  \
         systemctl start appliance\n\n\
         Restore on one host; the others join it with `token create`. Revisions continue above all earlier revisions, so\n\
-        that clients notice the restore. In the data directory of a stopped node, the old data is moved aside and the\n\
-        certificate authority is kept. In an empty directory it is new, unless you copy the old pki/seal.key there first.\n\
+        that clients notice the restore. Old data in the directory is moved aside. The certificate authority is kept\n\
+        only if the directory contains the file pki/seal.key of the old cluster.\n\
         Create tokens and kubeconfigs again, because the snapshot does not know which were revoked later.")]
     Restore(SnapshotRestore),
 }

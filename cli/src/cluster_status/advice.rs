@@ -161,9 +161,9 @@ fn advice_quorum(status: &ClusterStatus) -> Vec<Message> {
             lost.join(", ")
         )
         .into(),
-        "If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
-         --join ADDRESS:6443."
-            .into(),
+        Message::from("If they ")
+            .either("run, follow the alarms about copies and clocks", "are running, check their logs")
+            .then(". If they have new addresses, start this node with --join ADDRESS:6443."),
         Message::from(match all {
             // One member of two has no quorum, so it cannot give the other a new copy of the data.
             2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: ",

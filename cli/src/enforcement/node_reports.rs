@@ -141,8 +141,10 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
         let remedy = format!(
             "To let it join: `appliance token create --node-name {node}`. Only if it will never return: `appliance member remove {node} --purge`"
         );
-        Message::default()
-            .either(line, format!("the protection of {node}, which is no member of the cluster. {remedy}"))
+        let problem = format!(
+            "the cluster's rules for {node}, which is no member now. It may still have its last rules"
+        );
+        Message::default().either(line, format!("{problem}. {remedy}"))
     };
     groups.into_values().map(line).collect()
 }

@@ -78,7 +78,7 @@ pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
         problems.push(Message::default().either(
             "it has no quorum or lags behind the leader, so its policy may be old",
-            "it reaches too few voting hosts, is catching up or was removed, so its rules may be old",
+            "it is cut off from the cluster or still catching up, so its rules may be old",
         ));
     }
     problems

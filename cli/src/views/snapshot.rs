@@ -57,8 +57,10 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
         )
         .ctl("token create --node-name NAME"),
         Message::from(
-            "3. On each other host, run the printed command. If the host still has data of the old cluster, delete that first with `appliance reset`.",
+            "3. On each other host, run the `join` command from step 2. If the host has data of the old cluster, run `appliance reset` before the join, and start the node after the join.",
         ),
+        Message::from("4. Repeat the changes that you made after the backup, and then run: ")
+            .ctl("cluster check"),
     ];
     page.separate();
     for step in steps {

@@ -195,24 +195,35 @@ impl GapKind {
 
 /// The message about the hosts that keep their last rules. `hosts` has their names.
 pub fn lost_changes_message(hosts: &str) -> Message {
-    with_advice_to_resume(&format!(
+    let released = format!(
         "the cluster has lost changes or has never had them, for example after a restore or a join, so no new change is enforced on \
          {hosts}"
-    ))
+    );
+    let for_people = format!(
+        "no new change is enforced on {hosts}, because the cluster's rules would allow more than the last rules there. That can happen \
+         after a restore or a join"
+    );
+
+    with_advice_to_resume(Message::default().either(released, for_people))
 }
 
 /// The same on such a host. `opens` is empty in the report of 0.5.0.
 pub fn kept_rules_message(opens: &str) -> Message {
     let opens = if opens.is_empty() { "unknown ports" } else { opens };
-    with_advice_to_resume(&format!(
-        "this host keeps its last rules and ignores changes, because the rules of the cluster would open: {opens}. The cluster has \
-         lost changes or has never had them"
+    let problem = format!(
+        "this host keeps its last rules and ignores changes, because the rules of the cluster would open: {opens}. "
+    );
+
+    with_advice_to_resume(Message::from(problem).either(
+        "The cluster has lost changes or has never had them",
+        "That can happen after a restore or a join",
     ))
 }
 
-fn with_advice_to_resume(problem: &str) -> Message {
-    let text = format!("{problem}. Repeat the changes that you need (allow rules first), and then run: ");
-    Message::from(text).ctl("cluster resume")
+fn with_advice_to_resume(problem: Message) -> Message {
+    problem
+        .then(". Repeat the changes that you need (allow rules first), and then run: ")
+        .ctl("cluster resume")
 }
 
 /// The message about a trial of `protect` that has ended without a decision.

@@ -198,7 +198,8 @@ impl StatusInputs<'_> {
             Message::from(format!("{name} "))
                 .either("stays a replica until the leader", "does not vote until the voting hosts")
                 .then(format!(" can connect to {}. ", peer.join(", ")))
-                .then("That is normal behind NAT, and for 15 s after a join. ")
+                .then("That is normal behind NAT, and ")
+                .either("for 15 s after a join. ", "in the first minute after a join. ")
                 .then("Otherwise open this port, or correct the address with --advertise-address")
         })
     }

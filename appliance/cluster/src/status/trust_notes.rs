@@ -29,7 +29,9 @@ pub(crate) fn all(
     if has_cluster_access && (is_member_missing || !absent.is_empty()) {
         let note = "A missing member may have a new address, so the kernel lets every address connect to the cluster's ports on some \
                     hosts. The API still applies the ClusterAccess.";
-        notes.push(note.into());
+        let for_people = "Until the missing hosts return or are removed, some hosts let anyone connect to the cluster's ports, in case a \
+                          missing host has a new address. The API still accepts only members and the networks of `cluster-access`.";
+        notes.push(Message::default().either(note, for_people));
     }
     let public = trusted().filter(|member| member.public && !has_cluster_access);
     if let Some(names) = names(public.map(|member| &member.name)) {

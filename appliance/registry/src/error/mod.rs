@@ -113,7 +113,10 @@ pub fn unavailable(why: impl std::fmt::Display) -> Status {
 
 /// The requested revision is older than the stored history, which begins at `oldest`.
 pub fn expired(asked: u64, oldest: u64) -> Status {
-    Status::expired(format!("too old resource version: {asked} ({oldest})"))
+    let of_kubernetes = format!("too old resource version: {asked} ({oldest})");
+    let for_people = format!("that change is too old: the history reaches back only to change {oldest}");
+
+    Status::expired(Message::default().either(of_kubernetes, for_people))
 }
 
 /// A watch has waited too long for the revision after which it starts.

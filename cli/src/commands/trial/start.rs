@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use appliance_protocol::queries::login_check::Risk;
+use appliance_resources::message::Flag;
 use appliance_resources::packet::origin::Reference;
 use appliance_resources::{Kind, Message};
 use serde_json::{Value, json};
@@ -240,10 +241,7 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
     }
     match client.session() {
         _ if !client.is_local() => Ok(()),
-        None if !client.is_ssh_session() => Err("the change would be a trial, but this is no SSH session, so your confirmation would not prove that you can \
-                     still log in: add --at-console if you are at the console of this host, or run the command on another machine with \
-                     --kubeconfig. `undo` and `rollback` also have --now, which needs no trial; nothing was changed"
-            .into()),
+        None if !client.is_ssh_session() => Err(with_hint_about_now(outside_of_ssh())),
         _ if client.is_ssh_session() && !flags.probe.is_empty() => {
             Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
                  another machine with --kubeconfig, or use --detach; nothing was changed"
@@ -251,6 +249,21 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
         }
         _ => Ok(()),
     }
+}
+
+fn outside_of_ssh() -> Message {
+    Message::default().either(
+        "the change would be a trial, but this is no SSH session, so your confirmation would not prove that you can still log in: add \
+         --at-console if you are at the console of this host, or run the command on another machine with --kubeconfig. `undo` and \
+         `rollback` also have --now, which needs no trial; nothing was changed",
+        "nothing was changed, because the change would be a trial. A trial checks that you can still log in, but this is no SSH \
+         session. To start it anyway, add --at-console if you are at the console of this host, or run the command on another machine \
+         with --kubeconfig",
+    )
+}
+
+fn with_hint_about_now(problem: Message) -> CommandError {
+    problem.hint(Flag::Now, ". To make the change without a trial, use --now instead", "").into()
 }
 
 /// Lets the node check all changes, and returns those for the trial. The list is empty if no change has an effect.

@@ -66,8 +66,8 @@ fn cluster_without_quorum() {
           - Start 1 of these hosts (`systemctl start appliance`), or repair the network
             to them: n2 (n2:2380, last contact 5m ago), n3 (n3:2380, last contact 5m
             ago).
-          - If they run, follow the alarms about copies and clocks. If they have new
-            addresses, start this node with --join ADDRESS:6443.
+          - If they are running, check their logs. If they have new addresses, start
+            this node with --join ADDRESS:6443.
           - Only if they are lost permanently, run on a reachable host:
             appliance recover
     "#]]
@@ -82,7 +82,7 @@ fn only_working_voters_count_as_spare() {
         (with_members(&[up, up, up, up, up]), "2 of the 5 hosts that vote may fail"),
         (with_members(&[up, up, up, up, down]), "1 of the 5 hosts that vote may fail"),
         (with_members(&[up, up, down, ("learner", true)]), "If one more host that votes fails"),
-        (with_members(&[up, up]), "If one more host that votes fails"),
+        (with_members(&[up, up]), "If n1 or n2 fails"),
         (with_members(&[up, ("replica", true)]), "Only n1 votes"),
         (with(|status| status["members"][1]["diverged"] = json!(true)), "If one more host that votes fails"),
         (with(|status| status["members"][1]["lag"] = json!(5_000)), "If one more host that votes fails"),

@@ -54,12 +54,12 @@ pub(crate) fn removed(screen: Screen, name: &str) -> Page {
     let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
-    let kept = "Rules for its name or its labels no longer admit it. The cluster keeps its labels and its protection for the next host with this name.";
+    let kept = "Rules for its name or its labels no longer admit it. The next host with this name inherits its labels and its protection.";
     page.message(INDENT, kept, Tone::Plain);
     for (goal, command) in [
-        ("To add that host: ", format!("token create --node-name {name}")),
-        ("To delete them:   ", format!("member remove {name} --purge")),
-        ("If it was stolen: ", format!("member remove {name} --stolen")),
+        ("To add the next host: ", format!("token create --node-name {name}")),
+        ("To delete the labels and the protection: ", format!("member remove {name} --purge")),
+        ("If the host was stolen: ", format!("member remove {name} --stolen")),
     ] {
         page.message(INDENT, Message::from(goal).ctl(command), Tone::Faint);
     }
@@ -74,6 +74,9 @@ pub(super) fn failures(page: &mut Page, status: &ClusterStatus) {
     let mut text = match voters[..] {
         _ if !status.quorum => return,
         [only] => format!("Only {} votes, so nobody can change the rules while it is down.", only.name),
+        [first, second] => {
+            format!("If {} or {} fails, nobody can change the rules.", first.name, second.name)
+        }
         _ if spare == 0 => "If one more host that votes fails, nobody can change the rules.".to_owned(),
         _ => format!(
             "{spare} of the {} hosts that vote may fail, and you can still change the rules.",
