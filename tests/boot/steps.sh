@@ -19,7 +19,8 @@ follows() {
 	copy "$1" "$work/web.yaml" /run/web.yaml
 	eventually on "$1" "$2 apply -f - --wait </run/web.yaml"
 	answers "$1" 8080 || fail "vm$1 does not enforce a new policy"
-	on "$1" "$2 delete gnp web --wait" >/dev/null
+	# The store writes in the background, so a node can still restart shortly after its full disk has got space again.
+	eventually on "$1" "$2 delete gnp web --skip-not-exists --wait"
 	! answers "$1" 8080 || fail "vm$1 still enforces a deleted policy"
 }
 
