@@ -177,6 +177,9 @@ mod tests {
             ("block list", "status -o wide"),
             ("disable", "unprotect --help"),
             ("reset", "status"),
+            ("host show db1", "status db1"),
+            ("host replace db1", "member remove --help"),
+            ("who-can-reach 3306", "status 3306"),
             ("unlabel web1 env", "label HOST KEY --remove"),
             ("backup restore", "snapshot restore --help"),
         ] {
@@ -199,6 +202,7 @@ mod tests {
         );
         assert!(hint("describe db1").ends_with("appliance status db1"));
         assert!(hint("history show 3").ends_with("appliance history 3"));
+        assert!(hint("undo last").ends_with("appliance undo"));
         assert_eq!(hint("describe hep eth0"), "");
         assert_eq!(hint("rollback 38"), "");
     }

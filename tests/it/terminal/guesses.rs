@@ -19,6 +19,8 @@ fn first_guesses_work_or_get_the_right_command() {
     for (line, code, expected) in [
         ("rules", 0, "allow 443/tcp --to h1"),
         ("hosts", 0, "OPEN TO ANYONE"),
+        ("hosts add h2", 1, "To add a host: appliance token create"),
+        ("undo last", 1, "To take back the last change: appliance undo"),
         ("logs", 0, "denied connection in the last"),
         ("app list", 0, "postgresql"),
         ("--force enable", 1, "Did you mean this? protect"),
