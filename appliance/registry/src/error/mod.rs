@@ -113,10 +113,9 @@ pub fn unavailable(why: impl std::fmt::Display) -> Status {
 
 /// The requested revision is older than the stored history, which begins at `oldest`.
 pub fn expired(asked: u64, oldest: u64) -> Status {
-    let of_kubernetes = format!("too old resource version: {asked} ({oldest})");
-    let for_people = format!("that change is too old: the history reaches back only to change {oldest}");
+    let explanation = Message::default().either("", "the history no longer has that change: ");
 
-    Status::expired(Message::default().either(of_kubernetes, for_people))
+    Status::expired(explanation.then(format!("too old resource version: {asked} ({oldest})")))
 }
 
 /// A watch has waited too long for the revision after which it starts.
