@@ -54,7 +54,7 @@ pub(crate) fn removed(screen: Screen, name: &str) -> Page {
     let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
-    let kept = "Rules for its name or its labels no longer admit it. The next host with this name inherits its labels and its protection.";
+    let kept = "Rules with its name or its labels no longer match its traffic. The next host with this name inherits its labels and its protection.";
     page.message(INDENT, kept, Tone::Plain);
     for (goal, command) in [
         ("To add the next host: ", format!("token create --node-name {name}")),
