@@ -99,6 +99,11 @@ fn month(mut node: Node, days: u32) {
     let clock = node.adjustable_clock();
     let (node, mut largest) = (&node, Usage::default());
     ctl(node, "protect --yes --ssh-port 22");
+
+    // The node deletes no history because its clock has jumped into the future. So the month lies in the past, and ends today.
+    let begin_day = |day: u32| set_clock_offset(&clock, -i64::from(days - day) * 86_400);
+    begin_day(0);
+
     let bans_of = |day: u32| day * BANS_PER_DAY..(day + 1) * BANS_PER_DAY;
     for day in 0..days {
         ctl(node, &format!("allow {}/tcp --reason edit-{day}-", 8_000 + day));
@@ -111,7 +116,7 @@ fn month(mut node: Node, days: u32) {
         if let Some(earlier) = day.checked_sub(DAYS_OF_BAN) {
             one_by_one(node, "unblock", bans_of(earlier));
         }
-        set_clock_offset(&clock, i64::from(day + 1) * 86_400);
+        begin_day(day + 1);
         thread::sleep(NIGHT);
         largest.memory = largest.memory.max(rss(node.pid().expect("a running node")));
         largest.disk = largest.disk.max(disk(&node.data_dir()));
