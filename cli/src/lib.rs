@@ -154,7 +154,7 @@ pub fn understand(arguments: Vec<OsString>) -> Result<Vec<OsString>, ExitCode> {
     };
 
     if let Some(reply) =
-        usage::of_other_firewall(&words).map(Message::from).or_else(|| usage::reply_to_listing(&words))
+        usage::of_other_firewall(&words).map(Message::from).or_else(|| usage::reply_to_verb(&words))
     {
         Console::of_process(terminal::screens(None)).err(reply.then("\n"));
         return Err(ExitCode::from(failure_code(None)));

@@ -141,17 +141,18 @@ mod tests {
 
     use super::*;
     use crate::args::Calicoctl;
-    use crate::usage::{reply_to_guess, reply_to_listing, spellings};
+    use crate::usage::{reply_to_guess, reply_to_verb, spellings};
 
     fn words(line: &str) -> Vec<String> {
         spellings::rewrite(line.split(' ').map(str::to_owned).collect())
     }
 
     fn reply(line: &str) -> Option<String> {
+        let typed = Vec::from_iter(line.split(' ').map(str::to_owned));
         let words = words(line);
         let error = Calicoctl::try_parse_from([&["appliance".to_owned()], &words[..]].concat()).err();
 
-        let reply = reply_to_listing(&words).or_else(|| reply_to_guess(&words, &error?));
+        let reply = reply_to_verb(&typed).or_else(|| reply_to_guess(&words, &error?));
         reply.map(|reply| reply.for_people())
     }
 
@@ -182,6 +183,13 @@ mod tests {
             ("who-can-reach 3306", "status 3306"),
             ("unlabel web1 env", "label HOST KEY --remove"),
             ("backup restore", "snapshot restore --help"),
+            ("show HEAD", "history"),
+            ("hosts ls", "member list"),
+            ("hosts db1", "status db1"),
+            ("port-forward list", "status"),
+            ("rule rm 80", "allow 80 --remove"),
+            ("join-token", "token create"),
+            ("token create ci", "kubeconfig --help"),
         ] {
             assert!(
                 reply(guess).is_some_and(|reply| reply.ends_with(&format!(": appliance {command}"))),
@@ -203,6 +211,7 @@ mod tests {
         assert!(hint("describe db1").ends_with("appliance status db1"));
         assert!(hint("history show 3").ends_with("appliance history 3"));
         assert!(hint("undo last").ends_with("appliance undo"));
+        assert!(hint("sync status").ends_with("appliance status --all"));
         assert_eq!(hint("describe hep eth0"), "");
         assert_eq!(hint("rollback 38"), "");
     }
@@ -217,6 +226,7 @@ mod tests {
             "block 10.0.0.1",
             "token list",
             "hosts",
+            "hosts -o json",
             "show",
         ] {
             assert_eq!(reply(line), None, "{line}");

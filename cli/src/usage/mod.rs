@@ -203,12 +203,16 @@ pub(crate) fn examples_after_error(words: &[String], error: &clap::Error) -> Opt
     }
 }
 
-/// The reply to `block list` and `allow list`. The parser would take the second word for an address or a port.
-pub(crate) fn reply_to_listing(words: &[String]) -> Option<Message> {
+/// The reply to a verb after a command that has no verbs, as in `block list`. The parser would take it for an address, a port or a host.
+pub(crate) fn reply_to_verb(words: &[String]) -> Option<Message> {
     let from_command = Vec::from_iter(words[command_position(words)..].iter().map(String::as_str));
-    let is_listing = matches!(from_command[..], ["block" | "allow" | "deny", "list" | "ls"]);
+    let has_verb = matches!(
+        from_command[..],
+        ["block" | "never-block" | "allow" | "deny" | "port-forward" | "masquerade", "list" | "ls"]
+            | ["hosts", _, ..]
+    );
 
-    is_listing.then(|| guesses::of_command(&from_command)).flatten()
+    has_verb.then(|| guesses::of_command(&from_command)).flatten()
 }
 
 /// The error for a word that is no command of `ctl`, and none of the `own` commands of the program.
