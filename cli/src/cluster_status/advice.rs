@@ -2,7 +2,7 @@
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
-use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
+use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing, Failed, WaitingForSync};
 use appliance_resources::Message;
 use appliance_resources::host::state::GapKind;
 use time::OffsetDateTime;
@@ -227,11 +227,21 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<Message> {
         ),
         // An alarm names all such hosts, and the command for them.
         Some(_) if member.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::LostChanges)) => {}
-        Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
-            .push(Message::from(format!("{name} reports {state}. For the reason: ")).either(
-                format!("appliance ctl get nodereport {name} -o yaml"),
-                format!("`appliance status {name}`"),
-            )),
+        Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => {
+            let reported = format!("{name} reports {state}. For the reason: ");
+            let problem = if *state == WaitingForSync {
+                format!("{name} is still waiting for the cluster's rules. If this lasts, run ")
+            } else if *state == Failed {
+                format!("{name} cannot put its rules in force. For the reason: ")
+            } else {
+                reported.clone()
+            };
+
+            advice.push(Message::default().either(
+                format!("{reported}appliance ctl get nodereport {name} -o yaml"),
+                format!("{problem}`appliance status {name}`"),
+            ));
+        }
         _ => {}
     }
     match certificate_left(member, now).map(|left| left.whole_days()) {

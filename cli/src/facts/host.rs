@@ -65,11 +65,11 @@ pub(crate) fn problems(host: &HostExposure) -> Vec<Message> {
     if state.has_gap(GapKind::LostChanges) {
         let outdated = state.gaps.iter().find(|gap| gap.kind == GapKind::Outdated);
         problems.retain(|problem| outdated.is_none_or(|gap| gap.text() != *problem));
-        problems.push(
-            Message::from("it still enforces its last rules and blocks, which cannot be shown")
-                .either(", so all ports count as open here", "")
-                .then(". The rules and blocks shown are those that it gets with `cluster resume`"),
-        );
+        problems.push(Message::default().either(
+            "it still enforces its last rules and blocks, which cannot be shown, so all ports count as open here. The rules and \
+             blocks shown are those that it gets with `cluster resume`",
+            "its last rules cannot be listed, so this view has the rules that it would get with `cluster resume`",
+        ));
     }
 
     if !host.answered {

@@ -40,8 +40,12 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
     let mut page =
         headed(screen, &format!("Restored the cluster in {data_dir}, with {node} as its only host"));
 
+    let authority = match restored.has_new_authority {
+        true => "new, so old credentials for remote access (kubeconfigs) no longer work",
+        false => authority.as_str(),
+    };
     page.fields(&[
-        ("Certificate authority", authority.clone()),
+        ("Certificate authority", authority.to_owned()),
         ("Tokens", tokens.clone()),
         ("Earlier data", quarantine.clone().unwrap_or_default()),
     ]);
@@ -57,7 +61,7 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
         )
         .ctl("token create --node-name NAME"),
         Message::from(
-            "3. On each other host, run the `join` command from step 2. If the host has data of the old cluster, run `appliance reset` before the join, and start the node after the join.",
+            "3. On each other host, run the `join` command from step 2. If the host was in the old cluster, run `appliance reset` before the join, even if it has lost its data. Start its node after the join.",
         ),
         Message::from("4. Repeat the changes that you made after the backup, and then run: ")
             .ctl("cluster check"),

@@ -54,6 +54,9 @@ pub struct Restored {
     pub records: u64,
     /// What has happened to the certificate authority.
     pub authority: String,
+    /// Whether the certificate authority was replaced. A pipe gets only the text above.
+    #[serde(skip)]
+    pub has_new_authority: bool,
     /// What has happened to the tokens.
     pub tokens: String,
     /// The data directory.

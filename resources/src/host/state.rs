@@ -210,11 +210,13 @@ pub fn lost_changes_message(hosts: &str) -> Message {
 /// The same on such a host. `opens` is empty in the report of 0.5.0.
 pub fn kept_rules_message(opens: &str) -> Message {
     let opens = if opens.is_empty() { "unknown ports" } else { opens };
-    let problem = format!(
-        "this host keeps its last rules and ignores changes, because the rules of the cluster would open: {opens}. "
-    );
+    let problem = Message::default()
+        .either("this host", "the host")
+        .then(" keeps its last rules and ignores changes, because the rules of the cluster would ")
+        .either("open", "allow")
+        .then(format!(": {opens}. "));
 
-    with_advice_to_resume(Message::from(problem).either(
+    with_advice_to_resume(problem.either(
         "The cluster has lost changes or has never had them",
         "That can happen after a restore or a join",
     ))

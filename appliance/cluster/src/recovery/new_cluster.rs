@@ -63,6 +63,7 @@ impl Plan<'_> {
             revision: info.revision.0,
             records: info.records,
             authority: ca.describe().to_owned(),
+            has_new_authority: ca != SnapshotCa::Kept,
             tokens: tokens.to_owned(),
             data_dir: self.data_dir.display().to_string(),
             quarantine: quarantine.map(|path| path.display().to_string()),

@@ -22,7 +22,9 @@ pub(crate) fn all(
     }
     if let Some(names) = names(absent.iter().map(|host| &host.name)) {
         notes.push(
-            Message::from(format!("Not returned since the recovery: {names}. If a host is lost: "))
+            Message::from("Not returned since the ")
+                .either("recovery", "restore or recovery")
+                .then(format!(": {names}. If a host is lost: "))
                 .ctl("member remove NAME [--stolen]"),
         );
     }

@@ -22,7 +22,7 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
     }
 
     for (host, opens) in &preview.opens {
-        env.console.err(format!("On {host}, the present rules of the cluster would open: {opens}\n"));
+        env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
     }
     let question =
         Message::from("These hosts will replace their last rules by those that the cluster has now: ")

@@ -54,7 +54,7 @@ pub(crate) fn removed(screen: Screen, name: &str) -> Page {
     let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
-    let kept = "Rules with its name or its labels no longer match its traffic. The next host with this name inherits its labels and its protection.";
+    let kept = "The other hosts no longer recognise it by its name or its labels. The next host with this name inherits its labels and its protection.";
     page.message(INDENT, kept, Tone::Plain);
     for (goal, command) in [
         ("To add the next host: ", format!("token create --node-name {name}")),
@@ -101,7 +101,7 @@ pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
     let listed = status.members.iter().filter(|member| !(counts_replicas && is_well(member)));
     let mut rows = Vec::from_iter(listed.map(|member| row(page, status, member)));
     for host in &status.not_returned {
-        let seen = cell("not since the recovery", Tone::Warning);
+        let seen = cell("has not returned", Tone::Warning);
         rows.push(vec![cell(&host.name, Tone::Strong), plain(""), plain(""), plain(""), seen]);
     }
     page.table(&["HOST", "STATE", "ADDRESS", "ROLE", "SEEN"], &rows);
