@@ -20,7 +20,7 @@ help:
 	@echo 'make demo     take a tour on three hosts in network namespaces, then try your own commands there'
 	@echo 'make test     run the unit tests, and the end-to-end tests with real packets'
 	@echo 'make package  build the Debian package, the RPM and a tarball in dist/ (ARCH=arm64 for ARM)'
-	@echo 'make bench    compare the speed with ufw, firewalld, etcd, kubectl and nft (about an hour)'
+	@echo 'make bench    compare the speed with ufw, firewalld, etcd, kubectl and nft (about two hours)'
 	@echo 'make clean    delete everything that was built'
 	@echo 'CONTRIBUTING.md lists the targets for developers.'
 

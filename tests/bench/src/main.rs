@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A benchmark that fails does not end the run, which takes an hour.
+/// A benchmark that fails does not end the run, which takes two hours.
 fn run_usual() -> ExitCode {
     let mut failed = Vec::new();
     for (name, run) in USUAL {
