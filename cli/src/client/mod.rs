@@ -409,6 +409,10 @@ impl Client {
 
     /// Sends a request once. If the kept connection was closed meanwhile, a new one is opened.
     async fn send_once(&self, outgoing: &OutgoingRequest<'_>) -> Result<Response<Incoming>, ClientError> {
+        // A prompt blocks the runtime's only thread, and the node closes an idle connection. The runtime must look at the socket before
+        // the request is sent, because the outcome of a write to a closed connection would be unknown.
+        tokio::task::yield_now().await;
+
         let mut idle = self.idle.lock().await;
         if let Some(mut sender) = idle.take()
             && sender.ready().await.is_ok()

@@ -8,6 +8,7 @@ mod endpoint;
 mod failures;
 mod fake_api;
 mod get;
+mod kept_connection;
 mod lock_out;
 mod manifests;
 mod published_examples;
