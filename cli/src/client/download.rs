@@ -10,7 +10,8 @@ use appliance_protocol::header::REVISION_HEADER;
 use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
 
-use super::{Client, next_data};
+use super::Client;
+use super::response::next_data;
 use crate::console::progress::Activity;
 use crate::error::ClientError;
 

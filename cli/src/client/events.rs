@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use super::next_data;
+use super::response::next_data;
 use crate::error::ClientError;
 
 /// Upper limit for one event. Older versions could store objects of 16 MiB.
