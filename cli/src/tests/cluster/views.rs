@@ -1,5 +1,6 @@
 //! The views of the cluster on a terminal of 80 columns.
 
+use appliance_protocol::snapshot::Restored;
 use expect_test::expect;
 
 use super::*;
@@ -127,6 +128,29 @@ fn summary_counts_the_replicas_that_are_well() {
 }
 
 #[test]
+fn host_that_does_not_enforce_is_described_without_the_name_of_its_state() {
+    for (state, expected) in [
+        ("WaitingForSync", "n2 is still waiting for the cluster's rules."),
+        ("Failed", "n2 cannot put its rules in force."),
+    ] {
+        let text = view(with(|status| status["members"][1]["enforcement"] = json!(state)), "cluster status");
+
+        assert!(text.contains(expected) && text.contains("`appliance status n2`"), "{text}");
+        assert!(!text.contains(state), "{text}");
+    }
+}
+
+#[test]
+fn restore_warns_of_old_kubeconfigs_only_with_a_new_authority() {
+    for has_new_authority in [true, false] {
+        let restored = Restored { has_new_authority, ..Restored::default() };
+        let text = crate::views::snapshot::restored(SCREEN, &restored).finish();
+
+        assert_eq!(text.contains("kubeconfigs"), has_new_authority, "{text}");
+    }
+}
+
+#[test]
 fn each_situation_fits_the_screen_without_the_terms_of_raft() {
     let of_replica = {
         let mut status = without_quorum();
@@ -143,6 +167,7 @@ fn each_situation_fits_the_screen_without_the_terms_of_raft() {
         with(|status| status["members"][1]["diverged"] = json!(true)),
         with(|status| status["members"][1]["lag"] = json!(5_000)),
         with(|status| status["members"][1]["featureLevel"] = json!(14)),
+        with(|status| status["notReturned"] = json!([{"name": "n4"}])),
         with_members(&[("voter", true), ("learner", true)]),
         with_members(&[("voter", true), ("voter", true), ("replica", false)]),
     ];
