@@ -10,6 +10,7 @@
 pub(crate) mod api_path;
 mod download;
 mod events;
+mod idle;
 mod response;
 mod retry;
 mod transport;
@@ -46,6 +47,7 @@ use crate::error::{ApiError, ClientError};
 use crate::output::printable;
 
 pub(crate) use events::EventStream;
+use idle::IdleConnection;
 use response::{RESPONSE_TIMEOUT, connection_error, read_response, read_response_in_time};
 use retry::{Attempt, Decision, Retry};
 use transport::Transport;
@@ -67,7 +69,7 @@ pub(crate) struct Client {
     progress: Progress,
     /// The number of the server that is asked next.
     server: AtomicUsize,
-    idle: Mutex<Option<Sender>>,
+    idle: Mutex<Option<IdleConnection>>,
     node: OnceLock<String>,
     /// The version of that node.
     version: OnceLock<String>,
@@ -405,26 +407,23 @@ impl Client {
         }
     }
 
-    /// Sends a request once. If the kept connection was closed meanwhile, a new one is opened.
+    /// Sends a request once. If the kept connection cannot be used again, a new one is opened.
     async fn send_once(&self, outgoing: &OutgoingRequest<'_>) -> Result<Response<Incoming>, ClientError> {
-        // A prompt blocks the runtime's only thread, and the node closes an idle connection. The runtime must look at the socket before
-        // the request is sent, because the outcome of a write to a closed connection would be unknown.
-        tokio::task::yield_now().await;
-
         let mut idle = self.idle.lock().await;
-        if let Some(mut sender) = idle.take()
-            && sender.ready().await.is_ok()
+        if let Some(kept) = idle.take()
+            && let Some(mut sender) = kept.reuse().await
         {
             let response = self.exchange(&mut sender, outgoing).await;
             // ConnectionLost means that nothing was sent, or that the request is a read.
             if !matches!(response, Err(ClientError::ConnectionLost(_))) {
-                *idle = Some(sender);
+                *idle = Some(IdleConnection::new(sender));
                 return response;
             }
         }
+
         let mut sender = self.connect().await?;
         let response = self.exchange(&mut sender, outgoing).await?;
-        *idle = Some(sender);
+        *idle = Some(IdleConnection::new(sender));
         Ok(response)
     }
 

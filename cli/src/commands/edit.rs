@@ -49,8 +49,6 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let mut refusal = Message::default();
     loop {
         let edited = edit(&env.editor, file.path(), &refusal.to_string(), &text)?;
-        // Editing can take longer than the node keeps an idle connection open.
-        client.disconnect().await;
         if edited == text && !refusal.is_empty() {
             return Err(unsaved(refusal.into(), file));
         }

@@ -1,10 +1,12 @@
-//! The node closes the connection that the client keeps between two requests.
+//! The connection that the client keeps between two requests is lost during a prompt or in the editor.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
+use tempfile::TempDir;
 
 use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
@@ -24,8 +26,8 @@ fn answer_once(listener: &UnixListener) -> UnixStream {
     stream
 }
 
-#[tokio::test]
-async fn write_after_a_long_prompt_uses_a_new_connection() {
+/// A client that has sent one request, and the node's end of the connection that it keeps.
+async fn connected() -> (Client, UnixStream, UnixListener, TempDir) {
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("appliance.sock");
     let listener = UnixListener::bind(&socket).expect("a socket");
@@ -35,10 +37,33 @@ async fn write_after_a_long_prompt_uses_a_new_connection() {
     let first = thread::spawn(move || (answer_once(&listener), listener));
     client.create("/preview", &json!({})).await.expect("the first response");
 
-    // As during a prompt, the runtime does not run while the node closes the connection.
     let (connection, listener) = first.join().expect("the first connection");
-    drop(connection);
+    (client, connection, listener, folder)
+}
 
+async fn assert_write_uses_a_new_connection(client: &Client, listener: UnixListener) {
     let _second = thread::spawn(move || answer_once(&listener));
     assert_eq!(client.create("/change", &json!({})).await.expect("the second response"), json!({}));
+}
+
+#[tokio::test]
+async fn write_avoids_a_connection_that_the_node_has_closed() {
+    let (client, connection, listener, _folder) = connected().await;
+
+    // As during a prompt, the runtime does not run while the node closes the connection.
+    drop(connection);
+
+    assert_write_uses_a_new_connection(&client, listener).await;
+}
+
+#[tokio::test]
+async fn write_avoids_a_connection_that_nat_may_have_forgotten() {
+    // The connection stays open, but nothing answers on it.
+    let (client, _connection, listener, _folder) = connected().await;
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(120)).await;
+    tokio::time::resume();
+
+    assert_write_uses_a_new_connection(&client, listener).await;
 }
