@@ -76,10 +76,19 @@ fn advice_few_voters(status: &ClusterStatus) -> Option<Message> {
         _ => return None,
     };
 
+    // The cluster promotes hosts by itself as soon as three of them can vote.
+    let will_promote = status.reachable_members().filter(|member| !member.restricted).count() >= 3;
+    let promote = match will_promote {
+        true => {
+            " A host that has just joined begins to vote within a minute. Otherwise let another host vote: "
+        }
+        false => " Let another host vote: ",
+    };
+
     Some(match learner {
-        Some(learner) => risk
-            .either(" Add a voter: ", " Let another host vote: ")
-            .ctl(format!("member promote {}", learner.name)),
+        Some(learner) => {
+            risk.either(" Add a voter: ", promote).ctl(format!("member promote {}", learner.name))
+        }
         None if has_candidate => risk
             .either(
                 " Add a third host: ",

@@ -142,7 +142,7 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
             "To let it join: `appliance token create --node-name {node}`. Only if it will never return: `appliance member remove {node} --purge`"
         );
         let problem = format!(
-            "the current rules for {node}, because {node} is not a member. If it still runs, it may have its old rules"
+            "the current rules for {node}, because {node} must first join this cluster. If it still runs, it may have its old rules"
         );
         Message::default().either(line, format!("{problem}. {remedy}"))
     };

@@ -57,7 +57,7 @@ impl Reason {
         }
 
         let problem = if group.iter().all(|listed| listed.is_hidden) {
-            Some("no effect: another rule decides first".to_owned())
+            Some("no effect here: another rule decides first".to_owned())
         } else if group.iter().all(|listed| listed.is_bypassed) {
             Some(STAYS_OPEN.to_owned())
         } else {

@@ -47,7 +47,7 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
     page.fields(&[
         ("Certificate authority", authority.to_owned()),
         ("Tokens", tokens.clone()),
-        ("Earlier data", quarantine.clone().unwrap_or_default()),
+        ("Earlier data moved to", quarantine.clone().unwrap_or_default()),
     ]);
 
     let steps = [
@@ -61,9 +61,10 @@ pub(crate) fn restored(screen: Screen, restored: &Restored) -> Page {
         )
         .ctl("token create --node-name NAME"),
         Message::from(
-            "3. On each other host, run the `join` command from step 2. If the host was in the old cluster, run `appliance reset` before the join, even if it has lost its data. Start its node after the join.",
+            "3. On a new or reinstalled host, run the `join` command from step 2. On a host that still has its old installation, run `appliance reset`, then the `join` command, and then `systemctl start appliance`.",
         ),
-        Message::from("4. Repeat the changes that you made after the backup, and then run: ")
+        Message::from("4. Remove each host that will not return: ").ctl("member remove NAME --purge"),
+        Message::from("5. Repeat the changes that you made after the backup. Wait a minute, and then see what is left to do: ")
             .ctl("cluster check"),
     ];
     page.separate();

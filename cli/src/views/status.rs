@@ -294,7 +294,8 @@ fn open_without_row(host: &HostExposure, standard: &[PortRow<'_>], is_wide: bool
     }
     if !exposure.cluster_ports.is_empty() {
         let ports = Vec::from_iter(exposure.cluster_ports.iter().map(u16::to_string)).join(" and ");
-        let clients = if exposure.has_cluster_access { " (limited by cluster-access)" } else { "" };
+        let limit = " (limited by cluster-access, unless a host is offline)";
+        let clients = if exposure.has_cluster_access { limit } else { "" };
         incoming.push(format!("the cluster's ports {ports}{clients}"));
     }
     incoming.extend(exposure.without_rule.iter().flat_map(|exemptions| texts(&exemptions.incoming)));

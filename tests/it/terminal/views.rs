@@ -76,7 +76,7 @@ fn node_explains_each_rule_in_the_words_of_the_user() {
             "Outgoing: closed unless allowed",
             "anyone on eth7 allow 53 --on eth7 --to h1 (ends in 3 h) (the interface eth7 is absent)",
             "nobody deny 8057/tcp --to h1",
-            "- allow 8057/tcp --from 172.17.0.3 --to h1 (no effect: another rule decides first)",
+            "- allow 8057/tcp --from 172.17.0.3 --to h1 (no effect here: another rule decides first)",
             "- deny 6443/tcp --to h1 (no effect: this always stays open)",
             "OUTGOING RULES allow 443/tcp --out --from h1 --to 192.0.2.0/24",
             "RULES FOR FORWARDING allow any --forward --on wg0 --out-on eth0 --at h1",

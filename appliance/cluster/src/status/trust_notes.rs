@@ -25,7 +25,11 @@ pub(crate) fn all(
             Message::from("Not returned since the ")
                 .either("recovery", "restore or recovery")
                 .then(format!(": {names}. If a host is lost: "))
-                .ctl("member remove NAME [--stolen]"),
+                .ctl("member remove NAME [--stolen]")
+                .either(
+                    "",
+                    ". With --purge in place of --stolen, that also deletes its labels and its protection.",
+                ),
         );
     }
     if has_cluster_access && (is_member_missing || !absent.is_empty()) {

@@ -141,6 +141,18 @@ fn host_that_does_not_enforce_is_described_without_the_name_of_its_state() {
 }
 
 #[test]
+fn advice_to_wait_for_the_votes_needs_three_hosts() {
+    let roles = [("voter", true), ("learner", true), ("learner", true)];
+
+    for (hosts, expected) in [(2, false), (3, true)] {
+        let text = view(with_members(&roles[..hosts]), "cluster status");
+        let words = Vec::from_iter(text.split_whitespace()).join(" ");
+
+        assert_eq!(words.contains("begins to vote within a minute"), expected, "{text}");
+    }
+}
+
+#[test]
 fn restore_warns_of_old_kubeconfigs_only_with_a_new_authority() {
     for has_new_authority in [true, false] {
         let restored = Restored { has_new_authority, ..Restored::default() };

@@ -1,5 +1,7 @@
 //! `member list`: the hosts of the cluster, and how many of them may fail.
 
+use std::collections::BTreeSet;
+
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::Message;
 use appliance_resources::host::state::{GapKind, Protection};
@@ -100,9 +102,11 @@ pub(super) fn table(page: &mut Page, status: &ClusterStatus, wanted: Rows) {
 
     let listed = status.members.iter().filter(|member| !(counts_replicas && is_well(member)));
     let mut rows = Vec::from_iter(listed.map(|member| row(page, status, member)));
-    for host in &status.not_returned {
+
+    let absent = BTreeSet::from_iter(status.not_returned.iter().map(|host| &host.name));
+    for name in absent {
         let seen = cell("has not returned", Tone::Warning);
-        rows.push(vec![cell(&host.name, Tone::Strong), plain(""), plain(""), plain(""), seen]);
+        rows.push(vec![cell(name, Tone::Strong), plain(""), plain(""), plain(""), seen]);
     }
     page.table(&["HOST", "STATE", "ADDRESS", "ROLE", "SEEN"], &rows);
 
