@@ -46,6 +46,9 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.default_int_handler)
 
+    # A shell starts a background command with SIGINT ignored. The jobs would inherit that, and a test that types Ctrl-C would never end.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+
     report = Report(suite.value, jobs, logs, sys.stdout)
     try:
         pool.run(jobs, report, suite.concurrency)
