@@ -68,6 +68,7 @@ mod services;
 pub mod testing;
 mod usage;
 mod views;
+mod write;
 
 #[cfg(test)]
 mod tests;

@@ -13,15 +13,7 @@ use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::forecast::Forecast;
-use crate::commands::gate::Session;
-use crate::commands::held_warnings::HeldWarnings;
-use crate::commands::login_check;
-use crate::commands::transaction::{self, Change};
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{
-    WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
-};
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -29,6 +21,14 @@ use crate::error::origin::Origin;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
+use crate::write::forecast::Forecast;
+use crate::write::gate::Session;
+use crate::write::held_warnings::HeldWarnings;
+use crate::write::login_check;
+use crate::write::transaction::{self, Change};
+use crate::write::writer::{
+    WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
+};
 
 /// Resources that the warning about a partial write names.
 const WRITTEN_NAMED_MAX: usize = 20;

@@ -10,10 +10,7 @@ use crate::args::{Delete, DryRun};
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, with_query};
 use crate::commands::batch::Batch;
-use crate::commands::forecast::Forecast;
-use crate::commands::transaction::Change;
 use crate::commands::trial::start;
-use crate::commands::writer::{WriteError, Writer, Written, check_allowed};
 use crate::commands::{kind, kind_and_names};
 use crate::enforcement::wait;
 use crate::environment::Environment;
@@ -22,6 +19,9 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::object::{self, NamespaceFlags};
 use crate::output::summary::{Effect, Verb};
+use crate::write::forecast::Forecast;
+use crate::write::transaction::Change;
+use crate::write::writer::{WriteError, Writer, Written, check_allowed};
 
 /// One object to delete, and the version that it must have.
 struct Deletion {

@@ -12,15 +12,15 @@ use crate::args::Diff;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::commands::past;
-use crate::commands::plan::PlanRequest;
 use crate::commands::prune;
-use crate::commands::transaction::Change;
-use crate::commands::writer::check_name;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
+use crate::write::plan::PlanRequest;
+use crate::write::transaction::Change;
+use crate::write::writer::check_name;
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);

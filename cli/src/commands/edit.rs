@@ -14,10 +14,7 @@ use tempfile::NamedTempFile;
 use crate::args::Edit;
 use crate::client::api_path::object_path;
 use crate::commands::kind;
-use crate::commands::login_check;
-use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{WriteError, Writer};
 use crate::console::Console;
 use crate::console::outcome::WayBack;
 use crate::enforcement::tick;
@@ -27,6 +24,9 @@ use crate::error::own_cause;
 use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, NamespaceFlags};
+use crate::write::login_check;
+use crate::write::transaction::Change;
+use crate::write::writer::{WriteError, Writer};
 
 /// The start of each file. Lines with `#` are not part of the object.
 const HEADER: &str = "\

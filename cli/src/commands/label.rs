@@ -9,11 +9,8 @@ use crate::args::{DryRun, Label};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
-use crate::commands::plan::PlanRequest;
-use crate::commands::transaction::Change;
+use crate::commands::kind;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{WriteError, Writer};
-use crate::commands::{kind, login_check};
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -22,6 +19,10 @@ use crate::object::NamespaceFlags;
 use crate::output::summary::Effect;
 use crate::response::decode;
 use crate::views::plan::PlanView;
+use crate::write::login_check;
+use crate::write::plan::PlanRequest;
+use crate::write::transaction::Change;
+use crate::write::writer::{WriteError, Writer};
 
 /// The change of one label.
 #[derive(Clone, Copy, Debug)]

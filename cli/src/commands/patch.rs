@@ -16,16 +16,16 @@ use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
-use crate::commands::login_check;
-use crate::commands::transaction::Change;
 use crate::commands::trial::{automatic, start};
-use crate::commands::writer::{self, WriteError, Writer};
 use crate::enforcement::wait;
 use crate::environment::Environment;
 use crate::error::refusal;
 use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
+use crate::write::login_check;
+use crate::write::transaction::Change;
+use crate::write::writer::{self, WriteError, Writer};
 
 pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let [kind_word, name] = args.words.as_slice() else {

@@ -10,7 +10,6 @@ use crate::args::{Apply, DryRun, Input, PruneFlags, Write};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
 use crate::commands::batch::{self, Batch};
-use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -18,6 +17,7 @@ use crate::manifest::{self, Manifest};
 use crate::object;
 use crate::output::first_names;
 use crate::output::summary::Verb;
+use crate::write::transaction::Change;
 
 /// These belong to the cluster, whatever their labels are. The endpoints of a Node would be deleted with it.
 const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];

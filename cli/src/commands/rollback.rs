@@ -10,7 +10,6 @@ use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
 use crate::change_number::ChangeNumber;
 use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
-use crate::commands::gate::{Choice, WriteKind, WriteMode};
 use crate::commands::kind;
 use crate::commands::past::{self, Revisions, Subject};
 use crate::enforcement::wait;
@@ -24,6 +23,7 @@ use crate::views::page::Page;
 use crate::views::plan::PlanView;
 use crate::views::screen::Tone;
 use crate::views::words::since;
+use crate::write::gate::{Choice, WriteKind, WriteMode};
 
 /// How the names of the nodes begin as authors.
 const SYSTEM: &str = "system:";

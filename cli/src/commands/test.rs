@@ -10,12 +10,12 @@ use appliance_resources::expiry::Time;
 use serde_json::json;
 
 use crate::args::{Test, TestFormat};
-use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::test_report;
 use crate::response::decode;
+use crate::write::writer::check_offline;
 
 const PATH: &str = "/apis/appliance/v1/testruns";
 

@@ -18,7 +18,6 @@ use time::format_description::well_known::Rfc3339;
 use crate::args::{Trace, TraceFormat};
 use crate::client::Client;
 use crate::commands::past;
-use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -27,6 +26,7 @@ use crate::output::{json as json_text, live_trace, trace};
 use crate::response::decode;
 use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
+use crate::write::writer::check_offline;
 use crate::{fleet, manifest};
 
 const PATH: &str = "/apis/appliance/v1/traces?lagging=true";

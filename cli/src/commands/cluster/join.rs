@@ -18,8 +18,6 @@ use super::args::Join;
 use super::{cluster_error, confirm, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::login_check;
-use crate::commands::plan::PlanRequest;
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::Report;
@@ -31,6 +29,8 @@ use crate::response::decode;
 use crate::services::nfs;
 use crate::views::plan::PlanView;
 use crate::views::words::many;
+use crate::write::login_check;
+use crate::write::plan::PlanRequest;
 
 /// Time limit for the restart of the node and its first copy of the data.
 const WAIT_MAX: Duration = Duration::from_secs(120);

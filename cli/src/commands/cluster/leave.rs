@@ -19,12 +19,12 @@ use super::{cluster_error, cluster_path, cluster_status, local_client, post, wai
 use crate::args::DryRun;
 use crate::client::Client;
 use crate::commands::stored;
-use crate::commands::writer::Writer;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
+use crate::write::writer::Writer;
 
 /// The warning for a gateway that is opened.
 const NAT_ENDS: &str = "the port forwards and the masquerading of this host have ended, so the machines behind it lose those connections";

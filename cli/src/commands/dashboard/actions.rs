@@ -21,10 +21,10 @@ use super::{hosts, limits, rules, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::commands::cluster::token::join_command;
-use crate::commands::gate::{self, Choice, Session, WriteKind, WriteMode};
 use crate::console::outcome::Record;
 use crate::environment::terminal::PAGE_VARIABLE;
 use crate::error::ClientError;
+use crate::write::gate::{self, Choice, Session, WriteKind, WriteMode};
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 

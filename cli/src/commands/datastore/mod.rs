@@ -16,11 +16,11 @@ use serde_json::Value;
 use crate::args::{Datastore, Migrate};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path};
-use crate::commands::writer::Writer;
 use crate::environment::Environment;
 use crate::error::own_cause;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
+use crate::write::writer::Writer;
 
 pub(super) async fn run(args: Datastore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let text = match args {

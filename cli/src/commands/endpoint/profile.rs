@@ -10,11 +10,11 @@ use super::list::{self, Endpoint, Filter};
 use super::parse::Change;
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::writer::Writer;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::output::{boxed_table, wrapped_text};
+use crate::write::writer::Writer;
 use appliance_resources::{Kind, ResourceKey};
 
 const SEVERAL_MATCHES: &str = "More than 1 endpoint matches the provided criteria.  Please provide additional parameters to \

@@ -17,11 +17,11 @@ use serde_json::json;
 use super::exposure;
 use super::remote_source::{self, RemoteSource};
 use crate::client::Client;
-use crate::commands::transaction::{self, Change};
 use crate::commands::trial::start;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
+use crate::write::transaction::{self, Change};
 
 /// A larger change, which only a long list has, takes several revisions. A node accepts 16 MiB at once.
 const TRANSACTION_BYTES_MAX: usize = 15 * 1024 * 1024;

@@ -11,14 +11,14 @@ use super::{exposure, rule};
 use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::protect_options::ProtectOptions;
 use crate::client::Client;
-use crate::commands::gate::WriteKind;
-use crate::commands::login_check::impact_spec;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::preview::{Keep, notes};
 use crate::output::preview;
 use crate::services::{Resolved, Services, nfs};
 use crate::views::plan::PlanView;
+use crate::write::gate::WriteKind;
+use crate::write::login_check::impact_spec;
 use crate::{fleet, object};
 
 pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {

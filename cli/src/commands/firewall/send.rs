@@ -14,10 +14,6 @@ use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::api_path::object_path;
-use crate::commands::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
-use crate::commands::login_check::{self, CheckedAddresses};
-use crate::commands::plan::{PlanRequest, Planned};
-use crate::commands::transaction::Change;
 use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
 use crate::console::outcome::WayBack;
@@ -27,6 +23,10 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::lagging::Intent;
 use crate::views::change::Made;
+use crate::write::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
+use crate::write::login_check::{self, CheckedAddresses};
+use crate::write::plan::{PlanRequest, Planned};
+use crate::write::transaction::Change;
 use crate::{object, output, views};
 
 const NARROWS_SSH: &str = "nothing was changed, because this narrows SSH. Add --confirm 2m, so that the change ends unless you can \

@@ -10,10 +10,10 @@ use super::{danger, start};
 use crate::args::DryRun;
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::commands::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
-use crate::commands::transaction::Change;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::write::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
+use crate::write::transaction::Change;
 
 /// The time for a new login.
 pub(crate) const DURATION: Duration = Duration::from_secs(120);

@@ -31,7 +31,6 @@ use crate::args::cluster::OutputFormat;
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
-use crate::commands::login_check;
 use crate::commands::output_format::render;
 use crate::enforcement::tick;
 use crate::environment::Environment;
@@ -39,6 +38,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::facts::impact::flow_count;
 use crate::object::{self, text};
 use crate::views::words::{countdown, since};
+use crate::write::login_check;
 
 const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 

@@ -25,13 +25,13 @@ use super::{
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
-use crate::commands::login_check;
-use crate::commands::transaction::{self, Change};
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
+use crate::write::login_check;
+use crate::write::transaction::{self, Change};
 
 /// A trial that a node has stored.
 pub(crate) struct Started {

@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use super::state::State;
 use super::watch::{self, Watch};
 use crate::client::Client;
-use crate::commands::login_check::{IMPACTS, PARTS_OF_TRIAL};
 use crate::environment::Environment;
 use crate::facts::impact::{flow_count, flow_lines};
 use crate::response::decode;
+use crate::write::login_check::{IMPACTS, PARTS_OF_TRIAL};
 
 /// The hosts have three seconds for their answers.
 const TIME_LIMIT: Duration = Duration::from_secs(4);

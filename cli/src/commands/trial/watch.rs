@@ -11,11 +11,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::client::Client;
-use crate::commands::login_check::IMPACTS;
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::response::decode;
 use crate::views::stopped_working;
+use crate::write::login_check::IMPACTS;
 
 /// The hosts have three seconds for their answers, and the node then tests its advice.
 const TIME_LIMIT: Duration = Duration::from_secs(10);

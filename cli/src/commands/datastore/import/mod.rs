@@ -13,15 +13,15 @@ use super::belongs_to_cluster;
 use crate::args::Import;
 use crate::client::Client;
 use crate::client::api_path::collection_path;
-use crate::commands::login_check;
-use crate::commands::transaction::{self, Change};
-use crate::commands::writer::Written;
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
 use crate::output::summary::Effect;
+use crate::write::login_check;
+use crate::write::transaction::{self, Change};
+use crate::write::writer::Written;
 
 pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let mut changes = read(args, env)?;

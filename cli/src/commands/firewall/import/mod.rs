@@ -24,11 +24,11 @@ use super::send::Command;
 use super::{exposure, protect};
 use crate::args::firewall::Import;
 use crate::client::Client;
-use crate::commands::gate::WriteKind;
 use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::import::{Item, Section};
+use crate::write::gate::WriteKind;
 use crate::{output, views};
 
 pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {

@@ -10,13 +10,13 @@ use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, Warning
 use super::protect::read_consent;
 use super::send::{self, Command};
 use crate::args::rules_file::SyncFile;
-use crate::commands::gate::WriteKind;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::printable;
 use crate::views::plan::PlanView;
 use crate::views::{self, page::Page};
+use crate::write::gate::WriteKind;
 
 pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let mut command = Command::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;

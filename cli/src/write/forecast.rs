@@ -6,20 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Client;
-use crate::commands::transaction::{self, Change};
 use crate::error::ClientError;
 use crate::error::refusal::Refusal;
+use crate::write::transaction::{self, Change};
 
 #[derive(Default)]
-pub(super) struct Forecast {
+pub(crate) struct Forecast {
     /// The changes that will not be written, by their positions.
-    pub(super) refused: BTreeMap<usize, Refusal>,
+    pub(crate) refused: BTreeMap<usize, Refusal>,
 }
 
 impl Forecast {
     /// Adds the refusals of the node. One refusal can cause another, and a response lists only the first ones, so the dry run is
     /// repeated with the remaining changes until it passes.
-    pub(super) async fn ask(mut self, client: &Client, changes: &[Change]) -> Result<Forecast, ClientError> {
+    pub(crate) async fn ask(mut self, client: &Client, changes: &[Change]) -> Result<Forecast, ClientError> {
         loop {
             let positions = self.positions(changes);
             if positions.is_empty() {
@@ -35,7 +35,7 @@ impl Forecast {
     }
 
     /// The changes that are stored at the end of the command.
-    pub(super) fn written(&self, changes: &[Change]) -> Vec<Change> {
+    pub(crate) fn written(&self, changes: &[Change]) -> Vec<Change> {
         self.positions(changes).into_iter().map(|position| changes[position].clone()).collect()
     }
 

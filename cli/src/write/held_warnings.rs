@@ -6,12 +6,12 @@
 use appliance_resources::Message;
 
 use crate::client::Client;
-use crate::commands::transaction::{self, Change};
-use crate::commands::writer::{WriteError, Written};
 use crate::console::Warnings;
 use crate::manifest::Manifest;
 use crate::object;
 use crate::output::summary::Effect;
+use crate::write::transaction::{self, Change};
+use crate::write::writer::{WriteError, Written};
 
 pub(crate) struct HeldWarnings {
     console: Warnings,

@@ -18,21 +18,21 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::client::Client;
-use crate::commands::forecast::Forecast;
-use crate::commands::transaction::Change;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
 use crate::response::decode;
+use crate::write::forecast::Forecast;
+use crate::write::transaction::Change;
 
-pub(super) const IMPACTS: &str = "/apis/appliance/v1/impacts";
+pub(crate) const IMPACTS: &str = "/apis/appliance/v1/impacts";
 
 /// With more networks in its sets, a change can be too large for a request.
 const NETS_MAX: usize = 100_000;
 
 /// A check may use only this part of a trial, because the confirmation must still arrive.
-pub(super) const PARTS_OF_TRIAL: u32 = 10;
+pub(crate) const PARTS_OF_TRIAL: u32 = 10;
 
 /// How long a write waits for one step of its check. The node ends its search after 10 s, and the remaining time is for the other
 /// warnings, which take longer in a debug build.
@@ -47,10 +47,10 @@ struct Finding {
 }
 
 /// The addresses that the check evaluates. A long list needs only its entries with these.
-pub(super) struct CheckedAddresses(BTreeSet<IpAddr>);
+pub(crate) struct CheckedAddresses(BTreeSet<IpAddr>);
 
 /// The `spec` of an Impact.
-pub(super) fn impact_spec(changes: Vec<Change>) -> Value {
+pub(crate) fn impact_spec(changes: Vec<Change>) -> Value {
     let (deleted, written): (Vec<Change>, Vec<Change>) =
         changes.into_iter().partition(|change| change.operation == "delete");
     let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
@@ -59,7 +59,7 @@ pub(super) fn impact_spec(changes: Vec<Change>) -> Value {
 }
 
 /// Prints all warnings about a write in YAML that stores all of its objects or none.
-pub(super) async fn of_transaction(
+pub(crate) async fn of_transaction(
     env: &mut Environment,
     client: &Client,
     changes: &[Change],
@@ -78,7 +78,7 @@ pub(super) async fn of_transaction(
 
 /// The same for a write that continues after a refused object. `known` has the objects that `ctl` refuses by itself. Also returns the
 /// forecast on which the risk depends, if there is one.
-pub(super) async fn of_batch(
+pub(crate) async fn of_batch(
     env: &mut Environment,
     client: &Client,
     changes: &[Change],
@@ -107,7 +107,7 @@ pub(super) async fn of_batch(
 }
 
 /// The same for updates that are repeated if another client has changed the object, so that their versions do not matter.
-pub(super) async fn of_updates(
+pub(crate) async fn of_updates(
     env: &mut Environment,
     client: &Client,
     changes: &[Change],
@@ -122,24 +122,24 @@ pub(super) async fn of_updates(
 }
 
 /// Prints only the warnings about the operator, because a command gets the others with its response.
-pub(super) async fn of_command(env: &mut Environment, client: &Client, changes: Vec<Change>) -> Risk {
+pub(crate) async fn of_command(env: &mut Environment, client: &Client, changes: Vec<Change>) -> Risk {
     without_effects(client, changes).await.unwrap_or_else(Finding::failed).print(env)
 }
 
 /// The same for the confirmation of a trial.
-pub(super) async fn of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> Risk {
+pub(crate) async fn of_trial(env: &mut Environment, client: &Client, trial: &TrialSpec) -> Risk {
     let spec = json!({"objects": trial.put, "delete": trial.delete});
     let finding = within(trial.duration() / PARTS_OF_TRIAL, ask_for_risk(client, spec)).await;
     finding.unwrap_or_else(Finding::failed).print(env)
 }
 
 /// Warns that an error has prevented the check.
-pub(super) fn failed(env: &mut Environment, error: ClientError) -> Risk {
+pub(crate) fn failed(env: &mut Environment, error: ClientError) -> Risk {
     Finding::failed(error).print(env)
 }
 
 /// Warns of what the labels of a host that has joined open or close through the existing rules.
-pub(super) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
+pub(crate) async fn warn_of_join(env: &mut Environment, client: &Client, host: &str) {
     let status: JoinImpact = ask(client, "", json!({"joined": host})).await.unwrap_or_default();
     env.console.warn_of(&status.warnings);
 }
@@ -291,13 +291,13 @@ fn warning_of(closed_logins: &[Login]) -> Option<CommandWarning> {
 }
 
 impl CheckedAddresses {
-    pub(super) async fn ask(client: &Client) -> Result<CheckedAddresses, ClientError> {
+    pub(crate) async fn ask(client: &Client) -> Result<CheckedAddresses, ClientError> {
         let check: LoginCheck = ask(client, "", json!({})).await?;
         Ok(CheckedAddresses(check.checked_addresses))
     }
 
     /// Removes the networks without one of the addresses. The last entry stays, because the node refuses an empty list.
-    pub(super) fn shorten<T>(&self, list: &mut Vec<T>, text: impl Fn(&T) -> &str) {
+    pub(crate) fn shorten<T>(&self, list: &mut Vec<T>, text: impl Fn(&T) -> &str) {
         let last = list.pop();
         list.retain(|entry| {
             parse_net(text(entry))

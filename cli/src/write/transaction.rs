@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::api_path::with_query;
-use crate::commands::writer::Written;
 use crate::error::origin::Origin;
 use crate::error::refusal::Refusal;
 use crate::error::{ApiError, ClientError};
@@ -15,11 +14,12 @@ use crate::exit::CommandError;
 use crate::manifest::Manifest;
 use crate::output::summary::Effect;
 use crate::response::decode;
+use crate::write::writer::Written;
 
 const PATH: &str = "/apis/appliance/v1/transactions";
 
 /// A node lists at most this many refused changes.
-pub(super) const LISTED_MAX: usize = 100;
+pub(crate) const LISTED_MAX: usize = 100;
 
 /// The metadata that only a node writes, apart from the version.
 const STORED_METADATA: [&str; 6] = [
