@@ -6,6 +6,7 @@
 //! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
 //! * [`effects`] compares these verdicts with what a command has said, and warns of the differences.
 //! * [`coverage`] decides how well a host is protected, and [`openings`] what the policy of another store would open on it.
+//! * [`replacement`] turns the step to the policy of another store into an ordinary change.
 //! * [`exposure`] says which ports of a host are open, and [`traffic`] explains what hosts have seen.
 //! * [`words`] decides how a rule and the cause of a verdict are called for people.
 //!
@@ -22,6 +23,7 @@ pub mod impact;
 pub mod openings;
 pub mod policy_tests;
 pub mod remedy;
+pub mod replacement;
 mod stand_ins;
 pub mod tracer;
 pub mod traffic;

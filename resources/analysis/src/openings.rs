@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use appliance_resources::address::{Family, Ranges};
-use appliance_resources::blocks::ban::Ban;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
@@ -17,22 +16,12 @@ use appliance_resources::{AnyResource, Kind, PolicyType};
 
 use crate::evaluator::{Area, Budget, ChangedVerdict, Changes, Dimension, Evaluator, changed_verdicts};
 use crate::impact::{numbers, protocols};
+pub use crate::replacement::PolicyOfHost;
 use crate::stand_ins::StandIns;
 use crate::tracer::Tracer;
 
 /// If the new policy lacks more end times of rules and blocks than this, the result is unknown.
 const END_TIMES_MAX: usize = 8;
-
-/// One of the two policies.
-#[derive(Clone, Copy)]
-pub struct PolicyOfHost<'a> {
-    /// The objects of the cluster, without the bans.
-    pub tracer: &'a Tracer,
-    /// The bans of the cluster.
-    pub bans: &'a [Ban],
-    /// The name of the host in that cluster.
-    pub node: &'a str,
-}
 
 /// Something that one policy closes and the other does not.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -241,6 +230,7 @@ impl fmt::Display for Opening {
 #[cfg(test)]
 mod tests {
     use appliance_resources::ReportedAddresses;
+    use appliance_resources::blocks::ban::Ban;
 
     use super::*;
     use crate::evaluator::tests::objects;
