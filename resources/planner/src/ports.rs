@@ -86,6 +86,17 @@ impl Ports {
             .all(|name| others.iter().any(|other| other.has(name, first) && other.has(name, last)))
     }
 
+    /// Whether both have a packet in common.
+    pub(crate) fn overlaps(self, other: Ports) -> bool {
+        let has_start_of = |one: Ports, other: Ports| match other {
+            Ports::Range { first, .. } => [ProtocolName::Tcp, ProtocolName::Udp, ProtocolName::Sctp]
+                .into_iter()
+                .any(|name| one.has(name, first) && other.has(name, first)),
+            _ => other.is_within(&[one]),
+        };
+        has_start_of(self, other) || has_start_of(other, self)
+    }
+
     /// The protocol and the ports of a rule. `None` for a named port, and for other ICMP messages than echo requests.
     pub(crate) fn of_rule(rule: &Rule) -> Option<Vec<Ports>> {
         let Some(protocol) = rule.protocol else { return Some(vec![Ports::Any]) };

@@ -105,6 +105,28 @@ fn host_keeps_its_verdicts_and_changes_none_of_another_host() {
 }
 
 #[test]
+fn token_limits_ssh_of_a_host_that_has_no_limit() {
+    for restriction in [None, Some("--restricted")] {
+        let two = TwoClusters::start();
+        let bed = &two.testbed;
+        run(&bed.node, &["protect --ssh-port 22 --allow 443/tcp --yes"]);
+        assert!(bed.reaches(22));
+
+        let limits = ["--ssh-port", "22", "--ssh-from", "172.17.0.3", "--allow", "8056/tcp"];
+        let joined = two.join_with_token(&Vec::from_iter(limits.into_iter().chain(restriction)));
+        assert_eq!(joined.code, i32::from(restriction.is_some()), "{joined:?}");
+        if restriction.is_some() {
+            let _ = two.other.ctl_with(&["apply", "-f", "-"], &two.saved("own-rules.yaml")).success();
+            let _ = two.join(&["--keep-rules"]).success();
+        }
+
+        two.wait_until_following();
+        assert!(bed.h2_reaches(22) && !bed.reaches(22) && !bed.reaches6(22));
+        assert!(bed.reaches(443) && bed.reaches(8056));
+    }
+}
+
+#[test]
 fn blocks_lists_and_bans_apply_only_to_their_host_and_can_be_ended() {
     let two = TwoClusters::start();
     let bed = &two.testbed;

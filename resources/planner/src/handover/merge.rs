@@ -1,16 +1,20 @@
 //! Plans the writes of a handover in the new cluster. It never changes an object that other hosts use.
+//!
+//! The token of the join may have protected the host already. Its limits apply where the host has none of its own.
 
 use appliance_resources::blocks::only_host;
 use appliance_resources::protection::{
-    self, OBSERVE, Outgoing, Ssh, closes_outgoing, is_own_endpoint, short_hash,
+    self, ADDED, BRIDGES, OBSERVE, Outgoing, SSH_PORT, Ssh, closes_outgoing, is_own_endpoint, short_hash,
 };
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{
-    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, ResourceKey, Selector,
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Message, ProtoPort, ProtocolName,
+    ResourceKey, Selector,
 };
 use ipnet::IpNet;
 use serde_json::json;
 
+use super::left_out;
 use crate::as_command::{self, is_shared};
 use crate::nets::{NetSet, entries};
 use crate::plan::Plan;
@@ -53,6 +57,15 @@ pub fn plan(source: &dyn Source, host: &str, objects: &[AnyResource]) -> Result<
         plan.put(wanted, stored.as_ref());
     }
     Ok(plan)
+}
+
+/// One sentence for each part of the token that does not apply after the [`plan`], with the command that applies it.
+pub fn overruled(
+    source: &dyn Source,
+    host: &str,
+    objects: &[AnyResource],
+) -> Result<Vec<Message>, PlanError> {
+    left_out::describe(source, host, objects, &plan(source, host, objects)?)
 }
 
 /// Takes the networks that the cluster never blocks out of the blocks. Returns the entries that lose addresses.
@@ -135,7 +148,7 @@ fn shared_policy(
     })
 }
 
-/// Adds the labels that the cluster has given to the host. What the cluster has closed stays closed.
+/// Adds the labels and the guests that the cluster has given to the host. What the cluster has closed stays closed.
 fn endpoint(
     source: &dyn Source,
     own: &HostEndpoint,
@@ -164,6 +177,14 @@ fn endpoint(
 
     let mut endpoint = own.clone();
     endpoint.metadata.labels = labels;
+    if let Some(stored) = stored {
+        if own.spec.guest_bridges.is_empty() {
+            endpoint.spec.guest_bridges.clone_from(&stored.spec.guest_bridges);
+        }
+        if let Some(bridges) = stored.metadata.annotations.get(BRIDGES) {
+            endpoint.metadata.annotations.insert(BRIDGES.to_owned(), bridges.clone());
+        }
+    }
     Ok(endpoint)
 }
 
@@ -182,10 +203,14 @@ fn configuration(
     let spec = serde_json::from_value(spec).map_err(|error| error.to_string())?;
     let merged = FelixConfiguration { metadata: own.metadata.clone(), spec };
 
-    let ssh = Ssh::of(own);
     let of_token = Ssh::of(stored);
-    if !ssh.ports.is_empty() || of_token.ports.is_empty() {
+    if of_token.ports.is_empty() {
         return Ok(merged);
+    }
+
+    let ssh = merged_ssh(own, of_token);
+    if !Ssh::of(own).ports.is_empty() {
+        return Ok(with_limits(host, merged, &ssh));
     }
 
     // Only the token protects the host, so the SSH ports that the join has found must stay open.
@@ -193,8 +218,48 @@ fn configuration(
     let others =
         all.iter().filter_map(as_configuration).filter(|other| other.metadata.name != own.metadata.name);
     let all: Vec<_> = others.cloned().chain([merged]).collect();
-    let ssh = if ssh.is_restricted() { Ssh { ports: of_token.ports, ..ssh } } else { of_token };
     Ok(protection::configuration(host, labels, &all, &ssh))
+}
+
+/// Takes the ports, the clients and the interfaces from the token, each unless the host has its own.
+fn merged_ssh(own: &FelixConfiguration, of_token: Ssh) -> Ssh {
+    let mut ssh = Ssh::of(own);
+    let is_protected = !ssh.ports.is_empty();
+    if !is_protected {
+        ssh.ports = of_token.ports;
+    }
+
+    // Failsafe ports in YAML can limit or close SSH too. The networks of the token would replace that limit, and could be wider.
+    let is_ssh = |open: &&ProtoPort| {
+        open.protocol == ProtocolName::Tcp
+            && (ssh.ports.contains(&open.port) || (!is_protected && open.port == SSH_PORT))
+    };
+    let entries = Vec::from_iter(own.spec.failsafe_inbound_host_ports.iter().flatten().filter(is_ssh));
+    let is_closed = |port: &u16| entries.iter().all(|open| open.port != *port);
+    if is_protected && ssh.ports.iter().any(is_closed) {
+        return ssh;
+    }
+
+    if ssh.from.is_empty() && entries.iter().all(|open| open.net.is_none()) {
+        ssh.from = of_token.from;
+    }
+    if ssh.on.is_empty() && entries.iter().all(|open| open.interface.is_none()) {
+        ssh.on = of_token.on;
+    }
+    ssh
+}
+
+/// Narrows the failsafe ports of a protected host to the clients and interfaces of `ssh`.
+fn with_limits(host: &str, mut own: FelixConfiguration, ssh: &Ssh) -> FelixConfiguration {
+    if *ssh == Ssh::of(&own) {
+        return own;
+    }
+
+    // Without this annotation, the lists count as chosen by an administrator, and keep their other ports.
+    let added = own.metadata.annotations.remove_entry(ADDED);
+    let mut limited = protection::configuration(host, &Labels::new(), &[own], ssh);
+    limited.metadata.annotations.extend(added);
+    limited
 }
 
 fn with_other_name(object: &AnyResource, host: &str) -> AnyResource {

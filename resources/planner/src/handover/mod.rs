@@ -1,9 +1,10 @@
 //! `join --keep-rules`: a single host hands its objects over to the cluster that it joins.
 //!
 //! Before the join, [`limit`] rewrites the objects so that they apply only to this host. After the join, [`merge`] plans their
-//! writes in the new cluster.
+//! writes in the new cluster, and `left_out` names the parts of the token that give way to them.
 
 mod bans;
+mod left_out;
 pub mod limit;
 pub mod merge;
 

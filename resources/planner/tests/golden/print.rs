@@ -114,7 +114,7 @@ fn rule(rule: &Rule) -> String {
 }
 
 /// A value without quotes. An object has only its values, such as `TCP 22`.
-fn flow(value: &Value) -> String {
+pub(crate) fn flow(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Array(items) => list(items.iter().map(flow).collect(), ", "),

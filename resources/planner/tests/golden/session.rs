@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_analysis::effects;
 use appliance_planner::as_command::{self, Change, Line};
 use appliance_planner::facts::{Download, Facts, Past};
+use appliance_planner::handover::limit::SingleHost;
+use appliance_planner::handover::merge;
 use appliance_planner::list::List;
 use appliance_planner::nets::NetSet;
 use appliance_planner::never_block::Remainder;
@@ -16,6 +18,7 @@ use appliance_planner::rule::periods;
 use appliance_planner::{list_file, list_source, local, sites};
 use appliance_resources::command::{Command, CommandSpec, ProtectSpec};
 use appliance_resources::expiry::Time;
+use appliance_resources::protection::configuration_key;
 use appliance_resources::{AnyResource, Kind, ListSourceSpec, Node, ObjectMeta, ResourceKey, yaml};
 use serde_json::{Value, json};
 
@@ -51,6 +54,8 @@ struct Case {
     downloads: BTreeMap<String, String>,
     /// The output of the last `export`.
     exported: String,
+    /// The objects that a host has taken from its own cluster.
+    brought: Vec<AnyResource>,
 }
 
 impl Session for PlannerSession {
@@ -284,6 +289,8 @@ impl Case {
             }
             "delete" => self.cluster.commit([(self.find(first), None)].into()),
             "join" | "add-ssh-ports" => return self.join(verb, first, rest),
+            "pack" => self.pack(first),
+            "hand-over" => return self.hand_over(first),
             "leader" => return Ok(self.run_tasks_of_leader()),
             "history" => return Ok(self.history(first.parse().unwrap())),
             _ => panic!("there is no step {verb}"),
@@ -341,6 +348,35 @@ impl Case {
         let mut output =
             [print::statements(&plan.status(false)), print::steps(&plan, &self.cluster.objects)].concat();
         output.extend(self.store(checked_changes(&plan, &self.cluster.objects)?));
+        Ok(output)
+    }
+
+    /// Prepares the objects of a single host for `join --keep-rules`, and continues with an empty cluster.
+    fn pack(&mut self, host: &str) {
+        let built_in = Cluster::default().objects;
+        let mut objects = Vec::from_iter(std::mem::take(&mut self.cluster).objects.into_values());
+        objects.retain(|object| !built_in.contains_key(&object.key()));
+
+        let single =
+            SingleHost { cluster: "1", old_name: host, new_name: host, objects: &objects, bans: &[] };
+        self.brought = single.handover().objects;
+    }
+
+    /// Stores the packed objects, and prints what `export` then says about the host.
+    fn hand_over(&mut self, host: &str) -> Result<Vec<String>, String> {
+        let overruled = merge::overruled(&self.cluster, host, &self.brought).unwrap();
+        let mut output = Vec::from_iter(overruled.iter().map(|sentence| format!("warning: {sentence}")));
+
+        let plan = merge::plan(&self.cluster, host, &self.brought).unwrap();
+        self.cluster.commit(checked_changes(&plan, &self.cluster.objects)?);
+        let again = merge::plan(&self.cluster, host, &self.brought).unwrap();
+        assert!(!again.is_change(), "a repeated handover changes {:?}", Vec::from_iter(again.changes()));
+
+        let export = self.plan(&decode(&json!({"export": true}))?, &self.cluster)?;
+        output.extend(export.exported.into_iter().filter(|line| line.contains(host)));
+
+        let settings = self.cluster.objects[&configuration_key(host)].to_value();
+        output.push(format!("failsafe {}", print::flow(&settings["spec"]["failsafeInboundHostPorts"])));
         Ok(output)
     }
 
