@@ -188,13 +188,18 @@ async fn join(
 }
 
 /// Refuses a new `--join` on a host that is a member already, if another cluster answers at that address. Otherwise logs what the
-/// flag does.
+/// flag does, and that a token has no effect.
 pub(crate) async fn check_join(
     config: &Config,
     data_dir: &DataDir,
     mode: &StartMode,
 ) -> Result<(), StartModeError> {
-    let (StartMode::Member(identity), Some(target)) = (mode, &config.join) else { return Ok(()) };
+    let StartMode::Member(identity) = mode else { return Ok(()) };
+    if config.token.is_some() {
+        log_ignored_token(identity);
+    }
+
+    let Some(target) = &config.join else { return Ok(()) };
     let (address, cluster) = (target.to_string(), identity.cluster_id.clone());
     let members = peers_file::load(data_dir.path(), &cluster);
     let is_known = identity.joined.as_ref() == Some(&address)
@@ -209,6 +214,20 @@ pub(crate) async fn check_join(
         ),
     }
     Ok(())
+}
+
+fn log_ignored_token(identity: &NodeIdentity) {
+    let sentence = format!(
+        "the token is ignored with its labels, options and restriction, because this host has data of cluster {} already",
+        identity.cluster_id
+    );
+
+    // The token with which a host has joined often stays in its settings.
+    if identity.joined.is_some() && !identity.removed {
+        tracing::info!("{sentence}");
+    } else {
+        tracing::warn!("{sentence}");
+    }
 }
 
 async fn is_other_cluster(data_dir: &Path, identity: &NodeIdentity, target: &JoinTarget) -> bool {
