@@ -69,6 +69,16 @@ pub fn first_release() -> PathBuf {
     released(releases()[0])
 }
 
+/// Version 0.5.0, which has the feature level 13.
+pub fn release_0_5() -> PathBuf {
+    released("1cf198f1")
+}
+
+/// Version 0.6.0, which has the feature level 14.
+pub fn release_0_6() -> PathBuf {
+    released("872bb7fb")
+}
+
 /// The newest release, which is the only one that CI builds.
 pub fn newest_release() -> PathBuf {
     released(releases().last().expect("a release"))

@@ -2,20 +2,18 @@
 
 use appliance_tests::node::Node;
 use appliance_tests::packets;
-use appliance_tests::prerequisites::released;
+use appliance_tests::prerequisites::release_0_5;
 use appliance_tests::testbed::Testbed;
 
 use crate::firewall::change;
 
-/// Release 0.5.0, which has no blocks for one host.
-const RELEASE: &str = "1cf198f1";
-
-/// Ignore this test in CI once 0.5.0 is an older release.
+/// Version 0.5.0 has no blocks for one host.
 #[test]
+#[ignore = "needs an older release: make test-all runs it"]
 fn older_cluster_takes_everything_except_blocks() {
     let bed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
     let mut older = Node::prepare(&bed.h2, "h2", &["--advertise-address", "172.17.0.3"]);
-    older.set_binary(&released(RELEASE));
+    older.set_binary(&release_0_5());
     older.run();
 
     change(&bed.node, "protect --ssh-port 22 --ssh-from 172.17.0.3 --allow 443/tcp --yes");

@@ -1,6 +1,6 @@
 //! During a rolling upgrade, the `ctl` of either version works with a node of either version.
 //!
-//! `check_commands` runs the same commands on two hosts. The first has only the newest release, and the second must store the same
+//! `check_commands` runs the same commands on two hosts. The first has only a release, and the second must store the same
 //! objects after each command.
 
 use std::collections::BTreeMap;
@@ -8,36 +8,46 @@ use std::fs;
 use std::path::Path;
 
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::prerequisites::{appliance, newest_release};
+use appliance_tests::prerequisites::{appliance, newest_release, release_0_5};
 use serde_json::{Value, json};
 
 use super::installation::{Installation, PORT};
 
 #[test]
 fn released_ctl_works_with_the_current_node() {
-    check_commands(&newest_release(), &appliance());
+    check_commands(&newest_release(), &newest_release(), &appliance());
 }
 
 #[test]
 fn current_ctl_works_with_a_released_node() {
-    check_commands(&appliance(), &newest_release());
+    check_commands(&newest_release(), &appliance(), &newest_release());
 }
 
 /// Otherwise one version could not remove what the other has written.
 #[test]
 fn current_version_stores_the_same_objects_as_the_release() {
-    check_commands(&appliance(), &appliance());
+    check_commands(&newest_release(), &appliance(), &appliance());
 }
 
+/// An upgrade can skip a release, and `ctl` has code of its own for the responses of 0.5.0.
 #[test]
-fn application_profile_works_with_a_released_node() {
+#[ignore = "needs an older release: make test-all runs it"]
+fn either_ctl_works_during_an_upgrade_from_0_5() {
+    check_commands(&release_0_5(), &release_0_5(), &appliance());
+    check_commands(&release_0_5(), &appliance(), &release_0_5());
+}
+
+/// That node refuses the field for profiles, so `ctl` repeats the command without it.
+#[test]
+#[ignore = "needs an older release: make test-all runs it"]
+fn application_profile_works_with_a_node_of_0_5() {
     let etc = tempfile::tempdir().expect("a directory");
     let folder = etc.path().join("ufw/applications.d");
     let profiles = format!("[Shop]\nports={PORT}/tcp\n[Till]\nports={PORT},8056/tcp\n");
     fs::create_dir_all(&folder).expect("a folder");
     fs::write(folder.join("shop"), profiles).expect("written");
 
-    let host = Installation::start(&appliance(), &newest_release());
+    let host = Installation::start(&appliance(), &release_0_5());
     let run = |line| host.node.shell_with_etc(etc.path(), line);
 
     let _ = run("appliance protect --allow Shop --ssh-port 22 --yes --wait").success();
@@ -51,9 +61,9 @@ fn application_profile_works_with_a_released_node() {
     assert!(host.accepts(PORT));
 }
 
-fn check_commands(ctl: &Path, node: &Path) {
+fn check_commands(release: &Path, ctl: &Path, node: &Path) {
     let hosts = Comparison {
-        reference: Installation::start(&newest_release(), &newest_release()),
+        reference: Installation::start(release, release),
         tested: Installation::start(ctl, node),
     };
     hosts.wait_output("cluster check", 1, "h1");
@@ -130,8 +140,14 @@ fn check_trial_and_rollback(hosts: &Comparison) {
 }
 
 /// This annotation tells a new protection from one of 0.5.0, whose bridges an upgrade must not close.
-fn without_found_bridges(mut objects: BTreeMap<String, Value>) -> BTreeMap<String, Value> {
-    if let Some(endpoint) = objects.get_mut("hostendpoints/protected-h1")
+fn without_new_annotation(
+    mut objects: BTreeMap<String, Value>,
+    released: &BTreeMap<String, Value>,
+) -> BTreeMap<String, Value> {
+    const ENDPOINT: &str = "hostendpoints/protected-h1";
+
+    if released.get(ENDPOINT).is_some_and(|endpoint| endpoint["annotations"].is_null())
+        && let Some(endpoint) = objects.get_mut(ENDPOINT)
         && endpoint["annotations"] == json!({"appliance/bridges": "found"})
     {
         endpoint["annotations"] = Value::Null;
@@ -158,7 +174,9 @@ impl Comparison {
         }
         let after = self.tested.objects();
         assert_ne!(after, before, "`{line}` has changed nothing");
-        assert_eq!(without_found_bridges(after), self.reference.objects(), "after `{line}`");
+
+        let expected = self.reference.objects();
+        assert_eq!(without_new_annotation(after, &expected), expected, "after `{line}`");
     }
 
     /// Repeats a command that reads, because the report of a node follows a change with a delay.

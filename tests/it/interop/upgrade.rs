@@ -16,7 +16,9 @@ use appliance_tests::enforcement::{endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
-use appliance_tests::prerequisites::{appliance, first_release, newest_release, released, releases};
+use appliance_tests::prerequisites::{
+    appliance, first_release, newest_release, release_0_5, released, releases,
+};
 use appliance_tests::replicas::{GROUP, has_seal_key, wait_group, with_role};
 use appliance_tests::rng::seed;
 use appliance_tests::stop_on_drop::StopOnDrop;
@@ -165,10 +167,11 @@ fn upgrade_from(old: &Path) {
     assert!(expected.len() > 50 && lost.is_empty(), "{lost:?} of {}", expected.len());
 }
 
-/// Version 0.5.0 would enforce only one of the two policies. Ignore this test in CI once that is an older release.
+/// Version 0.5.0 would enforce only one of the two policies.
 #[test]
+#[ignore = "needs an older release: make test-all runs it"]
 fn policy_shares_its_name_with_a_derived_one_only_after_the_upgrade() {
-    let old = released("1cf198f1");
+    let old = release_0_5();
     let options = Options { seed: seed(), enforce: true, binary: Some(old.clone()), ..Options::default() };
     let mut cluster = Cluster::form_with(2, options);
     cluster.wait_feature_level(13);
@@ -335,8 +338,9 @@ fn change_policy_without_third_host(
 }
 
 #[test]
+#[ignore = "needs an older release: make test-all runs it"]
 fn flags_that_a_member_would_ignore_are_refused_until_it_is_upgraded() {
-    let binary = Some(newest_release());
+    let binary = Some(release_0_5());
     let mut cluster = Cluster::form_with(2, Options { seed: seed(), binary, ..Options::default() });
     restart_as(&mut cluster, 0, &appliance());
     let commands = [
