@@ -146,7 +146,11 @@ pub(super) fn client(flow: &Flow) -> String {
 }
 
 pub(super) fn server(flow: &Flow) -> String {
-    flow.description.server.clone().unwrap_or_else(|| flow.key.destination.to_string())
+    match (&flow.description.server, flow.description.server_address) {
+        (Some(host), Some(address)) => format!("{host} ({address})"),
+        (Some(server), None) => server.clone(),
+        (None, _) => flow.key.destination.to_string(),
+    }
 }
 
 fn ports(run: &Run) -> String {

@@ -31,16 +31,26 @@ pub(super) const PORT: u16 = 8055;
 pub(super) struct Installation {
     pub(super) node: Node,
     ctl: PathBuf,
-    host: Host,
-    client: Host,
+    pub(super) host: Host,
+    pub(super) client: Host,
     _listeners: Listeners,
     _lan: Lan,
 }
 
 impl Installation {
     pub(super) fn start(ctl: &Path, node_binary: &Path) -> Installation {
+        Installation::start_with(ctl, node_binary, |_| ()).0
+    }
+
+    /// `prepare` changes the network of the host before the node starts.
+    pub(super) fn start_with<T>(
+        ctl: &Path,
+        node_binary: &Path,
+        prepare: impl FnOnce(&Host) -> T,
+    ) -> (Installation, T) {
         let lan = Lan::new();
         let host = lan.host(2);
+        let prepared = prepare(&host);
         let client = lan.host(9);
         let listeners = Listeners::new(&host.namespace, &[PORT]);
         let mut node = Node::prepare(&host, "h1", &["--advertise-address", &host.ipv4.to_string()]);
@@ -53,7 +63,7 @@ impl Installation {
         started.wait_output("port-forward 80 --to :81 --dry-run", "Forwarded");
         started.wait_output("get nodereport h1 -o json", "\"h1\"");
         started.wait_output("status", "all ports are open");
-        started
+        (started, prepared)
     }
 
     /// Whether the client can connect to this port.

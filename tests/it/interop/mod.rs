@@ -5,6 +5,7 @@
 
 mod clients;
 mod everyday;
+mod gateway;
 mod handover;
 mod installation;
 mod kubectl;

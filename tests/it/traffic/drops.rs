@@ -6,8 +6,8 @@ use std::process::Stdio;
 use std::thread;
 
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::prerequisites;
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::{packets, prerequisites};
 use serde_json::{Value, json};
 
 use super::{json, send, shows};
@@ -100,6 +100,23 @@ fn printed_command_admits_a_denied_flow() {
     assert!(!bed.reaches(443));
     admit("--policy blocked");
     assert!(bed.reaches(443));
+}
+
+#[test]
+fn server_is_the_name_of_a_host_with_several_addresses() {
+    let bed = protected();
+    for second in ["172.17.0.102", "fd17::102"] {
+        let address = second.parse().expect("an address");
+        bed.h1.add_address("eth0", address);
+
+        let flow = || {
+            assert!(!packets::tcp(&bed.x.namespace, address, 443));
+            json(&bed.node, &format!("drops --address {second}"))["flows"][0].clone()
+        };
+        let flow = eventually("the address of the server", flow, |flow| flow["serverAddress"] == second);
+        assert_eq!(flow["server"], "h1");
+        assert_has(&bed.node.view("drops").success(), &[&format!("h1 ({second}) 443/tcp")]);
+    }
 }
 
 #[test]

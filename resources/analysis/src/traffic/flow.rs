@@ -139,9 +139,12 @@ pub struct Description {
     /// The first of the commands that admit a denied flow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
-    /// The server for people, in the form of `client`.
+    /// The server in the form of `client`. Scripts select the incoming flows of a host by its name in this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
+    /// The address that the client has chosen, if `server` is a host with several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server_address: Option<IpAddr>,
     /// The usual name of the port or the protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,

@@ -89,6 +89,7 @@ impl<'a> Names<'a> {
             first: Some(time(flow.first_seconds_ago)),
             last: Some(time(flow.last_seconds_ago)),
             server: Some(self.server(flow)),
+            server_address: self.server_address(flow),
             service: protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
             source_name: own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked)),
             why: Some(self.why(flow)),
@@ -161,13 +162,17 @@ impl<'a> Names<'a> {
         let address = flow.key.destination;
         match &flow.domain {
             _ if flow.is_broadcast => address.to_string(),
-            _ if flow.direction == Direction::Incoming && self.is_one_of_several(&flow.host, address) => {
-                format!("{} ({address})", flow.host)
-            }
             _ if flow.direction == Direction::Incoming => flow.host.clone(),
             Some(domain) if self.host(address).is_none() => domain.clone(),
             _ => self.peer(address, false),
         }
+    }
+
+    fn server_address(&self, flow: &Flow) -> Option<IpAddr> {
+        let address = flow.key.destination;
+        let is_for_host = flow.direction == Direction::Incoming && !flow.is_broadcast;
+
+        (is_for_host && self.is_one_of_several(&flow.host, address)).then_some(address)
     }
 
     /// Whether a host has this address, and another one of the same IP version. The bridges of its containers do not count.
