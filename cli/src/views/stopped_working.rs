@@ -15,8 +15,14 @@ pub(crate) fn connection(flow: &Flow) -> Vec<Message> {
     let version = if flow.key.source.is_ipv6() { " (IPv6)" } else { "" };
     let way = if flow.direction == Direction::Outgoing { " on the way out" } else { "" };
     let ends = format!("{}{version} from {} to {}", port(flow), client(flow), server(flow));
-    let packets = many(flow.count, "packet", "packets");
-    let mut lines = vec![format!("Stopped working: {ends} ({} dropped {packets}{way})", flow.host).into()];
+    let line = if flow.count == 0 && flow.open > 0 {
+        let connections = many(flow.open, "open connection", "open connections");
+        format!("Cannot connect again: {ends} ({} has {connections})", flow.host)
+    } else {
+        let packets = many(flow.count, "packet", "packets");
+        format!("Stopped working: {ends} ({} dropped {packets}{way})", flow.host)
+    };
+    let mut lines = vec![line.into()];
 
     let commands = Vec::from_iter(flow.description.advice.iter().flat_map(|advice| advice.commands()));
     for (index, remedy) in commands.iter().enumerate() {

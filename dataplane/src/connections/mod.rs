@@ -39,12 +39,27 @@ impl Connections {
     /// know untracked connections, and those without a packet since it was switched on.
     pub fn list(&mut self, sockets: BTreeSet<(SocketAddr, SocketAddr)>) -> io::Result<Vec<Connection>> {
         let mut connections = Vec::new();
-        for_each_open(&mut self.conntrack, sockets, |connection| {
+        for_each_open(&mut self.conntrack, sockets, |connection, _| {
             if connections.len() < CONNECTIONS_MAX {
                 connections.push(connection);
             }
         })?;
         Ok(connections.into_iter().map(with_client).collect())
+    }
+
+    /// Calls `each` for the open connections that a server has accepted. That leaves out half-open scans and stray datagrams.
+    /// `sockets` are as for [`Connections::list`].
+    pub fn for_each_established(
+        &mut self,
+        sockets: BTreeSet<(SocketAddr, SocketAddr)>,
+        mut each: impl FnMut(Connection),
+    ) -> io::Result<()> {
+        for_each_open(&mut self.conntrack, sockets, |connection, is_answered| {
+            // Conntrack has missed the handshake of a connection that is older than the first rule.
+            if is_answered || !connection.is_client_known {
+                each(with_client(connection));
+            }
+        })
     }
 
     /// Ends all open connections that have a known client and match, and returns their number. It keeps no list, so their number
@@ -56,7 +71,7 @@ impl Connections {
     ) -> io::Result<usize> {
         let mut count = 0;
         // The listing occupies its socket, so it needs another one than the marks.
-        for_each_open(&mut Conntrack::open()?, sockets, |connection| {
+        for_each_open(&mut Conntrack::open()?, sockets, |connection, _| {
             // The search for the client can need requests to the kernel.
             if !matches(&connection) && !matches(&connection.reversed()) {
                 return;
@@ -123,22 +138,23 @@ impl Connections {
     }
 }
 
-/// Calls `each` for the open connections that conntrack knows, and then for the other `sockets`.
+/// Calls `each` for the open connections that conntrack knows, and then for the other `sockets`. Its second argument says whether
+/// the server has answered.
 fn for_each_open(
     conntrack: &mut Conntrack,
     mut sockets: BTreeSet<(SocketAddr, SocketAddr)>,
-    mut each: impl FnMut(Connection),
+    mut each: impl FnMut(Connection, bool),
 ) -> io::Result<()> {
-    conntrack.list(|connection, Progress { is_open, .. }| {
+    conntrack.list(|connection, Progress { is_open, is_answered, .. }| {
         for socket in connection.sockets() {
             sockets.remove(&socket);
         }
         if is_open {
-            each(connection);
+            each(connection, is_answered);
         }
     })?;
     for (local, remote) in sockets {
-        each(Connection::of_socket(local, remote));
+        each(Connection::of_socket(local, remote), true);
     }
     Ok(())
 }

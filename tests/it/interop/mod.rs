@@ -10,5 +10,6 @@ mod handover;
 mod installation;
 mod kubectl;
 mod mixed_ctl;
+mod quiet_trial;
 mod upgrade;
 mod wrong_clock;

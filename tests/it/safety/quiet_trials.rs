@@ -7,9 +7,11 @@ use std::{fs, thread};
 use appliance_tests::closed_port::CLOSED;
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::netns::Host;
+use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
+use appliance_tests::packets::Listeners;
 use appliance_tests::process::KillOnDrop;
+use appliance_tests::router::Routed;
 use appliance_tests::testbed::{Testbed, object};
 use appliance_tests::trials::{Hosts, TRIED, trial_name};
 use appliance_tests::{packets, prerequisites};
@@ -77,6 +79,114 @@ fn client_that_worked_a_moment_ago_reverts_the_change_and_gets_its_command() {
     change(node, advice);
     change(node, "protect --yes --ssh-port 22");
     assert!(testbed.reaches(8055));
+}
+
+#[test]
+fn connected_clients_revert_a_file_that_forgets_them() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, "allow 8055/tcp");
+    let addresses = [IpAddr::V4(testbed.h1.ipv4), IpAddr::V6(testbed.h1.ipv6)];
+    let _pool = addresses.map(|address| packets::open(&testbed.x.namespace, address, 8055).unwrap());
+
+    let rules = "protect h1 --ssh-port 22\nallow 8055/tcp --from 172.17.0.90 --to h1\n";
+    let reverted = node.ctl_with(&Vec::from_iter(format!("sync --yes -f - {LONG}").split(' ')), rules);
+    assert_reverted(
+        &reverted,
+        &[
+            "Cannot connect again: 8055/tcp from 172.17.0.9 to h1 (h1 has 1 open connection)",
+            "Cannot connect again: 8055/tcp (IPv6)",
+            "To allow it: appliance allow 8055/tcp --from 172.17.0.9",
+            "does not name",
+        ],
+    );
+    assert!(!reverted.out.contains("Cannot connect"), "{reverted:?}");
+}
+
+#[test]
+fn idle_connections_that_are_older_than_the_node_revert_the_first_protection() {
+    let lan = Lan::new();
+    let (host, other) = (lan.host(2), lan.host(9));
+    let _servers = [&host, &other].map(|host| Listeners::new(&host.namespace, &[8055]));
+    let _incoming = packets::open(&other.namespace, host.ipv4.into(), 8055).unwrap();
+    let _outgoing = packets::open(&host.namespace, other.ipv4.into(), 8055).unwrap();
+    let node = Node::start(&host, "h1");
+    node.wait_enforced();
+
+    let incoming = "Cannot connect again: 8055/tcp from 172.17.0.9 to h1";
+    let outgoing = "Cannot connect again: 8055/tcp from h1 to 172.17.0.9";
+    for (flags, named, other) in
+        [("--outgoing open", incoming, outgoing), ("--outgoing closed --allow 8055/tcp", outgoing, incoming)]
+    {
+        let reverted = ctl(&node, &format!("protect --yes --ssh-port 22 {flags} {LONG}"));
+        assert_reverted(&reverted, &[named]);
+        assert!(!reverted.err.contains(other), "{reverted:?}");
+    }
+}
+
+#[test]
+fn forwarded_and_translated_connections_revert_the_change() {
+    let routed = Routed::new();
+    let (node, client) = (&routed.node, &routed.p0.namespace);
+    let forward = format!("port-forward 9000/tcp --to {}:8056", routed.p1.ipv4);
+    eventually_true("the feature level to rise", || ctl(node, &format!("{forward} --dry-run")).code == 0);
+    change(node, "protect --yes --ssh-port 22 --forward closed");
+    change(node, "allow 8055/tcp --forward");
+    change(node, &forward);
+    let _routed = packets::open(client, routed.p1.ipv4.into(), 8055).unwrap();
+    let _translated = packets::open(client, routed.r1.ipv4.into(), 9000).unwrap();
+
+    let rules = "protect h1 --ssh-port 22 --forward closed\n";
+    let reverted = node.ctl_with(&Vec::from_iter(format!("sync --yes -f - {LONG}").split(' ')), rules);
+    assert_reverted(
+        &reverted,
+        &[
+            "Cannot connect again: 8055/tcp from 172.17.0.2 to 198.51.100.2",
+            "Cannot connect again: 9000/tcp from 172.17.0.2 to h1",
+            &format!("To allow it: appliance {forward}"),
+        ],
+    );
+}
+
+#[test]
+fn connected_clients_that_are_named_or_denied_already_keep_the_change() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, "allow 8055,8056/tcp");
+    change(node, "allow 8057/tcp");
+    change(node, "allow 8060/tcp");
+    let _pool = [8055, 8056, 8057, 8060]
+        .map(|port| packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), port).unwrap());
+    change(node, "allow 8060/tcp --remove");
+
+    for (command, port) in [("deny 8055/tcp", 8055), ("allow 8057/tcp --remove", 8057)] {
+        let kept = ctl(node, &format!("{command} {SHORT}"));
+        assert_eq!(kept.code, 0, "{kept:?}");
+        assert_eq!(kept.err.matches("Cannot connect again").count(), 1, "{kept:?}");
+        assert_has(&kept.err, &[&format!("Cannot connect again: {port}/tcp"), "The command names"]);
+    }
+}
+
+#[test]
+fn closed_connections_and_unanswered_datagrams_keep_the_change() {
+    let testbed = protected();
+    let node = &testbed.node;
+    change(node, "allow 8055/tcp,9000/udp");
+    assert!(testbed.reaches(8055) && !testbed.reaches_udp(9000));
+
+    let line = format!("sync --yes -f - {SHORT}");
+    let kept = node.ctl_with(&Vec::from_iter(line.split(' ')), "protect h1 --ssh-port 22\n");
+    assert!(kept.code == 0 && !kept.err.contains("Cannot connect"), "{kept:?}");
+}
+
+#[test]
+fn member_that_is_connected_to_another_host_reverts_the_change() {
+    let hosts = Hosts::new();
+    let _pool = packets::open(&hosts.cluster.hosts[2].namespace, hosts.addresses[1], CLOSED).unwrap();
+
+    let line = format!("apply -f - {LONG}");
+    let reverted = hosts.cluster.nodes[0].ctl_with(&Vec::from_iter(line.split(' ')), TRIED);
+    assert_reverted(&reverted, &["Cannot connect again: 8055/tcp from h3 to h2 (h2 has"]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host, KernelForwarding};
 use appliance_analysis::tracer::Tracer;
-use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome};
+use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome, StopCause};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::changes;
@@ -81,6 +81,20 @@ struct Evaluators {
     enforced: Evaluator,
     /// The policy after the end of observation and staging.
     preview: Option<Evaluator>,
+}
+
+/// This host without and with the open trial.
+pub(super) struct UnderTrial {
+    pub(super) host: ChangedHost,
+    changes: Changes,
+}
+
+impl UnderTrial {
+    /// The part of the trial that denies a first packet.
+    pub(super) fn cause(&self, first: &Packet) -> StopCause {
+        let changes_only_lists = self.changes.keys().all(|key| key.kind == Kind::GlobalNetworkSet);
+        self.host.cause(first, changes_only_lists)
+    }
 }
 
 impl InForce {
@@ -224,23 +238,25 @@ impl Decider {
 
     /// What the open trial does to each flow.
     pub(super) fn trial_effects(&mut self, flows: &[Flow]) -> Result<Vec<TrialEffect>, String> {
-        let changes = self.local.registry.open_trial_changes().map_err(|error| error.to_string())?;
-        let changes_only_lists = changes.keys().all(|key| key.kind == Kind::GlobalNetworkSet);
-        let host = self.changed_host(changes.clone())?;
-        let ends_pass = changes.keys().any(|key| host.loses_past_docker(key));
+        let trial = self.under_trial()?;
+        let host = &trial.host;
+        let ends_pass = trial.changes.keys().any(|key| host.loses_past_docker(key));
 
         let effect = |flow| {
             let packets = self.first_packets(flow, &host.network_before);
             match packets.iter().find(|packet| host.allowed_before(packet)) {
-                Some(packet) if host.denial(packet).is_some() => {
-                    TrialEffect::Stops(host.cause(packet, changes_only_lists))
-                }
+                Some(packet) if host.denial(packet).is_some() => TrialEffect::Stops(trial.cause(packet)),
                 Some(Packet { path: Path::Through { .. }, .. }) if ends_pass => TrialEffect::PassesOwnTable,
                 None if !packets.is_empty() => TrialEffect::DeniedAnyway,
                 _ => TrialEffect::Passes,
             }
         };
         Ok(flows.iter().map(effect).collect())
+    }
+
+    pub(super) fn under_trial(&mut self) -> Result<UnderTrial, String> {
+        let changes = self.local.registry.open_trial_changes().map_err(|error| error.to_string())?;
+        Ok(UnderTrial { host: self.changed_host(changes.clone())?, changes })
     }
 
     fn changed_host(&mut self, changes: Changes) -> Result<ChangedHost, String> {

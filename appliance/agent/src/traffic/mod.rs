@@ -9,12 +9,14 @@
 //! The [`recorder`] reads the kernel and the clock when the [`schedule`] says so, and the [`decider`] finds the rule of a
 //! connection. The parts in the middle get a listing, a time and these decisions, so their tests need no kernel.
 //!
-//! During a trial, [`stopped_working`] compares the flows that have [`worked`] with the [`trial_drops`].
+//! During a trial, [`stopped_working`] compares the flows that have [`worked`] with the [`trial_drops`]. For a decision about the trial,
+//! [`connected_clients`] adds the open connections that could not be opened again.
 //!
 //! Only denied packets need samples. For allowed ones, the node lists the connections of the kernel, and the evaluator names their rules.
 //! The packets that other tables drop come from the dataplane, and go through [`foreign_drops`].
 
 mod archive;
+mod connected_clients;
 mod connections;
 mod counters;
 mod decider;
@@ -107,6 +109,9 @@ pub enum Subject {
     StoppedWorking {
         created: u64,
         limit: usize,
+        /// Whether to add the connected clients that could not connect again. Version 0.6.0 ignores this field.
+        #[serde(default)]
+        connected: bool,
     },
 }
 

@@ -29,10 +29,12 @@ use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
 use super::scans::Known;
 use super::schedule::{Reading, Schedule};
-use super::stopped_working::{Finding, TrialJudge};
+use super::stopped_working::TrialJudge;
 use super::trial_drops::TrialDrops;
 use super::worked::Worked;
-use super::{DropProblems, PendingChange, PolicyPackets, Reply, Settings, Subject, sampler};
+use super::{
+    DropProblems, PendingChange, PolicyPackets, Reply, Settings, Subject, connected_clients, sampler,
+};
 use crate::connections::local::LocalConnections;
 use crate::listeners;
 use crate::trials::in_force::why_not_tried;
@@ -233,8 +235,9 @@ impl Recorder {
             }
             Subject::Observation(seconds) => Reply::Observation(self.observation(now, *seconds)),
             Subject::Usage { ids, .. } => Reply::Usage(self.records.archive.usage(now, ids.as_deref())),
-            Subject::StoppedWorking { created, limit } => {
-                self.stopped_working(now, *created, *limit).map_or_else(Reply::Problem, Reply::StoppedWorking)
+            Subject::StoppedWorking { created, limit, connected } => {
+                let stopped = self.stopped_working(now, *created, *limit, *connected);
+                stopped.map_or_else(Reply::Problem, Reply::StoppedWorking)
             }
             Subject::Stopped { change, limit, .. } => match self.stopped(now, change, *limit) {
                 Ok(traffic) => Reply::Flows(traffic),
@@ -243,7 +246,13 @@ impl Recorder {
         }
     }
 
-    fn stopped_working(&mut self, now: u32, created: u64, limit: usize) -> Result<StoppedWorking, String> {
+    fn stopped_working(
+        &mut self,
+        now: u32,
+        created: u64,
+        limit: usize,
+        includes_connected: bool,
+    ) -> Result<StoppedWorking, String> {
         let not_tried = why_not_tried(&self.local().report.borrow(), created);
         let Some(mut drops) =
             self.records.trial.take_if(|drops| drops.created == created && drops.has_listing)
@@ -254,20 +263,26 @@ impl Recorder {
         let evaluate = |flows: &[Flow]| self.decider.trial_effects(flows);
         let finding = self.trial_judge.find(now, &mut drops, &self.records, evaluate);
         self.records.trial = Some(drops);
-        let Finding { mut flows, doubt } = finding.map_err(|why| format!("cannot read the change: {why}"))?;
+        let mut finding = finding.map_err(|why| format!("cannot read the change: {why}"))?;
 
         // The operator can have followed the advice.
         if self.local().report.borrow().revision > created {
+            let flows = &mut finding.flows;
             for stopped in flows.iter_mut().filter(|stopped| !stopped.flow.decision.is(Check::Blocked)) {
                 self.mark_allowed(now, std::slice::from_mut(&mut stopped.flow));
             }
             flows.retain(|stopped| !stopped.flow.allowed_now);
         }
 
-        let mut stopped = StoppedWorking { flows, ..StoppedWorking::default() };
+        if includes_connected {
+            finding.add_connected(connected_clients::cut_off_by_trial(&mut self.decider), &self.records);
+        }
+
+        let mut stopped =
+            StoppedWorking { flows: finding.flows, includes_connected, ..StoppedWorking::default() };
         stopped.keep_first(limit);
-        if let Some(why) = not_tried.as_deref().or(doubt) {
-            stopped.unknown.insert(self.local().node_name.clone(), why.to_owned());
+        if let Some(why) = not_tried.or(finding.doubt) {
+            stopped.unknown.insert(self.local().node_name.clone(), why);
         }
         Ok(stopped)
     }

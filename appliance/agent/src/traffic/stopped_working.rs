@@ -19,7 +19,22 @@ const INCOMPLETE: &str = "has had too many connections to remember which of them
 pub(super) struct Finding {
     pub(super) flows: Vec<StoppedFlow>,
     /// Why more flows can have stopped.
-    pub(super) doubt: Option<&'static str>,
+    pub(super) doubt: Option<String>,
+}
+
+impl Finding {
+    /// Adds the connected clients that have no dropped attempt. The error says why they are unknown.
+    pub(super) fn add_connected(&mut self, connected: Result<Vec<StoppedFlow>, String>, records: &Records) {
+        let dropped =
+            BTreeSet::from_iter(self.flows.iter().map(|stopped| before_nat(&stopped.flow, records).key));
+
+        match connected {
+            Ok(flows) => {
+                self.flows.extend(flows.into_iter().filter(|open| !dropped.contains(&open.flow.key)))
+            }
+            Err(why) => self.doubt = Some(why),
+        }
+    }
 }
 
 /// Remembers the results of the evaluator for one policy, because a waiting command repeats its question each second.
@@ -53,13 +68,15 @@ impl TrialJudge {
                 Some(cause) if flow.answered_seconds_ago.is_some() => {
                     finding.flows.push(StoppedFlow { flow, cause });
                 }
-                Some(StopCause::SideEffect | StopCause::RemovedRule) => finding.doubt = Some(INCOMPLETE),
+                Some(StopCause::SideEffect | StopCause::RemovedRule) => {
+                    finding.doubt = Some(INCOMPLETE.to_owned())
+                }
                 Some(StopCause::AddedDenial) | None => {}
             }
         }
 
         if drops.is_flooded || unsampled.iter().any(|flow| self.may_surprise(&flow.key)) {
-            finding.doubt = Some(FLOODED);
+            finding.doubt = Some(FLOODED.to_owned());
         }
         Ok(finding)
     }
@@ -201,7 +218,7 @@ mod tests {
             let mut records = on_trial();
             deny(&mut records, source, 23, Check::End, samples);
 
-            assert_eq!(find(records, effect).doubt, doubt, "{source} {samples} {effect:?}");
+            assert_eq!(find(records, effect).doubt.as_deref(), doubt, "{source} {samples} {effect:?}");
         }
     }
 
@@ -212,7 +229,26 @@ mod tests {
             records.worked.omit(NOW);
             deny(&mut records, OTHER, 80, Check::End, 1);
 
-            assert_eq!(find(records, effect).doubt, doubt);
+            assert_eq!(find(records, effect).doubt.as_deref(), doubt);
         }
+    }
+
+    #[test]
+    fn connected_client_is_listed_once_and_a_failed_search_is_unknown() {
+        let connected = |source| {
+            let flow = Flow::new(Direction::Incoming, flow_key(&connection(source, 80)), Decision::default());
+            StoppedFlow { flow, cause: StopCause::SideEffect }
+        };
+        let mut records = on_trial();
+        deny(&mut records, CLIENT, 8080, Check::End, 1);
+        let mut finding = find(records, STOPS);
+
+        finding.add_connected(Ok(vec![connected(CLIENT), connected(OTHER)]), &on_trial());
+        assert_eq!(Vec::from_iter(finding.flows.iter().map(|stopped| stopped.flow.count)), [1, 0]);
+        assert_eq!(finding.doubt, None);
+
+        finding.add_connected(Err("cannot list".to_owned()), &on_trial());
+        assert_eq!(finding.flows.len(), 2);
+        assert_eq!(finding.doubt.as_deref(), Some("cannot list"));
     }
 }

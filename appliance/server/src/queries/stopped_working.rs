@@ -1,7 +1,8 @@
 //! An Impact with `trial` and `?observed=true`: the flows that have stopped working on any host during the open trial.
 //!
 //! Clients repeat this query while they wait, so it calculates nothing unless a host has a flow. With `decisive=true`, a decision
-//! depends on the response. The query then needs a quorum, and only the hosts that the change concerns can be unknown.
+//! depends on the response. The query then needs a quorum, and only the hosts that the change concerns can be unknown. It also
+//! includes the connected clients that could not connect again, for which each host evaluates all its open connections.
 
 use appliance_agent::traffic::{Reply, Subject};
 use appliance_analysis::access::AccessChange;
@@ -34,7 +35,7 @@ pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str) -> Answer {
         return queries::created("Impact", &EmptySpec {}, &ObservedImpact { stopped_working: None });
     };
 
-    let mut stopped = ask_hosts(api, open.revision.0).await?;
+    let mut stopped = ask_hosts(api, open.revision.0, is_decisive).await?;
     stopped.keep_first(if traffic::authorise(api, call).is_ok() { FLOWS_MAX } else { 0 });
 
     let needs_concerned = is_decisive && !stopped.unknown.is_empty();
@@ -45,15 +46,16 @@ pub(super) async fn of_trial(api: &Api, call: &Call<'_>, name: &str) -> Answer {
 }
 
 /// It does not wait for the hosts that are known to be down.
-async fn ask_hosts(api: &Api, created: u64) -> Result<StoppedWorking, ApiError> {
+async fn ask_hosts(api: &Api, created: u64, connected: bool) -> Result<StoppedWorking, ApiError> {
     let mut down = silent_hosts(api.cluster())?;
     down.remove(&api.cluster().node_name);
     let asked = &traffic::members(api)? - &down;
 
-    let mut stopped = StoppedWorking::default();
+    let mut stopped = StoppedWorking { includes_connected: connected, ..StoppedWorking::default() };
     stopped.unknown.extend(down.into_iter().map(|host| (host, "does not answer".to_owned())));
-    for (host, reply) in traffic::ask(api, asked, Subject::StoppedWorking { created, limit: FLOWS_MAX }).await
-    {
+
+    let subject = Subject::StoppedWorking { created, limit: FLOWS_MAX, connected };
+    for (host, reply) in traffic::ask(api, asked, subject).await {
         if let Reply::StoppedWorking(of_host) = reply {
             stopped.add(&host, of_host);
         } else {

@@ -68,9 +68,11 @@ async fn observe(
 
     let time = countdown(last_query.saturating_duration_since(Instant::now()).as_secs());
     env.console.say_either("", format!("It is kept in {time} unless it stops a connection by accident.\n"));
-    while let Ok(observation) = timeout_at(last_query, watch.next()).await {
+    let mut next = timeout_at(last_query, watch.first_for_decision()).await;
+    while let Ok(observation) = next {
         print(env, &mut watch, &observation);
         premises.check(Moment::Meanwhile(&observation))?;
+        next = timeout_at(last_query, watch.next()).await;
     }
 
     let observation = watch.ask_for_decision(trial.time_to_confirm()).await;

@@ -76,6 +76,9 @@ impl Premises<'_> {
             }
             // A host reports all drops since the start, so a later response makes up for a missing one.
             Moment::Start | Moment::Meanwhile(_) => Ok(()),
+            Moment::ShortlyBeforeEnd(Ok(stopped)) if !stopped.includes_connected => {
+                Err(unknown.then("the node needs an upgrade to check the open connections"))
+            }
             Moment::ShortlyBeforeEnd(Ok(stopped)) if stopped.unknown.is_empty() => Ok(()),
             Moment::ShortlyBeforeEnd(Ok(stopped)) => Err(unknown.then(unknown_hosts(&stopped.unknown))),
             Moment::ShortlyBeforeEnd(Err(why)) => Err(unknown.then(why)),
@@ -100,7 +103,7 @@ mod tests {
         let flow = Flow::new(Direction::Incoming, key, Decision::default());
 
         let flows = causes.iter().map(|cause| StoppedFlow { flow: flow.clone(), cause: *cause }).collect();
-        StoppedWorking { flows, ..StoppedWorking::default() }
+        StoppedWorking { flows, includes_connected: true, ..StoppedWorking::default() }
     }
 
     fn result(premises: Premises<'_>, observation: &Observation) -> &'static str {
@@ -130,6 +133,7 @@ mod tests {
             (Denials, Ok(StoppedWorking { more_flows: 9, ..stopped(&[]) }), "reverts at once"),
             (Denials, Ok(StoppedWorking { unknown: silent(), ..stopped(&[]) }), "reverts at the end"),
             (Denials, Ok(StoppedWorking { unknown: silent(), ..stopped(&[SideEffect]) }), "reverts at once"),
+            (Denials, Ok(StoppedWorking { includes_connected: false, ..stopped(&[]) }), "reverts at the end"),
             (Denials, Err("no quorum".into()), "reverts at the end"),
         ] {
             for has_probe_succeeded in [false, true] {

@@ -93,11 +93,20 @@ impl<'a> Watch<'a> {
         observation
     }
 
+    /// The first query of a command that decides by itself. It finds the connected clients, which the later ones leave out.
+    pub(super) async fn first_for_decision(&mut self) -> Observation {
+        sleep_until(self.next_query).await;
+
+        let observation = self.ask_for_decision(TIME_LIMIT).await;
+        self.next_query = Instant::now() + self.pause;
+        observation
+    }
+
     pub(super) async fn ask(&self, limit: Duration) -> Observation {
         self.query("observed=true", limit).await
     }
 
-    /// This query needs a quorum, and its unknown hosts are only those that the change concerns.
+    /// This query needs a quorum, and its unknown hosts are only those that the change concerns. It includes the connected clients.
     pub(super) async fn ask_for_decision(&self, limit: Duration) -> Observation {
         self.query("observed=true&decisive=true", limit).await
     }

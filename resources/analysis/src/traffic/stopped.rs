@@ -21,12 +21,15 @@ pub struct StoppedWorking {
     pub more_flows: usize,
     /// The hosts at which more can have stopped, each with the reason.
     pub unknown: BTreeMap<String, String>,
+    /// Whether the flows include the connected clients that could not connect again. Version 0.6.0 never looks for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub includes_connected: bool,
 }
 
 /// One flow that has stopped working.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StoppedFlow {
-    /// Its `count` has the sampled attempts since the start of the trial.
+    /// Its `count` has the sampled attempts since the start of the trial. A connected client without any has only `open`.
     pub flow: Flow,
     /// What has stopped it.
     pub cause: StopCause,
@@ -59,7 +62,9 @@ impl StoppedWorking {
         self.flows.extend(reply.flows);
         self.more_flows = self.more_flows.saturating_add(reply.more_flows);
 
-        if let Some(reason) = reply.unknown.into_values().next() {
+        let is_older = self.includes_connected && !reply.includes_connected;
+        let older = is_older.then(|| "needs an upgrade to check its open connections".to_owned());
+        if let Some(reason) = reply.unknown.into_values().next().or(older) {
             self.unknown.insert(host.to_owned(), reason);
         }
     }
@@ -160,5 +165,17 @@ mod tests {
 
         assert_eq!(all.flows[0].flow.host, "c");
         assert_eq!(all.more_flows, 2);
+    }
+
+    #[test]
+    fn host_that_has_not_looked_for_connected_clients_is_unknown() {
+        let with_connected = || StoppedWorking { includes_connected: true, ..StoppedWorking::default() };
+
+        let mut all = with_connected();
+        all.add("current", with_connected());
+        all.add("older", reply(StopCause::AddedDenial));
+
+        assert_eq!(Vec::from_iter(all.unknown.keys()), ["older"]);
+        assert_eq!(all.flows.len(), 1);
     }
 }

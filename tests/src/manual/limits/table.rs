@@ -203,7 +203,7 @@ const CALCULATIONS: &[Limit] = &[
     limit("connections of PolicyTests that one change concerns", "resources/analysis/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
     limit("time for the tests of a write, an impact or a trace", "appliance/registry/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
     limit("size of a change whose impact on open connections is shown", "appliance/agent/src/questions/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
-    limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete"),
+    limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete, and `--keep-if-quiet` reverts"),
     limit("objects in a trial", "resources/src/kinds/trial.rs OBJECTS_MAX", Count, "try them one after the other")
         .past(|count| trial((0..count).map(|number| policy(&format!("p{number}"), json!({}))).collect())),
     limit("size of the objects in a trial", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
