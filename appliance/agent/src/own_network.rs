@@ -9,12 +9,17 @@ use appliance_storage::Reader;
 
 /// The network of this host now, with the former names of its interfaces. The call blocks.
 pub fn read(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
-    let mut network = with_kernel_support(network::read()?);
+    let mut network = read_from_kernel()?;
 
     if let Ok(Some(stored)) = host_network::read(reader, node) {
         network.keep_former_names(&stored);
     }
     Ok(network)
+}
+
+/// The same without a store. The call blocks.
+pub fn read_from_kernel() -> io::Result<HostNetwork> {
+    Ok(with_kernel_support(network::read()?))
 }
 
 /// Adds whether the kernel can queue packets, which the rules with DNS names need.

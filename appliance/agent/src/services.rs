@@ -7,9 +7,11 @@ use std::time::Duration;
 use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::exposure::{Inventory, Service};
 use appliance_cluster::host;
+use appliance_dataplane::dns::Names;
 use appliance_host::sockets::listeners::groups;
 use appliance_resources::EnforcementState;
 use appliance_resources::host::state::{GapKind, HostState};
+use appliance_resources::network::HostNetwork;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -112,10 +114,14 @@ impl Reply {
 }
 
 fn inventory(local: &LocalConnections) -> io::Result<Inventory> {
+    inventory_in(own_network::read(local.registry.reader(), &local.node_name)?, &local.dns)
+}
+
+/// The listeners of this host, with its network. The call blocks.
+pub fn inventory_in(network: HostNetwork, dns: &Names) -> io::Result<Inventory> {
     let listeners = listeners::read(&host::interfaces().unwrap_or_default())?;
-    let mut inventory =
-        Inventory::new(own_network::read(local.registry.reader(), &local.node_name)?, listeners, groups());
-    inventory.followed = local.dns.followed();
+    let mut inventory = Inventory::new(network, listeners, groups());
+    inventory.followed = dns.followed();
     Ok(inventory.bounded())
 }
 

@@ -3,6 +3,7 @@
 //! A preview makes no write, so it has to add what the write pipeline would add. The plan, the tests, the search for affected clients
 //! and the check for a lock-out all begin here, so they judge the same two states.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use appliance_analysis::evaluator::Changes;
@@ -30,6 +31,8 @@ pub struct ExpandedChange {
     pub ended_bans: Changes,
     /// For a change that is stored already: its objects as they were before it.
     pub undone: Changes,
+    /// The hosts that take this step, if not all do. A removed host keeps its rules, and a held one begins with others.
+    pub hosts: Option<BTreeSet<String>>,
 }
 
 /// The policy that is in force before a change, and after it.
@@ -52,7 +55,7 @@ impl Registry {
 
         let ended_bans = self.ended_bans(&changes)?;
         let local = self.local_rules().changes();
-        Ok(ExpandedChange { changes, on_trial, local, ended_bans, undone: Changes::new() })
+        Ok(ExpandedChange { changes, on_trial, local, ended_bans, ..ExpandedChange::default() })
     }
 
     /// The objects that the open trial writes or deletes. There are none without a trial.
@@ -92,6 +95,11 @@ impl Registry {
 }
 
 impl ExpandedChange {
+    /// Whether the rules of this host follow the change.
+    pub fn applies_to(&self, host: &str) -> bool {
+        self.hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
+    }
+
     /// The states of this host. The call blocks.
     pub fn states(&self, stored: &Arc<Tracer>) -> States {
         self.states_with(stored, self.local.clone())

@@ -173,6 +173,11 @@ pub async fn complete(cluster: &ClusterHandle, registry: &Registry) -> Result<Op
     }
 }
 
+/// The objects that this host has brought along, until the cluster has all of them.
+pub fn pending_objects(data_dir: &Path, registry: &Registry) -> Result<Vec<AnyResource>, ApiError> {
+    Ok(if is_pending(data_dir) { read_pending(data_dir, registry)?.objects } else { Vec::new() })
+}
+
 /// Gives up the objects that are not written yet.
 pub fn give_up(data_dir: &Path) -> Result<(), FileError> {
     files::remove(&data_dir.join(layout::HANDOVER)).map(drop)

@@ -56,6 +56,8 @@ pub struct ApiOptions {
     pub traffic: Traffic,
     /// What this host knows about DNS names.
     pub dns: appliance_agent::dns_names::Names,
+    /// What this host has enforced last.
+    pub guard_files: appliance_agent::enforce::guard_files::GuardFiles,
     /// Ends the watches.
     pub shutdown: CancellationToken,
 }

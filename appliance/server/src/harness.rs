@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use appliance_agent::enforce::guard_files::GuardFiles;
 use appliance_agent::trials::in_force::TrialInForce;
 use appliance_cluster::access::caller::{Anchor, Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
@@ -164,6 +165,7 @@ impl Harness {
             report: watch::channel(Default::default()).1,
             traffic: appliance_agent::traffic::Traffic::off("records no traffic"),
             dns: Default::default(),
+            guard_files: GuardFiles::new(&cluster.data_dir, &cluster.data_dir, "false".as_ref()),
             shutdown: shutdown.clone(),
         };
         let identity = Identity::User { name: "root".to_owned(), role: Role::Admin };

@@ -35,6 +35,7 @@ pub(crate) mod leader_proxy;
 pub mod listen;
 pub mod load;
 pub mod metrics;
+pub mod new_store;
 pub(crate) mod queries;
 pub(crate) mod request;
 pub mod response;

@@ -103,8 +103,9 @@ impl Api {
             return health::probe(self, *probe, call).await;
         }
         // A node that joins has no identity yet. Its request contains a token.
-        if call.caller.identity == Identity::Anonymous && target != Ok(&Target::Cluster(ClusterTarget::Join))
-        {
+        let has_token =
+            matches!(target, Ok(Target::Cluster(ClusterTarget::Join | ClusterTarget::JoinPreview)));
+        if call.caller.identity == Identity::Anonymous && !has_token {
             return Err(Status::unauthorized().into());
         }
         call.refuse_impersonation()?;

@@ -184,6 +184,7 @@ impl ApiServers {
             report: enforcer.report(),
             traffic: enforcer.traffic.clone(),
             dns: enforcer.dns.clone(),
+            guard_files: enforcer.files.clone(),
             commit: COMMIT,
             join,
             default_objects,

@@ -163,8 +163,16 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         dns: enforcer.dns.clone(),
     };
     if let Some(asked) = member.questions.take() {
-        tasks
-            .spawn("questions", questions::run(asked, connections.clone(), tracer, enforcer.traffic.clone()));
+        tasks.spawn(
+            "questions",
+            questions::run(
+                asked,
+                connections.clone(),
+                tracer,
+                enforcer.traffic.clone(),
+                enforcer.files.clone(),
+            ),
+        );
     }
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.

@@ -22,6 +22,7 @@ pub mod exposure;
 pub mod impact;
 pub mod openings;
 pub mod policy_tests;
+pub mod prepared_source;
 pub mod remedy;
 pub mod replacement;
 mod stand_ins;

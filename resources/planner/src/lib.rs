@@ -77,4 +77,5 @@ pub mod source;
 pub mod suggested_policy;
 pub mod suggestion;
 pub mod text;
+pub mod token_options;
 mod unprotect;

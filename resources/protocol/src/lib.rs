@@ -7,6 +7,7 @@
 //! value is no error. A node refuses a request with an unknown field, so a client omits a new field unless it is set.
 //! Times are text in the format of RFC 3339.
 
+pub mod admin_plan;
 pub mod ca;
 pub mod credentials;
 pub mod enforcement;

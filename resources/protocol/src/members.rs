@@ -244,6 +244,9 @@ pub struct Switched {
     pub refusal: Option<Message>,
     /// Whether the host will follow the cluster even if that opens something.
     pub has_consent: bool,
+    /// For a host that was a member already: the parts of the token that it lacks, each with the command that applies it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unapplied: Vec<Message>,
 }
 
 /// The response of `POST /cluster/open`.

@@ -40,3 +40,5 @@ pub const RESEED: &str = "/cluster/reseed";
 pub const SWITCH: &str = "/cluster/switch";
 /// `POST`: makes a removed node accept all traffic.
 pub const OPEN: &str = "/cluster/open";
+/// What a command for the cluster would open and close.
+pub const PLANS: &str = "/cluster/plans";

@@ -24,7 +24,7 @@ use super::messages::{Found, OPEN_FLOWS_MAX, OpenFlow, Purpose, Search, flow_key
 const EXAMPLES_MAX: usize = 10;
 
 /// Finds the denied connections, and ends them if the search asks for it. `host` has no interfaces yet.
-pub(crate) fn search(
+pub fn search(
     states: &States,
     host: Host,
     dns: &Names,

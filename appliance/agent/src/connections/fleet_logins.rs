@@ -38,6 +38,8 @@ pub(super) struct Fleet<'a> {
 /// A server that the operator reaches only before the change.
 pub(super) struct Loss<'a> {
     pub(super) host: Option<&'a str>,
+    /// The host whose rules stop the packet, which can be a gateway.
+    pub(super) ends_at: &'a str,
     /// `None` for SSH.
     tunnel: Option<&'a str>,
     from: Peer,
@@ -186,7 +188,14 @@ impl<'a> Fleet<'a> {
                 && way.rank != Rank::Redirect;
             if !is_known && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
                 let cause = self.cause(*dialed, delivery, server);
-                self.losses.push(Loss { host: server.host, tunnel, from: way.from, dialed: *dialed, cause });
+                self.losses.push(Loss {
+                    host: server.host,
+                    ends_at: delivery.host,
+                    tunnel,
+                    from: way.from,
+                    dialed: *dialed,
+                    cause,
+                });
                 break;
             }
         }

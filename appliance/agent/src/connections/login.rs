@@ -95,6 +95,7 @@ impl LoginHost {
             warnings,
             checked_addresses: self.checked_addresses(stored, access),
             risk: Some(risk),
+            needs_trial: None,
         }
     }
 
@@ -109,10 +110,14 @@ impl LoginHost {
             return Closed::default();
         }
         let states = change.states(stored);
-        let mut closed = self.closed_here(&states, &change.changes, access);
+        let mut closed = Closed::default();
+        if change.applies_to(&self.name) {
+            closed = self.closed_here(&states, &change.changes, access);
+        }
 
         let mut fleet = Fleet::new(&self.name, &states.before, &states.after, may_continue);
         closed.is_incomplete = self.check_fleet(&mut fleet, access).is_err();
+        fleet.losses.retain(|loss| change.applies_to(loss.ends_at));
 
         let of_sessions =
             Vec::from_iter(access.sessions.iter().map(|session| self.host_of(&fleet, session.local)));

@@ -10,7 +10,7 @@
 pub mod after_repair;
 pub mod blocked;
 pub(crate) mod changed_host;
-pub(crate) mod denied;
+pub mod denied;
 mod fleet_logins;
 pub mod local;
 pub mod login;

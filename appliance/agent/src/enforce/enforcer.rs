@@ -126,6 +126,8 @@ pub struct Enforcer {
     report: watch::Receiver<NodeReportStatus>,
     pub traffic: Traffic,
     pub dns: Names,
+    /// The record of what this host has enforced.
+    pub files: GuardFiles,
     /// The trial that this host enforces.
     pub trial: watch::Receiver<Option<Arc<TrialInForce>>>,
 }
@@ -295,7 +297,14 @@ impl Enforcer {
         };
         tasks.spawn("status writer", writer.run());
         tasks.spawn("traffic recorder", traffic.clone().run(first_packets));
-        Enforcer { enforcement, report, traffic, dns: context.dns.clone(), trial }
+        Enforcer {
+            enforcement,
+            report,
+            traffic,
+            dns: context.dns.clone(),
+            files: context.settings.guard_files(),
+            trial,
+        }
     }
 
     /// The current status of enforcement.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
+use std::sync::Arc;
 
 use appliance_analysis::openings::{Opening, PolicyOfHost, openings};
-use appliance_cluster::records::ADDRESSES;
+use appliance_analysis::tracer::Tracer;
+use appliance_cluster::records::{ADDRESSES, MEMBERS, NETWORKS};
 use appliance_dataplane::Update;
 use appliance_registry::bans::{self, Bans};
 use appliance_registry::policy_cache::prepared::Prepared;
@@ -17,12 +19,12 @@ use serde::{Deserialize, Serialize};
 
 /// The records that decide about the packets of a host.
 #[derive(Default)]
-pub(super) struct PolicyCopy {
+pub struct PolicyCopy {
     /// The name of the host in these records.
-    pub(super) node: String,
-    pub(super) records: Vec<Record>,
+    pub node: String,
+    pub records: Vec<Record>,
     /// The bans are not among the records, which would need ten times the memory.
-    pub(super) bans: Vec<Ban>,
+    pub bans: Vec<Ban>,
 }
 
 /// One line of a written copy.
@@ -37,11 +39,19 @@ enum Line {
 
 impl PolicyCopy {
     /// The call blocks.
-    pub(super) fn of_store(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
+    pub fn of_store(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
         let mut bans = Vec::new();
         let (_, records) = list(reader, index, |_, ban| bans.push(ban))?;
 
         Ok(PolicyCopy { node: node.to_owned(), records, bans })
+    }
+
+    /// The same with the members and their networks, which a plan needs and the guard does not.
+    pub fn of_cluster(node: &str, reader: &Reader, index: &Bans) -> Result<PolicyCopy, Fatal> {
+        let mut copy = PolicyCopy::of_store(node, reader, index)?;
+        copy.records.extend(reader.list_several(&[MEMBERS, NETWORKS].map(Key::from))?.1);
+
+        Ok(copy)
     }
 
     pub(super) fn of_list(node: &str, records: &[Record], bans: &[Update]) -> PolicyCopy {
@@ -53,7 +63,7 @@ impl PolicyCopy {
     }
 
     /// For records that include those of the bans.
-    pub(super) fn of_records(node: &str, all: Vec<Record>) -> PolicyCopy {
+    pub fn of_records(node: &str, all: Vec<Record>) -> PolicyCopy {
         let mut copy = PolicyCopy { node: node.to_owned(), ..PolicyCopy::default() };
         for record in all {
             match bans::records::decode(&record.key, &record.value) {
@@ -64,19 +74,30 @@ impl PolicyCopy {
         copy
     }
 
+    /// Adds a record, or replaces the one with its key.
+    pub fn set(&mut self, key: Key, value: Vec<u8>) {
+        self.records.retain(|record| record.key != key);
+        self.records.push(record(key, value));
+    }
+
+    /// The call blocks.
+    pub fn prepare(&self, now: Time) -> Arc<Tracer> {
+        Prepared::new(Revision::ZERO, self.records.clone(), &Prepared::default(), now).tracer
+    }
+
+    /// `tracer` is this policy, perhaps with further changes.
+    pub fn of_host<'a>(&'a self, tracer: &'a Tracer) -> PolicyOfHost<'a> {
+        PolicyOfHost { tracer, bans: &self.bans, node: &self.node }
+    }
+
     /// What this host would open if it enforced `next` instead. The call blocks.
     pub(super) fn openings(&self, next: &PolicyCopy, now: Time) -> BTreeSet<Opening> {
         let Ok(network) = appliance_host::network::read() else { return [Opening::Unknown].into() };
-        let prepare = |copy: &PolicyCopy| {
-            Prepared::new(Revision::ZERO, copy.records.clone(), &Prepared::default(), now).tracer
-        };
 
-        let before = PolicyOfHost { tracer: &prepare(self), bans: &self.bans, node: &self.node };
-        let after = PolicyOfHost { tracer: &prepare(next), bans: &next.bans, node: &next.node };
-        openings(before, after, &network, now)
+        openings(self.of_host(&self.prepare(now)), next.of_host(&next.prepare(now)), &network, now)
     }
 
-    pub(super) fn write(self, mut out: impl Write) -> io::Result<()> {
+    pub fn write(self, mut out: impl Write) -> io::Result<()> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let records = self
             .records
@@ -92,22 +113,27 @@ impl PolicyCopy {
     }
 
     /// `None` if the copy is damaged or incomplete.
-    pub(super) fn read(input: impl BufRead) -> Option<PolicyCopy> {
+    pub fn read(input: impl BufRead) -> Option<PolicyCopy> {
         let mut copy = PolicyCopy::default();
         for line in input.lines() {
             match serde_json::from_str(&line.ok()?).ok()? {
-                Line::Record(key, value) => copy.records.push(Record {
-                    key: Key::from(key),
-                    value: value.into_bytes().into(),
-                    create_revision: Revision::FIRST,
-                    mod_revision: Revision::FIRST,
-                    version: 1,
-                }),
+                Line::Record(key, value) => copy.records.push(record(Key::from(key), value.into_bytes())),
                 Line::Ban(net, end) => copy.bans.push(Ban { net, end: end.map(Time) }),
                 Line::Node(node) => return Some(PolicyCopy { node, ..copy }),
             }
         }
         None
+    }
+}
+
+/// A copy has no revisions.
+fn record(key: Key, value: Vec<u8>) -> Record {
+    Record {
+        key,
+        value: value.into(),
+        create_revision: Revision::FIRST,
+        mod_revision: Revision::FIRST,
+        version: 1,
     }
 }
 

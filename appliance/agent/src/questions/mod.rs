@@ -10,6 +10,8 @@ use tokio::sync::mpsc;
 
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::{Purpose, Search};
+use crate::enforce::guard_files::GuardFiles;
+use crate::enforce::last_rules;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
 use crate::traffic::{self, Traffic};
 use crate::trials::in_force;
@@ -33,6 +35,8 @@ pub enum Question {
     Traffic(traffic::Request),
     /// What does the host know about DNS names?
     Names(dns_names::Request),
+    /// How do the rules that the host keeps differ from its store?
+    LastRules(last_rules::Request),
 }
 
 impl Question {
@@ -49,7 +53,8 @@ impl Question {
             | Question::Trial(_)
             | Question::Services(_)
             | Question::Traffic(_)
-            | Question::Names(_) => false,
+            | Question::Names(_)
+            | Question::LastRules(_) => false,
         };
 
         if has_effect { Delivery::Once } else { Delivery::Repeatable }
@@ -62,6 +67,7 @@ pub async fn run(
     connections: LocalConnections,
     tracer: LocalTracer,
     traffic: Traffic,
+    files: GuardFiles,
 ) {
     let report = &connections.report;
     while let Some(NodeQuestion { content, answer }) = questions.recv().await {
@@ -91,7 +97,17 @@ pub async fn run(
                     answer(serde_json::to_vec(&request.subject.answer(&names).await).unwrap_or_default())
                 });
             }
-            Ok(Question::Services(_) | Question::Traffic(_) | Question::Names(_)) => {}
+            Ok(Question::LastRules(request)) if request.nodes.contains(&connections.node_name) => {
+                let reply = request.answer(
+                    files.clone(),
+                    connections.registry.clone(),
+                    connections.node_name.clone(),
+                );
+                tokio::spawn(async move { answer(reply.await) });
+            }
+            Ok(
+                Question::Services(_) | Question::Traffic(_) | Question::Names(_) | Question::LastRules(_),
+            ) => {}
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

@@ -87,6 +87,14 @@ impl JoinAttempt<'_> {
         Ok(Rights { is_restricted: rights.is_restricted || is_restricted, ..rights })
     }
 
+    /// The token with which the node could join now.
+    pub(crate) fn usable_token(&self) -> Result<TokenRecord, JoinRefusal> {
+        match self.permission(false)? {
+            Permission::Token(token) => Ok(token.value),
+            Permission::Replaces(_) => Err(TokenRefusal::Wrong.into()),
+        }
+    }
+
     /// Whether the node has a token whose hosts are removed after a silence.
     pub(crate) fn is_ephemeral(&self) -> bool {
         matches!(self.permission(true), Ok(Permission::Token(token)) if token.value.ephemeral_seconds.is_some())

@@ -22,7 +22,7 @@ use crate::address::JoinTarget;
 use crate::data_dir::files::{self, FileError, cannot};
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::data_dir::{hardware, layout};
-use crate::join::protocol::{JoinRequest, JoinResponse, PATH};
+use crate::join::protocol::{JoinPreview, JoinRequest, JoinResponse, PATH, PREVIEW_BYTES_MAX, PREVIEW_PATH};
 use crate::join::reachability;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::entry::Entry;
@@ -155,6 +155,24 @@ impl JoiningNode<'_> {
         node_identity::save(self.data_dir, &identity)?;
         remove_unfinished(self.data_dir);
         Ok(identity)
+    }
+
+    /// Asks what a join would write. The request has no key, so no version of a member can add this node.
+    pub(crate) async fn preview(&self, target: &Entry, token: &TokenText) -> Result<JoinPreview, JoinError> {
+        let token = token.0.trim();
+        let tls = member_verifier::pinned_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
+        let request = JoinRequest {
+            ssh_ports: spawn_blocking(host::ssh_ports).await.unwrap_or_default(),
+            token: Some(token.to_owned()),
+            peer: self.peer.clone(),
+            api: self.api.clone(),
+            ..new_request(MemberId::random(), self.name)
+        };
+
+        let server = target.with_working_name(&tls).await.server(Identity::Any);
+        let body = serde_json::to_vec(&request).unwrap_or_default();
+        Ok(member_client::send_with_limit(&server, tls, Request::post(PREVIEW_PATH), body, PREVIEW_BYTES_MAX)
+            .await?)
     }
 
     /// Joins again as a new member that replaces `old`, whose certificate is the proof. The caller saves the new

@@ -29,22 +29,20 @@ pub struct Protection {
     pub then: Vec<Op>,
 }
 
-impl JoiningHost {
-    /// The Node that the member would create itself.
-    pub fn node(&self) -> Node {
-        let member = &self.member;
-        let addresses: BTreeSet<_> = member
-            .socket_addresses()
-            .map(|address| address.ip())
-            .filter(|address| !address.is_loopback())
-            .collect();
-        let addresses = addresses
-            .iter()
-            .map(|address| NodeAddress { address: address.to_string(), r#type: "InternalIP".to_owned() });
-        Node {
-            metadata: ObjectMeta::named(&member.name),
-            spec: NodeSpec { addresses: addresses.collect(), ..NodeSpec::default() },
-            ..Node::default()
-        }
+/// The Node that a member would create itself.
+pub fn node_of(member: &MemberRecord) -> Node {
+    let addresses: BTreeSet<_> = member
+        .socket_addresses()
+        .map(|address| address.ip())
+        .filter(|address| !address.is_loopback())
+        .collect();
+    let addresses = addresses
+        .iter()
+        .map(|address| NodeAddress { address: address.to_string(), r#type: "InternalIP".to_owned() });
+
+    Node {
+        metadata: ObjectMeta::named(&member.name),
+        spec: NodeSpec { addresses: addresses.collect(), ..NodeSpec::default() },
+        ..Node::default()
     }
 }

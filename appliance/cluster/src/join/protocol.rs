@@ -13,10 +13,16 @@ use crate::clock;
 use crate::data_dir::node_identity::cluster_number;
 use crate::join::refusal::JoinRefusal;
 use crate::peers::peers_file::MemberAddresses;
-use crate::records::{JOIN_PROTOCOL, MemberId};
+use crate::records::{JOIN_PROTOCOL, MemberId, MemberRecord};
 
 /// The path of the request.
 pub const PATH: &str = "/cluster/join";
+
+/// The path at which the same request only gets a [`JoinPreview`]. An older member would ignore a parameter, and add the node.
+pub const PREVIEW_PATH: &str = "/cluster/join-preview";
+
+/// Maximum size of that response.
+pub const PREVIEW_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The request of a node that wants to become a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -90,6 +96,28 @@ pub struct JoinResponse {
     pub recovered_from: Option<String>,
     /// The Raft group and the new node. It receives all others from the store.
     pub members: Vec<MemberAddresses>,
+}
+
+/// What a node needs to calculate the effect of its join. Each member can read the same.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "camelCase")]
+pub enum JoinPreview {
+    /// The join would be refused. The join itself says why.
+    Refused,
+    /// The token is valid for this node.
+    Admitted(Box<PlannedJoin>),
+}
+
+/// The cluster before a join, and what that join would write.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedJoin {
+    /// The policy, with the members and their networks, in the format of the copy that each host keeps.
+    pub policy: String,
+    /// The record of the new member.
+    pub member: MemberRecord,
+    /// The objects of the protection in the token.
+    pub objects: Vec<serde_json::Value>,
 }
 
 impl JoinRequest {

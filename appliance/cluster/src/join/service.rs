@@ -10,7 +10,7 @@
 use appliance_consensus::transport::Incident;
 use appliance_consensus::{GROUP_SIZE, MemberChange, Status};
 use appliance_host::sockets::ssh;
-use appliance_storage::Author;
+use appliance_storage::{Author, Op};
 use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -94,6 +94,44 @@ impl<P: Protector> JoinService<P> {
             }
         }
         result
+    }
+
+    /// The record of the node that sent the request, and the writes of its protection. Nothing is stored, and the token is not used up.
+    pub async fn preview(
+        &self,
+        caller: &Caller,
+        body: &[u8],
+        now: OffsetDateTime,
+    ) -> Result<(MemberRecord, Vec<Op>), JoinRefusal> {
+        let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
+        let request = &JoinRequest::parse(body, now)?;
+        let records = &self.cluster.records;
+        let attempt = JoinAttempt { records, caller, clusters: [None; 2], request, now, is_reachable: false };
+
+        attempt.check_permission().await?;
+        records.catch_up().await?;
+        let token = attempt.usable_token()?;
+        if self.refusal_log.allows() {
+            let (name, address) = (&request.name, &caller.address);
+            tracing::info!(
+                "node {name} at {address} reads the rules before it joins with token {}",
+                token.id
+            );
+        }
+
+        let member = MemberRecord {
+            peer: request.peer.clone(),
+            api: request.api.clone(),
+            restricted: attempt.rights()?.is_restricted,
+            seen: caller.address.parse().into_iter().collect(),
+            ..MemberRecord::new(request.member, request.name.as_str(), now)
+        };
+        let Some(protect) = token.protection() else { return Ok((member, Vec::new())) };
+
+        let ssh_ports = request.ssh_ports.iter().copied().take(ssh::PORTS_MAX).collect();
+        let host = JoiningHost { member, protect, ssh_ports };
+        let protection = self.protector.protect(&host).await?;
+        Ok((host.member, protection.then))
     }
 
     /// Names the wrong clock in a refusal, and reports a copied disk or a name that is taken.

@@ -16,12 +16,17 @@ use crate::data_dir::files::{self, FileError};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, consent, layout};
 use crate::host;
-use crate::join::client::JoiningNode;
+use crate::join::client::{self, JoinError, JoiningNode};
+use crate::join::protocol::{JoinPreview, PlannedJoin};
 use crate::peers::entry::{Entry, ProxySetting};
+use crate::peers::member_client::RequestError;
 use crate::peers::own_addresses::OwnAddresses;
 
 /// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
 const TIME_LIMIT: Duration = Duration::from_secs(18);
+
+/// Time limit for the preview, which the join must wait for.
+const PREVIEW_TIME_LIMIT: Duration = Duration::from_secs(15);
 
 /// The settings of this node that concern a join.
 #[derive(Clone, Debug)]
@@ -39,7 +44,64 @@ pub struct JoinSettings {
 impl JoinSettings {
     /// Joins the cluster of the member at the address. Without a name here or in the settings, the host name counts.
     pub async fn join(&self, data_dir: &Path, request: &Switch) -> Result<NodeIdentity, String> {
-        let Switch { address, token, node_name, proxy, discard, .. } = request;
+        let (entry, name) = self.check(request)?;
+        let directory = data_dir.join(layout::JOINING);
+        files::create_directory(&directory).map_err(|error| error.to_string())?;
+
+        let node = self.node(&directory, &name);
+        match timeout(TIME_LIMIT, node.join(&entry, Some(&TokenText(request.token.clone())))).await {
+            Ok(Ok(identity)) => {
+                if request.discard {
+                    consent::give(data_dir, identity.member_id).map_err(|error| error.to_string())?;
+                }
+                Ok(identity)
+            }
+            Ok(Err(error)) => {
+                if error.is_refusal() {
+                    cancel(data_dir).map_err(|error| error.to_string())?;
+                }
+                Err(error.to_string())
+            }
+            // The member may have added this node. The directory stays, so that the next attempt is the same member.
+            Err(_) => Err(format!(
+                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does `cluster-access`, if it was used there, admit \
+                 this host? If only the response was lost, the same command completes the join",
+                TIME_LIMIT.as_secs(),
+                *node.progress.borrow()
+            )),
+        }
+    }
+
+    /// Asks that member what the join would write. `None` if the join would be refused, so that it changes nothing.
+    pub async fn preview(&self, data_dir: &Path, request: &Switch) -> Result<Option<PlannedJoin>, String> {
+        let Ok((entry, name)) = self.check(request) else { return Ok(None) };
+        let directory = data_dir.join(layout::JOINING);
+
+        let node = self.node(&directory, &name);
+        let preview =
+            timeout(PREVIEW_TIME_LIMIT, node.preview(&entry, &TokenText(request.token.clone()))).await;
+        let preview = preview.map_err(|_| format!("{} does not answer", request.address))?;
+
+        match preview {
+            Ok(JoinPreview::Admitted(planned)) => Ok(Some(*planned)),
+            // The first attempt may have used the token up, and the next one completes that join.
+            Ok(JoinPreview::Refused) if client::unfinished(&directory).is_some() => {
+                Err("the cluster may have accepted an earlier attempt to join".to_owned())
+            }
+            Ok(JoinPreview::Refused)
+            | Err(JoinError::Request(RequestError::OtherAuthority { .. } | RequestError::Untrusted { .. })) => {
+                Ok(None)
+            }
+            Err(JoinError::Request(RequestError::Refused { .. })) => {
+                Err(format!("the member at {} is too old to show its rules before a join", request.address))
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Returns the way to the member, and the name of this node.
+    fn check(&self, request: &Switch) -> Result<(Entry, String), String> {
+        let Switch { address, token, node_name, proxy, .. } = request;
         let proxy = match (proxy, &self.proxy) {
             (Some(_), Some(_)) => {
                 return Err(
@@ -58,43 +120,19 @@ impl JoinSettings {
                 "the node has the setting join: {other}; remove it, restart the node, and repeat this command"
             ));
         }
-        let directory = data_dir.join(layout::JOINING);
-        files::create_directory(&directory).map_err(|error| error.to_string())?;
-        let node = JoiningNode {
-            data_dir: &directory,
-            name: &name,
+        Ok((Entry::new(&target, proxy.as_ref()), name))
+    }
+
+    fn node<'a>(&self, directory: &'a Path, name: &'a str) -> JoiningNode<'a> {
+        JoiningNode {
+            data_dir: directory,
+            name,
             peer: self.addresses.peer().borrow().clone(),
             api: self.addresses.api(),
             replica_only: self.replica_only,
             // Raft has the port. So the node begins as a replica, and the leader adds it to the Raft group when it can connect.
             listener: None,
             progress: watch::Sender::default(),
-        };
-        match timeout(
-            TIME_LIMIT,
-            node.join(&Entry::new(&target, proxy.as_ref()), Some(&TokenText(token.to_owned()))),
-        )
-        .await
-        {
-            Ok(Ok(identity)) => {
-                if *discard {
-                    consent::give(data_dir, identity.member_id).map_err(|error| error.to_string())?;
-                }
-                Ok(identity)
-            }
-            Ok(Err(error)) => {
-                if error.is_refusal() {
-                    cancel(data_dir).map_err(|error| error.to_string())?;
-                }
-                Err(error.to_string())
-            }
-            // The member may have added this node. The directory stays, so that the next attempt is the same member.
-            Err(_) => Err(format!(
-                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does `cluster-access`, if it was used there, admit \
-                 this host? If only the response was lost, the same command completes the join",
-                TIME_LIMIT.as_secs(),
-                *node.progress.borrow()
-            )),
         }
     }
 

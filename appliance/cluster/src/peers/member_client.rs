@@ -194,6 +194,17 @@ pub(crate) async fn send<T: DeserializeOwned>(
     request: http::request::Builder,
     body: Vec<u8>,
 ) -> Result<T, RequestError> {
+    send_with_limit(server, tls, request, body, RESPONSE_BYTES_MAX).await
+}
+
+/// The same for a response with another maximum size.
+pub(crate) async fn send_with_limit<T: DeserializeOwned>(
+    server: &Server,
+    tls: Arc<ClientConfig>,
+    request: http::request::Builder,
+    body: Vec<u8>,
+    bytes_max: usize,
+) -> Result<T, RequestError> {
     let target = server.address.as_str();
     let invalid = |reason: String| RequestError::InvalidResponse { target: target.to_owned(), reason };
     let unavailable = |reason: String| RequestError::Unavailable { target: target.to_owned(), reason };
@@ -208,7 +219,7 @@ pub(crate) async fn send<T: DeserializeOwned>(
         unavailable(if closed { CLOSED_WITHOUT_RESPONSE.to_owned() } else { wording::http(&error) })
     })?;
     let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let body = Limited::new(response.into_body(), bytes_max).collect().await;
     let body = body.map_err(|error| invalid(error.to_string()))?.to_bytes();
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()));

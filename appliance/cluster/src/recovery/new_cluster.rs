@@ -9,7 +9,8 @@ use appliance_consensus::{Config as RaftConfig, offline};
 use appliance_protocol::snapshot::Restored;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{
-    Command, Key, NewCluster, Op, Outcome, SnapshotInfo, Store, StoreOptions, inspect, write_new_cluster,
+    Command, Key, NewCluster, Op, Outcome, Record, SnapshotInfo, Store, StoreOptions, inspect,
+    write_new_cluster,
 };
 use time::OffsetDateTime;
 
@@ -92,7 +93,8 @@ impl Plan<'_> {
         let mut store = Store::open(&directory.join(layout::STORE), options)?;
         store.restore_from(&first_snapshot)?;
         if self.is_default_name {
-            check_node_exists(&store, &self.identity.node_name)?;
+            let (_, nodes) = store.reader().list(&Key::from(ResourceKey::prefix(Kind::Node, None)))?;
+            check_node_exists(&nodes, &self.identity.node_name)?;
         }
         let ca = self.delete_unusable_ca(&mut store)?;
         if !self.is_backup
@@ -186,10 +188,9 @@ impl Plan<'_> {
 }
 
 /// Refuses a node that the snapshot does not contain, unless it contains no nodes.
-fn check_node_exists(store: &Store, name: &str) -> Result<(), OperatorError> {
-    let (_, nodes) = store.reader().list(&Key::from(ResourceKey::prefix(Kind::Node, None)))?;
-    let keys = nodes.iter().filter_map(|node| node.key.as_str().and_then(ResourceKey::parse));
-    let names: Vec<String> = keys.map(|key| key.name).collect();
+pub(super) fn check_node_exists(records: &[Record], name: &str) -> Result<(), OperatorError> {
+    let keys = records.iter().filter_map(|record| record.key.as_str().and_then(ResourceKey::parse));
+    let names: Vec<String> = keys.filter(|key| key.kind == Kind::Node).map(|key| key.name).collect();
     if names.is_empty() || names.iter().any(|known| known == name) {
         return Ok(());
     }

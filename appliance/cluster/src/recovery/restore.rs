@@ -17,7 +17,7 @@ use crate::data_dir::{DataDir, layout};
 use crate::host;
 use crate::records::MemberId;
 use crate::recovery::OperatorError;
-use crate::recovery::new_cluster::Plan;
+use crate::recovery::new_cluster::{Plan, check_node_exists};
 use crate::recovery::snapshot_ca::SEAL_KEY;
 use crate::recovery::snapshot_file;
 use crate::recovery::staging::{self, Staging};
@@ -42,6 +42,17 @@ pub struct Options {
 /// Verifies a snapshot file of any release, and returns the current records of the wanted keys.
 pub fn records(file: &Path, wanted: impl Fn(&Key) -> bool) -> Result<Vec<Record>, OperatorError> {
     Ok(snapshot_file::read(file, wanted)?.records)
+}
+
+/// The name that the node would get. Fails if the restore would refuse that name for a snapshot with these records.
+pub fn planned_name(options: &Options, records: &[Record]) -> Result<String, OperatorError> {
+    let stored = node_identity::load(&options.data_dir)?;
+    let name = node_name(options, stored.as_ref())?;
+
+    if options.node_name.is_none() && stored.is_none() {
+        check_node_exists(records, &name)?;
+    }
+    Ok(name)
 }
 
 /// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.

@@ -1,6 +1,7 @@
 //! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
 
 use appliance_analysis::evaluator::Changes;
+use appliance_planner::plan::{Operation, Plan, Step};
 use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
 use appliance_storage::{Op, PastChange, Record};
 use serde_json::Value;
@@ -42,8 +43,17 @@ pub fn of_past(change: &PastChange) -> (Changes, Changes) {
     (before, after)
 }
 
+/// The objects that a plan of the planner changes.
+pub fn of_plan(plan: &Plan) -> Changes {
+    let change = |step: &Step| match &step.operation {
+        Operation::Put(object) => (step.key.clone(), Some(object.clone())),
+        _ => (step.key.clone(), None),
+    };
+    plan.changes().filter(|step| kinds().any(|kind| kind == step.key.kind)).map(change).collect()
+}
+
 /// The objects that a write changes.
-pub(crate) fn of_write(ops: &[Op]) -> Changes {
+pub fn of_write(ops: &[Op]) -> Changes {
     let change = |op: &Op| {
         let key = object_key(op.key())?;
         match op {

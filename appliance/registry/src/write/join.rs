@@ -3,14 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use appliance_cluster::join::protection::{JoiningHost, Protection, Protector};
+use appliance_analysis::evaluator::Changes;
+use appliance_cluster::join::protection::{JoiningHost, Protection, Protector, node_of};
 use appliance_cluster::join::refusal::JoinRefusal;
 use appliance_cluster::records::{MemberRecord, author};
 use appliance_planner::handover::merge;
 use appliance_planner::plan::Plan as Planned;
+use appliance_planner::source::Source;
 use appliance_planner::{protect, request};
 use appliance_resources::command::ProtectSpec;
-use appliance_resources::protection::configuration_key;
+use appliance_resources::protection::{Ssh, configuration_key};
 use appliance_resources::{AnyResource, KeptProtection, StatusCause};
 use appliance_storage::{Author, Revision};
 
@@ -22,7 +24,7 @@ use crate::error::ApiError;
 use crate::options::WriteOptions;
 use crate::parallel::off_runtime;
 use crate::planner_source::StoreSource;
-use crate::policy_cache::prepared;
+use crate::policy_cache::{changes, prepared};
 use crate::registry::Registry;
 
 impl Protector for Registry {
@@ -89,6 +91,31 @@ impl Registry {
         })
     }
 
+    /// Whether a host lacks a part of the protection that this token gives to a new member.
+    pub fn lacks_protection(&self, member: &MemberRecord, token: &ProtectSpec) -> Result<bool, ApiError> {
+        let source = StoreSource::new(self)?;
+        let ssh_ports = match source.get(&configuration_key(&member.name))? {
+            Some(AnyResource::FelixConfiguration(own)) => Ssh::of(&own).ports,
+            _ => BTreeSet::new(),
+        };
+
+        let protect = request::token_protection(token)?;
+        let planned =
+            protect::join(&source, node_of(member), protect, &ssh_ports, prepared::now(self.reader()))?;
+        Ok(planned.is_change())
+    }
+
+    /// The objects that [`Registry::protect_again`] would write.
+    pub fn missing_protection(
+        &self,
+        member: &MemberRecord,
+        kept: &KeptProtection,
+    ) -> Result<Changes, ApiError> {
+        let planned = protect::protect_again(&StoreSource::new(self)?, node_of(member), kept)?;
+
+        Ok(changes::of_plan(&planned))
+    }
+
     /// Writes what the cluster has lost of the protection that a host has kept. Returns whether anything was missing.
     pub async fn protect_again(
         &self,
@@ -99,14 +126,9 @@ impl Registry {
         // The host is closed already, so a test that fails must not be the reason why it opens.
         let tests = TestCheck::new(true, Warnings::default());
         let write = Write::by_client(self, author, &tests, ClientAddresses::default());
-        let host = JoiningHost {
-            member: member.clone(),
-            protect: ProtectSpec::default(),
-            ssh_ports: BTreeSet::new(),
-        };
         let plan = || {
             let source = StoreSource::new(self)?;
-            let planned = protect::protect_again(&source, host.node(), kept).map_err(ApiError::from)?;
+            let planned = protect::protect_again(&source, node_of(member), kept).map_err(ApiError::from)?;
             Ok((write.plan_join(member, &planned, &source)?, planned.is_change()))
         };
 
@@ -128,7 +150,7 @@ impl Write<'_> {
         let source = StoreSource::new(self.registry)?;
         let now = prepared::now(self.registry.reader());
         let protect = request::token_protection(&host.protect)?;
-        let planned = protect::join(&source, host.node(), protect, &host.ssh_ports, now)?;
+        let planned = protect::join(&source, node_of(&host.member), protect, &host.ssh_ports, now)?;
         let mut plan = self.plan_join(&host.member, &planned, &source)?;
         guard.check(&mut plan).await?;
         guard.warn();

@@ -24,6 +24,13 @@ pub struct Purge<'a> {
 }
 
 impl Registry {
+    /// The objects that belong to a host alone.
+    pub fn objects_of_host(&self, host: &str) -> Result<Vec<ResourceKey>, ApiError> {
+        let planned = purge::plan(&StoreSource::new(self)?, host)?;
+
+        Ok(planned.changes().map(|step| step.key.clone()).collect())
+    }
+
     /// Returns the deleted objects.
     pub async fn purge(&self, author: Author, request: &Purge<'_>) -> Result<Vec<ResourceKey>, ApiError> {
         let tests = TestCheck::new(request.skips_tests, Warnings::default());

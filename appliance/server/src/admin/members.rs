@@ -81,7 +81,7 @@ pub(crate) async fn replace(api: &Api, call: &Call<'_>, name: &str, body: &Bytes
 }
 
 /// Two devices from one image can have the same name, and the first one must not lose its place to the second.
-async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(), ApiError> {
+pub(super) async fn check_is_silent(api: &Api, old: &MemberRecord) -> Result<(), ApiError> {
     let reports = host_reports::of_leader(api.cluster()).await?;
     let reports = reports.ok_or_else(|| unavailable("the leader does not answer; try again"))?;
     if old.id != api.cluster().member && !reports.get(&old.id).is_some_and(|report| report.connected) {

@@ -3,7 +3,7 @@
 //! [`cluster_route`] parses the path and checks the role of the client. This file calls the handler.
 //!
 //! A new command needs its types in `resources/protocol`, its route and role in `request/cluster_route.rs`, a handler in this folder, and
-//! a row in `auth/matrix_tests.rs`. In `cli`, it needs arguments in `src/args/cluster.rs` and a file in `src/commands/cluster`.
+//! a row in `auth/matrix_tests.rs`. If it can change the rules of a host, it also needs a plan in [`plans`]. In `cli`, it needs arguments in `src/args/cluster.rs` and a file in `src/commands/cluster`.
 
 pub(crate) mod ca;
 pub(crate) mod credentials;
@@ -17,6 +17,7 @@ pub(crate) mod lifetime;
 pub(crate) mod members;
 pub(crate) mod open;
 pub(crate) mod ping;
+pub(crate) mod plans;
 pub(crate) mod questions;
 mod quorum_site;
 pub(crate) mod recovery;
@@ -32,6 +33,7 @@ pub(crate) mod switch;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
+mod unapplied_token;
 
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::record_store::{self, TxnResult};
@@ -101,6 +103,8 @@ pub(crate) async fn respond<B: RequestBody>(
             Ok(response::json(StatusCode::OK, &reported))
         }
         ClusterTarget::Join => join::post(api, call, &body).await,
+        ClusterTarget::JoinPreview => Box::pin(join::preview(api, call, &body)).await,
+        ClusterTarget::Plan => Box::pin(plans::post(api, call, &body)).await,
         ClusterTarget::Promote(member) => members::promote(api, call, member).await,
         ClusterTarget::Demote(member) => members::demote(api, call, member, &body).await,
         ClusterTarget::Remove(member) => members::remove(api, call, member).await,

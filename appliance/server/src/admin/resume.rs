@@ -20,19 +20,7 @@ use crate::{host_reports, response};
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let Preview { dry_run } = decode(body)?;
-    let cluster = api.cluster();
-    cluster.records.catch_up().await?;
-    let mut reports = host_reports::of_leader(cluster)
-        .await?
-        .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
-
-    let mut held = Vec::new();
-    for member in cluster.records.members_local()? {
-        let lost = reports.remove(&member.id).and_then(|report| report.lost_changes);
-        let Some(lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
-        held.push((member, *lost));
-    }
-    held.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
+    let held = held_hosts(api).await?;
     if dry_run {
         return Ok(response::json(StatusCode::OK, &preview(&held)));
     }
@@ -53,6 +41,30 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
     let message = Message::join(lines, "\n");
     if has_failed { Err(conflict(message)) } else { Ok(response::json(StatusCode::OK, &Done::new(message))) }
+}
+
+/// The hosts that keep their last rules, in the order of their names. Each has only the protection that the cluster would put back.
+pub(super) async fn held_hosts(api: &Api) -> Result<Vec<(MemberRecord, LostChanges)>, ApiError> {
+    let cluster = api.cluster();
+    cluster.records.catch_up().await?;
+    let mut reports = host_reports::of_leader(cluster)
+        .await?
+        .ok_or_else(|| unavailable("the leader does not answer, so nothing was changed; try again"))?;
+
+    let mut held = Vec::new();
+    for member in cluster.records.members_local()? {
+        let lost = reports.remove(&member.id).and_then(|report| report.lost_changes);
+        let Some(mut lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
+
+        // Other labels could open ports of other hosts to a restricted one.
+        if let Some(kept) = lost.protection.as_mut().filter(|_| member.restricted) {
+            kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
+        }
+        held.push((member, *lost));
+    }
+
+    held.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
+    Ok(held)
 }
 
 fn preview(held: &[(MemberRecord, LostChanges)]) -> ResumePreview {
@@ -83,14 +95,9 @@ async fn protect_again(
     api: &Api,
     call: &Call<'_>,
     member: &MemberRecord,
-    mut kept: KeptProtection,
+    kept: KeptProtection,
 ) -> Result<Message, ApiError> {
     let name = &member.name;
-    if member.restricted {
-        // Other labels could open ports of other hosts to it.
-        kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
-    }
-
     let was_missing = api.registry.protect_again(author(call)?, member, &kept).await?;
     let note = " The cluster had forgotten its protection or some of its settings, so it is protected again.";
     Ok(match (was_missing, member.restricted) {

@@ -6,7 +6,7 @@ use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::data_dir::{consent, layout};
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::records;
+use appliance_cluster::records::{self, TokenRecord};
 use appliance_planner::handover::Handover;
 use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_registry::error::ApiError;
@@ -19,18 +19,13 @@ use appliance_resources::{Message, Status};
 use bytes::Bytes;
 use http::StatusCode;
 
-use crate::admin::{conflict, decode};
+use crate::admin::{conflict, decode, unapplied_token};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    // Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.
-    if !call.caller.is_at_socket() {
-        return Err(
-            Status::forbidden_path("only root on this host can let it join a cluster".to_owned()).into()
-        );
-    }
+    check_is_root(call)?;
     let mut request: Switch = decode(body)?;
     if request.discard && request.keep_rules {
         return Err(Status::bad_request("discard and keepRules exclude each other".to_owned()).into());
@@ -43,21 +38,11 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Err(conflict("this node has joined a cluster, and restarts now"));
     }
 
-    // This member may not have received a new token yet. Without a quorum, its own copy decides.
-    if !cluster.removed && !is_own_token(cluster, &request.token) {
-        let _ = api.registry.wait_until_fresh(Freshness::Latest).await;
-    }
-    if is_own_token(cluster, &request.token) {
-        return Box::pin(repeat(api, &request)).await;
+    if let Some(token) = own_token(api, &request.token).await? {
+        return Box::pin(repeat(api, &request, &token)).await;
     }
 
-    // Endpoints name their node. Without any, the host name counts, which may have changed since the first start.
-    let keeps_name = cluster.removed || !api.options.report.borrow().endpoints.is_empty();
-    if keeps_name {
-        request.node_name.get_or_insert_with(|| cluster.node_name.clone());
-    }
-    let name = api.options.join.name(request.node_name.as_deref()).map_err(conflict)?;
-
+    let name = choose_name(api, &mut request)?;
     let mut own = off_runtime(|| own_objects(api, &request, &name))?;
     if request.dry_run {
         let preview = Switched { summary: summary(api, &request, &own), ..Switched::default() };
@@ -92,19 +77,40 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         .restart
         .request(format!("{} has joined this node to the cluster of {address}", call.caller.name()));
     let member = MemberName { id: id.to_string(), name: identity.node_name };
-    let switched = Switched { member, summary, refusal: None, has_consent: request.discard };
+    let switched = Switched { member, summary, has_consent: request.discard, ..Switched::default() };
     Ok(response::json(StatusCode::ACCEPTED, &switched))
 }
 
+/// Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.
+pub(super) fn check_is_root(call: &Call<'_>) -> Result<(), ApiError> {
+    if call.caller.is_at_socket() {
+        return Ok(());
+    }
+    Err(Status::forbidden_path("only root on this host can let it join a cluster".to_owned()).into())
+}
+
+/// Returns the name of this node in the other cluster, and adds it to the request if it must stay.
+pub(super) fn choose_name(api: &Api, request: &mut Switch) -> Result<String, ApiError> {
+    let cluster = api.cluster();
+
+    // Endpoints name their node. Without any, the host name counts, which may have changed since the first start.
+    let keeps_name = cluster.removed || !api.options.report.borrow().endpoints.is_empty();
+    if keeps_name {
+        request.node_name.get_or_insert_with(|| cluster.node_name.clone());
+    }
+    api.options.join.name(request.node_name.as_deref()).map_err(conflict)
+}
+
 /// The node is in the cluster of the token already. The request only completes or gives up the handover of its rules.
-async fn repeat(api: &Api, request: &Switch) -> Answer {
+async fn repeat(api: &Api, request: &Switch, token: &TokenRecord) -> Answer {
     let cluster = api.cluster();
     if cluster.records.members_local()?.len() == 1 {
         return Err(conflict("this token is from this node; create one on a member of the other cluster"));
     }
 
     let member = MemberName { id: cluster.member.to_string(), name: cluster.node_name.clone() };
-    let mut switched = Switched { member, ..Switched::default() };
+    let mut switched =
+        Switched { member, unapplied: unapplied_token::describe(api, token)?, ..Switched::default() };
 
     // A script may repeat its join, which must not open a host that keeps its rules because of a later accident.
     if request.dry_run || history_guard::has_followed(&cluster.data_dir, cluster.member) {
@@ -122,14 +128,21 @@ async fn repeat(api: &Api, request: &Switch) -> Answer {
     Ok(response::json(StatusCode::OK, &switched))
 }
 
-/// Whether the cluster of this node has issued the token.
-fn is_own_token(cluster: &ClusterHandle, token: &str) -> bool {
-    let is_stored = |token: JoinToken| cluster.records.reader().has_any(&records::token_key(&token.id));
-    !cluster.removed && token.parse().is_ok_and(is_stored)
+/// The record of the token, if the cluster of this node has issued it.
+pub(super) async fn own_token(api: &Api, text: &str) -> Result<Option<TokenRecord>, ApiError> {
+    let cluster = api.cluster();
+    let Some(token) = text.parse::<JoinToken>().ok().filter(|_| !cluster.removed) else { return Ok(None) };
+    let key = records::token_key(&token.id);
+
+    // This member may not have received a new token yet. Without a quorum, its own copy decides.
+    if !cluster.records.reader().contains(&key) {
+        let _ = api.registry.wait_until_fresh(Freshness::Latest).await;
+    }
+    Ok(cluster.records.get_local::<TokenRecord>(&key)?.map(|record| record.value))
 }
 
 /// Reads the objects that users have written on this node. Refuses a request that would lose them, or other members.
-fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, ApiError> {
+pub(super) fn own_objects(api: &Api, request: &Switch, new_name: &str) -> Result<Handover, ApiError> {
     let cluster = api.cluster();
     // The cluster that has removed this node still has its objects.
     if cluster.removed {

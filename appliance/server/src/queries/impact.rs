@@ -17,7 +17,6 @@ use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
-use appliance_registry::write::guard;
 use appliance_resources::{Status, TrialDeletion};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -134,11 +133,7 @@ async fn all_parts(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Answer
     let (answers, (tests, (rules, mut needs_trial))) =
         tokio::try_join!(asked.ask(api, call, &change, revision), calculation)?;
 
-    if change.changes.keys().any(|key| guard::is_tried(key.kind))
-        && guard::requires_trials(api.registry.reader(), call.caller.name())?
-    {
-        needs_trial.push("the settings of this cluster require a trial for each change of rules".to_owned());
-    }
+    needs_trial.extend(ssh_access::required_trial(api, call, &change.changes)?);
     let mut connections = connections::summary(&answers.connections);
     if !queries::may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.examples.clear());

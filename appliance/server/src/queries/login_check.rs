@@ -1,7 +1,7 @@
 //! The check that `ctl` requests before each write: an Impact with `sshOnly`.
 //!
 //! An older node refuses unknown fields of the spec, so the options are parameters. `effects=true` adds the warnings that a command gets
-//! with its response, and `risk=true` adds the result as a value.
+//! with its response, `risk=true` adds the result as a value, and `trial=true` the reasons for a trial that hold for everybody.
 
 use std::io;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use appliance_agent::own_network;
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::host;
-use appliance_protocol::queries::login_check::{LoginCheck, Risk};
+use appliance_protocol::queries::login_check::LoginCheck;
 use appliance_registry::error::ApiError;
-use appliance_registry::expanded_change::ExpandedChange;
+use appliance_registry::expanded_change::{ExpandedChange, States};
 use appliance_registry::policy_cache::prepared;
 use appliance_resources::Status;
 use tokio::time::timeout;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries::effects::Baseline;
-use crate::queries::{self, EmptySpec};
+use crate::queries::{self, EmptySpec, ssh_access};
 
 /// How long a write waits for the check, including the wait for a free thread.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -34,6 +34,8 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -
     api.registry.check_preview(&expanded.changes).await?;
     let change = has_parameter("effects=true").then(|| Change::of_manifests(expanded.changes.clone()));
 
+    let for_trial = has_parameter("trial=true").then(|| expanded.clone());
+
     // Without a risk, a client would take an empty result for a safe one. So it waits, and gets the error.
     let check = check_logins(api, call, expanded);
     let mut status = if has_parameter("risk=true") {
@@ -42,6 +44,15 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -
         LoginCheck { risk: None, ..check.await? }
     };
 
+    if let Some(change) = for_trial {
+        let stored = api.registry.policy().await?;
+        let required = ssh_access::required_trial(api, call, &change.changes)?;
+        let risks = queries::calculate(move |may_continue| {
+            let States { before, after } = change.states(&stored.tracer);
+            ssh_access::risks(&before, &after, may_continue)
+        });
+        status.needs_trial = Some(risks.await?.into_iter().chain(required).collect());
+    }
     if let Some(change) = change {
         let baseline =
             Baseline::read(&api.registry, Changes::new(), prepared::now(api.registry.reader())).await;
@@ -50,7 +61,7 @@ pub(super) async fn before_write(api: &Api, call: &Call<'_>, changes: Changes) -
     queries::created("Impact", &EmptySpec {}, &status)
 }
 
-async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -> LoginCheck {
+pub(crate) async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -> LoginCheck {
     match timeout(TIME_LIMIT, check).await {
         Ok(Ok(check)) => check,
         Ok(Err(error)) => LoginCheck::unknown(error.status().text()),
@@ -58,15 +69,22 @@ async fn or_unknown(check: impl Future<Output = Result<LoginCheck, ApiError>>) -
     }
 }
 
+/// How the caller has logged in.
+pub(crate) fn access_of(call: &Call<'_>) -> Access {
+    let caller = if call.caller.is_local { None } else { call.caller.address.parse().ok() };
+
+    Access { sessions: call.ssh_connections(), ssh_ports: call.ssh_ports(), caller, ..Access::default() }
+}
+
 /// Whether the change cuts off the caller.
-async fn check_logins(api: &Api, call: &Call<'_>, change: ExpandedChange) -> Result<LoginCheck, ApiError> {
-    let mut access =
-        Access { sessions: call.ssh_connections(), ssh_ports: call.ssh_ports(), ..Access::default() };
+pub(crate) async fn check_logins(
+    api: &Api,
+    call: &Call<'_>,
+    change: ExpandedChange,
+) -> Result<LoginCheck, ApiError> {
+    let mut access = access_of(call);
     if access.sessions.is_empty() && access.ssh_ports.is_empty() {
-        return Ok(LoginCheck { risk: Some(Risk::None), ..LoginCheck::default() });
-    }
-    if !call.caller.is_local {
-        access.caller = call.caller.address.parse().ok();
+        return Ok(LoginCheck::safe());
     }
 
     let stored = api.registry.policy().await?;

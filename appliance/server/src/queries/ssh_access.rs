@@ -3,13 +3,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
+use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
 use appliance_planner::protect::SshSearch;
+use appliance_registry::error::ApiError;
+use appliance_registry::write::guard;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::TCP;
 use appliance_resources::protection::{SSH_PORT, Ssh};
 use appliance_resources::{AnyResource, Kind};
+
+use crate::api::Api;
+use crate::call::Call;
+
+/// The sentence for a change that the settings of the cluster allow only as a trial.
+pub(super) fn required_trial(
+    api: &Api,
+    call: &Call<'_>,
+    changes: &Changes,
+) -> Result<Option<String>, ApiError> {
+    let is_required = changes.keys().any(|key| guard::is_tried(key.kind))
+        && guard::requires_trials(api.registry.reader(), call.caller.name())?;
+
+    Ok(is_required
+        .then(|| "the settings of this cluster require a trial for each change of rules".to_owned()))
+}
 
 /// The ways in which a change can cut off SSH or a client of the API, as sentences.
 pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Vec<String> {

@@ -246,7 +246,7 @@ async fn listening(api: &Api, nodes: BTreeSet<String>) -> Listening {
     replies.into_iter().map(|(host, reply)| (host, ports(reply))).collect()
 }
 
-pub(super) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {
+pub(crate) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {
     Ok(api.cluster().records.members_local()?.into_iter().map(|member| member.name).collect())
 }
 

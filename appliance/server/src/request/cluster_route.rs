@@ -20,6 +20,10 @@ pub(crate) enum ClusterTarget {
     Addresses,
     /// Add a new node, or a node that has lost its data.
     Join,
+    /// Tell a node with a token what its join would write.
+    JoinPreview,
+    /// Calculate what one of the other requests would open and close.
+    Plan,
     ListTokens,
     CreateToken,
     /// The id of the token.
@@ -86,10 +90,12 @@ pub(crate) enum Access {
 impl ClusterTarget {
     pub(crate) fn access(&self) -> Access {
         match self {
-            ClusterTarget::Join => Access::Anyone,
+            ClusterTarget::Join | ClusterTarget::JoinPreview => Access::Anyone,
             ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses => Access::Reader,
             ClusterTarget::Ping | ClusterTarget::Enforcement => Access::Unrestricted,
-            ClusterTarget::Reseed | ClusterTarget::Switch | ClusterTarget::Open => Access::Owner,
+            ClusterTarget::Reseed | ClusterTarget::Switch | ClusterTarget::Open | ClusterTarget::Plan => {
+                Access::Owner
+            }
             ClusterTarget::Questions => Access::Node,
             _ => Access::Admin,
         }
@@ -146,6 +152,8 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["enforcement"] => only("GET", Enforcement),
         ["addresses"] => only("GET", Addresses),
         ["join"] => only("POST", Join),
+        ["join-preview"] => only("POST", JoinPreview),
+        ["plans"] => only("POST", Plan),
         ["tokens"] => list_or_create(ListTokens, CreateToken),
         ["tokens", id] => only("DELETE", RevokeToken(segment(id)?)),
         ["members", member] => only("DELETE", Remove(segment(member)?)),

@@ -211,6 +211,17 @@ impl ChangedRow {
             && !states.iter().any(|access| access.has_rule_of_user())
     }
 
+    /// Whether somebody loses access that they use, or that a rule has granted. It is not enough that a port of an unprotected host
+    /// closes, and the operator's own session has the check for a lock-out.
+    pub fn takes_access(&self) -> bool {
+        let is_in_use = self.losers.iter().any(|client| !client.is_yours);
+        let is_denied_by_rule =
+            |share: &Share| !share.decision.passes() && matches!(share.decision.cause, Cause::Rule(_));
+        let denies_server = self.target.program.is_some() && self.after.shares.iter().any(is_denied_by_rule);
+
+        !self.lost.is_nobody() && (is_in_use || denies_server || self.before.has_rule_of_user())
+    }
+
     /// Whether the change can take its access from this connection.
     pub fn may_lose(&self, connection: &Connection<'_>) -> bool {
         self.target.may_contain(connection) && connection.is_with(&self.lost) != Some(false)

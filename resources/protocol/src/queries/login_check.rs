@@ -22,6 +22,9 @@ pub struct LoginCheck {
     /// The result, if the request has `?risk=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub risk: Option<Risk>,
+    /// With `?trial=true`: the reasons to try the change first, whoever makes it. An older node does not know them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs_trial: Option<Vec<String>>,
 }
 
 /// Whether a change can lock somebody out.
@@ -52,6 +55,28 @@ pub struct Login {
 }
 
 impl LoginCheck {
+    /// A check that has found nothing.
+    pub fn safe() -> LoginCheck {
+        LoginCheck { risk: Some(Risk::None), ..LoginCheck::default() }
+    }
+
+    /// Adds the check of other hosts. A lock-out that is certain counts more than one that is unknown.
+    pub fn add(&mut self, other: LoginCheck) {
+        self.closed_logins.extend(other.closed_logins);
+        self.warnings.extend(other.warnings);
+
+        match (&mut self.risk, other.risk) {
+            (
+                Some(Risk::CutsOffOperator { other_hosts }),
+                Some(Risk::CutsOffOperator { other_hosts: more }),
+            ) => {
+                other_hosts.extend(more);
+            }
+            (Some(Risk::CutsOffOperator { .. }), _) | (_, None | Some(Risk::None)) => {}
+            (own, risk) => *own = risk,
+        }
+    }
+
     /// A check that has no result for this reason.
     pub fn unknown(why: impl Into<Message>) -> LoginCheck {
         let message = Message::from("it is unknown whether this change can lock you out: ").then(why.into());

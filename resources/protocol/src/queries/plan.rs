@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_analysis::access::{AccessChange, LostClient, Unknown};
+use appliance_analysis::access::{AccessChange, ChangedRow, LostClient, Unknown};
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_resources::Message;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,13 @@ impl AccessPlan {
     /// Whether it is certain that the change opens and closes nothing.
     pub fn is_empty(&self) -> bool {
         self.change.groups.is_empty() && self.other_losers.is_empty()
+    }
+
+    /// Whether the change takes away access that somebody uses, or that a rule has granted.
+    pub fn takes_access(&self) -> bool {
+        let mut rows = self.change.groups.iter().flat_map(|group| &group.rows);
+
+        rows.any(ChangedRow::takes_access) || !self.other_losers.is_empty()
     }
 
     /// Whether the calculation has found all rows.

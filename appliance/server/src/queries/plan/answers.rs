@@ -29,7 +29,7 @@ pub(crate) struct AskedHosts {
 pub(crate) struct Answers {
     pub(crate) connections: BTreeMap<String, Found>,
     pub(crate) flows: TrafficStatus,
-    pub(super) services: BTreeMap<String, services::Reply>,
+    pub(crate) services: BTreeMap<String, services::Reply>,
 }
 
 impl AskedHosts {

@@ -4,9 +4,10 @@
 //! keep something open.
 
 mod advice;
-pub(super) mod answers;
+pub(crate) mod answers;
 mod losers;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
@@ -54,6 +55,32 @@ pub(super) async fn make(
         plan
     });
     calculation.await
+}
+
+/// The plan of a step in which the hosts have different pairs of policies, each with the hosts that it holds for. The call blocks.
+pub(crate) fn of_pairs(
+    pairs: &[(States, BTreeSet<String>)],
+    mut answers: Answers,
+    is_wanted: &dyn Fn() -> bool,
+) -> AccessPlan {
+    let deadline = Instant::now() + TIME_LIMIT;
+    let may_continue = || is_wanted() && Instant::now() < deadline;
+
+    let mut plan = AccessPlan::default();
+    let mut scope = take_scope(&mut answers);
+    for (states, hosts) in pairs {
+        scope.hosts = Some(hosts.clone());
+        plan.change
+            .groups
+            .extend(AccessChange::new(&states.before, &states.after, &scope, &may_continue).groups);
+    }
+
+    // Only an administrator gets such a plan, and may see all traffic.
+    if let Some((states, _)) = pairs.first() {
+        losers::add(&mut plan, &answers, &scope, &Names::new(&states.before), true);
+    }
+    add_unknown(&mut plan, &answers, false);
+    plan
 }
 
 /// A restricted host can send anything, so the limits are applied again.

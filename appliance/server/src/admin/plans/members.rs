@@ -1,0 +1,151 @@
+//! The commands that take hosts or their addresses away, as changes of objects.
+//!
+//! The cluster forgets the addresses that a removed host has reported. For the other hosts, that is the same as the deletion of its
+//! endpoints, unless these have addresses of their own. The removed host keeps its last rules.
+
+use std::collections::BTreeSet;
+
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::KINDS;
+use appliance_cluster::join::replacement;
+use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord};
+use appliance_registry::error::ApiError;
+use appliance_registry::expanded_change::ExpandedChange;
+use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::stored;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+
+use super::{Step, members_except};
+use crate::admin::members::check_is_silent;
+use crate::api::Api;
+
+pub(super) async fn remove(api: &Api, named: &[String], purges: bool) -> Result<Step, ApiError> {
+    let stored = api.registry.policy().await?;
+    let hosts = names(api, named)?;
+
+    let mut deleted = Vec::from_iter(with_reported_addresses(&stored, &hosts).map(|(key, _)| key));
+    for host in hosts.iter().filter(|_| purges) {
+        deleted.extend(api.registry.objects_of_host(host)?);
+    }
+    without(api, &hosts, deleted)
+}
+
+pub(super) async fn replace(api: &Api, host: &str, fingerprint: &str) -> Result<Step, ApiError> {
+    let fingerprint = fingerprint.to_lowercase();
+    let old = find(api, host)?
+        .filter(|old| old.name == host && replacement::fingerprint(host, &old.key) != fingerprint);
+
+    match old {
+        Some(old)
+            if replacement::is_fingerprint(host, &fingerprint)
+                && check_is_silent(api, &old).await.is_ok() =>
+        {
+            remove(api, &[old.name], false).await
+        }
+        _ => Ok(Step::default()),
+    }
+}
+
+/// The deletion of a Node also deletes its endpoints.
+pub(super) async fn leave(api: &Api, opens: bool) -> Result<Step, ApiError> {
+    let name = &api.cluster().node_name;
+    let own = BTreeSet::from([name.clone()]);
+
+    let mut deleted = api.registry.objects_of_host(name)?;
+    deleted.retain(|key| matches!(key.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint));
+    let mut step = without(api, &own, deleted)?;
+
+    // An opened host ignores the whole policy, also its blocks and its NAT.
+    if opens {
+        let stored = api.registry.policy().await?;
+        let all = stored.records.keys().filter(|key| KINDS.contains(&key.kind));
+        let changes = all.map(|key| (ResourceKey::clone(key), None)).collect();
+        step.separate.push(ExpandedChange { changes, hosts: Some(own), ..ExpandedChange::default() });
+    }
+    Ok(step)
+}
+
+/// A restricted host can report only the addresses from which it connects.
+pub(super) async fn restrict(api: &Api, host: &str) -> Result<Step, ApiError> {
+    let member = find(api, host)?.filter(|member| !member.restricted && member.id != api.cluster().member);
+    let Some(member) = member else { return Ok(Step::default()) };
+    let stored = api.registry.policy().await?;
+    let hosts = BTreeSet::from([member.name.clone()]);
+
+    let mut changes = Changes::new();
+    for (key, mut endpoint) in with_reported_addresses(&stored, &hosts) {
+        let Some(AnyResource::HostEndpoint(completed)) = stored.tracer.object(&key) else { continue };
+        let is_seen = |text: &&String| text.parse().is_ok_and(|address| member.seen.contains(&address));
+
+        endpoint.spec.expected_ips = completed.spec.expected_ips.iter().filter(is_seen).cloned().collect();
+        changes.insert(key, (!endpoint.spec.expected_ips.is_empty()).then(|| endpoint.into()));
+    }
+
+    let shared = ExpandedChange { hosts: members_except(api, &hosts)?, ..api.registry.expand(changes)? };
+    Ok(Step { shared, separate: Vec::new() })
+}
+
+/// A recovery keeps all objects and addresses of this member, but ends the open trial.
+pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
+    if api.options.trial.borrow().is_none() {
+        return Ok(Step::default());
+    }
+
+    let stored = api.registry.policy().await?;
+    let undone = api.registry.open_trial_changes()?;
+    let changes = undone.keys().map(|key| (key.clone(), stored.tracer.object(key).cloned())).collect();
+
+    let hosts = Some([api.cluster().node_name.clone()].into());
+    let own = ExpandedChange { changes, undone, hosts, ..ExpandedChange::default() };
+    Ok(Step { shared: ExpandedChange::default(), separate: vec![own] })
+}
+
+/// The step in which all other hosts see these objects of some hosts disappear.
+fn without(api: &Api, hosts: &BTreeSet<String>, mut deleted: Vec<ResourceKey>) -> Result<Step, ApiError> {
+    deleted.retain(|key| KINDS.contains(&key.kind));
+    let change = api.registry.expand(deleted.into_iter().map(|key| (key, None)).collect())?;
+
+    Ok(Step { shared: ExpandedChange { hosts: members_except(api, hosts)?, ..change }, separate: Vec::new() })
+}
+
+/// The endpoints of these hosts that have no addresses of their own.
+fn with_reported_addresses<'a>(
+    stored: &'a Prepared,
+    hosts: &'a BTreeSet<String>,
+) -> impl Iterator<Item = (ResourceKey, HostEndpoint)> + 'a {
+    let records = stored.records.iter().filter(|(key, _)| key.kind == Kind::HostEndpoint);
+
+    records.filter_map(|(key, record)| match stored::decode(key, &record.value) {
+        Ok(AnyResource::HostEndpoint(endpoint))
+            if hosts.contains(&endpoint.spec.node) && endpoint.spec.expected_ips.is_empty() =>
+        {
+            Some((ResourceKey::clone(key), endpoint))
+        }
+        _ => None,
+    })
+}
+
+/// The names of the hosts with these names or ids. A purge can name a member that is removed already.
+fn names(api: &Api, named: &[String]) -> Result<BTreeSet<String>, ApiError> {
+    let store = &api.cluster().records;
+
+    let mut names = BTreeSet::new();
+    for text in named {
+        let mut name = None;
+        if let Ok(id) = text.parse::<MemberId>() {
+            let tombstone = store.get_local::<RemovedRecord>(&records::removed_key(id))?;
+            name = store
+                .host_local(id)?
+                .map(|host| host.value.name)
+                .or(tombstone.map(|removed| removed.value.name));
+        }
+        names.insert(name.unwrap_or_else(|| text.clone()));
+    }
+    Ok(names)
+}
+
+fn find(api: &Api, text: &str) -> Result<Option<MemberRecord>, ApiError> {
+    let mut members = api.cluster().records.members_local()?.into_iter();
+
+    Ok(members.find(|member| member.name == text || text.parse() == Ok(member.id)))
+}

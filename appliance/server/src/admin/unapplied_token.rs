@@ -1,0 +1,49 @@
+//! Names the parts of a token that a member lacks. A token takes effect only when a host joins, so a repeated join applies none of them.
+
+use appliance_cluster::records::TokenRecord;
+use appliance_planner::text::command;
+use appliance_planner::token_options::{label_flag, option_flags};
+use appliance_registry::error::ApiError;
+use appliance_resources::Message;
+
+use crate::api::Api;
+
+/// One sentence for each part, with the command that applies it.
+pub(super) fn describe(api: &Api, token: &TokenRecord) -> Result<Vec<Message>, ApiError> {
+    // A node that has just joined has no record yet, and a host has all parts of the token that has admitted it.
+    let own = api.cluster().own_record()?.filter(|own| own.token.as_ref() != Some(&token.id));
+    let Some(own) = own else { return Ok(Vec::new()) };
+    let name = own.name.as_str();
+
+    let mut parts = Vec::new();
+    if let Some(protect) = token.protection()
+        && api.registry.lacks_protection(&own, &protect).unwrap_or(true)
+    {
+        let words =
+            [vec!["protect".to_owned(), name.to_owned()], label_flag(&protect), option_flags(&protect)];
+        let place = if own.restricted { ", run on an unrestricted member" } else { "" };
+        let text = format!("{name} lacks labels or options of this token. To apply them{place}: ");
+        parts.push(Message::from(text).then(command(words.concat())));
+    }
+
+    if token.restricted && !own.restricted {
+        let text = format!(
+            "{name} is not restricted, although this token is. To restrict it, run on another member: "
+        );
+        parts.push(Message::from(text).then(command(["member", "restrict", name])));
+    } else if own.restricted && !token.restricted {
+        parts.push(format!("{name} stays restricted, although this token is not").into());
+    }
+
+    if token.ephemeral_seconds != own.ephemeral_seconds && token.ephemeral_seconds.is_some() {
+        parts.push(
+            format!("--ephemeral of this token does not apply to {name}, unless it leaves and joins again")
+                .into(),
+        );
+    }
+    if let Some(wanted) = token.node_name.as_ref().filter(|wanted| *wanted != name) {
+        parts
+            .push(format!("this token is for the name {wanted}, and this host keeps the name {name}").into());
+    }
+    Ok(parts)
+}
