@@ -3,31 +3,87 @@
 use std::error::Error;
 use std::path::Path;
 
+use appliance_agent::connections::login_access::Access;
 use appliance_agent::enforce::history_guard;
+use appliance_agent::enforce::last_rules::LastRules;
+use appliance_agent::enforce::policy_copy::PolicyCopy;
 use appliance_agent::keys::is_policy;
-use appliance_cli::{Offline, RestoreArgs, TriedModule};
+use appliance_cli::{Logins, Offline, RestoreArgs, StoppedChange, TriedModule};
 use appliance_cluster::data_dir::DataDir;
-use appliance_cluster::join::switch;
+use appliance_cluster::join::switch::{self, JoinSettings};
 use appliance_cluster::peers::own_addresses::OwnAddresses;
+use appliance_cluster::records::{MEMBERS, NETWORKS};
 use appliance_cluster::recovery::{reseed, restore, snapshot_file};
 use appliance_dataplane::{Feature, kernel_features, probe};
+use appliance_host::sockets::tun::TunPorts;
+use appliance_protocol::admin_plan::AdminPlan;
 use appliance_protocol::members::Switch;
 use appliance_protocol::snapshot::Restored;
 use appliance_resources::Message;
+use appliance_server::new_store::{NewStore, OwnHost};
+use appliance_storage::Key;
 
-use crate::config::sources;
+use crate::config::{Config, sources};
 
 pub(crate) const FUNCTIONS: Offline = Offline {
     try_modules,
     network: appliance_host::network::read,
-    join: |data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
+    plan: |change, logins| plan(change, logins).map_err(|error| error.to_string()),
+    join: |_permit, data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
     inspect: |file| snapshot_file::describe(file).map_err(|error| error.to_string()),
-    restore: |RestoreArgs { file, data_dir, node_name, revision_jump }| {
-        let options = restore::Options { file, data_dir, node_name, revision_jump };
-        restore_snapshot(&options).map_err(|error| error.to_string())
+    restore: |_permit, arguments| {
+        restore_snapshot(&restore_options(arguments)).map_err(|error| error.to_string())
     },
     reseed: |data_dir| reseed::request_while_stopped(data_dir).map_err(|error| error.to_string()),
 };
+
+/// Compares the last rules of this host with those of the store that it would get.
+fn plan(change: StoppedChange, logins: Logins) -> Result<AdminPlan, Box<dyn Error>> {
+    let data_dir = match &change {
+        StoppedChange::Join { data_dir, .. } => data_dir.clone(),
+        StoppedChange::Restore(arguments) => Some(arguments.data_dir.display().to_string()),
+    };
+    let config = sources::load_for_command(data_dir)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
+    let next = match change {
+        StoppedChange::Join { request, .. } => {
+            let planned = runtime.block_on(join_settings(&config).preview(&config.data_dir, &request))?;
+            let mut next = planned.map(NewStore::of_join).transpose()?;
+            next.iter_mut().for_each(|next| next.has_consent = request.discard);
+            next
+        }
+        StoppedChange::Restore(arguments) => store_of_snapshot(&restore_options(arguments)),
+    };
+    let Some(next) = next else { return Ok(AdminPlan::nothing()) };
+
+    let host = OwnHost {
+        last: runtime.block_on(LastRules::read(&config.enforcer().guard_files())),
+        enforces: !config.no_enforce,
+        local_rules: Default::default(),
+        access: Access { sessions: logins.sessions, ssh_ports: logins.ssh_ports, ..Access::default() },
+        tun_ports: TunPorts::parse(&logins.tun_ports.unwrap_or_default()),
+        dns: Default::default(),
+        now: time::OffsetDateTime::now_utc().into(),
+    };
+    Ok(next.plan(host, &|| true)?)
+}
+
+/// `None` if the restore will refuse the file or the name.
+fn store_of_snapshot(options: &restore::Options) -> Option<NewStore> {
+    let is_of_host =
+        |key: &Key| [MEMBERS, NETWORKS].iter().any(|prefix| key.starts_with(&Key::from(*prefix)));
+    let records = restore::records(&options.file, |key| is_policy(key) || is_of_host(key)).ok()?;
+    let name = restore::planned_name(options, &records).ok()?;
+
+    Some(NewStore::of(PolicyCopy::of_records(&name, records)))
+}
+
+fn restore_options(
+    RestoreArgs { file, data_dir, node_name, revision_jump }: RestoreArgs,
+) -> restore::Options {
+    restore::Options { file, data_dir, node_name, revision_jump }
+}
 
 /// Restores a snapshot, and adds a warning to the result if the node will keep its last rules instead.
 fn restore_snapshot(
@@ -71,17 +127,15 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         .into());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let addresses = OwnAddresses::choose(
-        config.own_hosts(),
-        Vec::new(),
-        config.api_listen.port(),
-        config.peer_listen.port(),
-    );
-    let settings = config.join_settings(addresses);
-    let join = settings.join(data_dir.path(), request);
-    let identity = runtime.block_on(join)?;
+    let identity = runtime.block_on(join_settings(&config).join(data_dir.path(), request))?;
     switch::finish(&data_dir)?;
     Ok(identity.node_name)
+}
+
+fn join_settings(config: &Config) -> JoinSettings {
+    let (api_port, peer_port) = (config.api_listen.port(), config.peer_listen.port());
+
+    config.join_settings(OwnAddresses::choose(config.own_hosts(), Vec::new(), api_port, peer_port))
 }
 
 /// Tries the kernel modules with the nft in `PATH`, for `node checksystem`.

@@ -17,6 +17,7 @@ use clap_complete::env::Shells;
 use serde_json::json;
 
 use crate::args::{Calicoctl, ConnectionFlags};
+use crate::client::route::Query;
 use crate::client::{Client, ClientOptions};
 use crate::config;
 use crate::console::Console;
@@ -35,7 +36,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const COMMANDS: [&str; 6] = ["get", "describe", "delete", "edit", "patch", "label"];
 
 /// Its response names the lists without their addresses, which can be a million.
-const EXPOSURES: &str = "/apis/appliance/v1/exposures";
 
 /// A kind of value that the everyday commands take.
 #[derive(Clone, Copy)]
@@ -174,7 +174,7 @@ impl Topic {
                     .collect()
             }
             Topic::Lists => {
-                let status = client.create(EXPOSURES, &json!({"spec": {}})).await?;
+                let status = client.query(Query::Exposures, "", &json!({"spec": {}})).await?;
                 object::array(&status, "/status/lists")
                     .iter()
                     .map(|list| object::text(list, "/name"))

@@ -22,7 +22,7 @@
 //!  args ──► lib ──► environment ──► config (flags, variables, files → Connection)
 //!            │
 //!            ▼
-//!        commands::* ──► manifest (files) ──► client (HTTP) ──► a node
+//!        commands::* ──► manifest (files) ──► write (the gate) ──► client (HTTP) ──► a node
 //!            │
 //!            ▼
 //!        facts::* ──► views::* for a terminal, or output::* for a pipe ──► console ──► exit code
@@ -74,8 +74,9 @@ mod write;
 mod tests;
 
 pub use args::Args;
+pub use client::route::Permit;
 pub use completion::{complete, script as completion_script};
-pub use environment::offline::{Offline, RestoreArgs, TriedModule};
+pub use environment::offline::{Logins, Offline, RestoreArgs, StoppedChange, TriedModule};
 pub use environment::session::ssh_connection;
 pub use usage::help::{MAIN as MAIN_HELP, flag_name, full_flag_text};
 

@@ -17,9 +17,10 @@ const NO_FILES: &str = "this test has no data directory";
 const OFFLINE: Offline = Offline {
     network: || Ok(Default::default()),
     inspect: |_| Err(NO_FILES.to_owned()),
-    restore: |_| Err(NO_FILES.to_owned()),
+    plan: |_, _| Err(NO_FILES.to_owned()),
+    restore: |_, _| Err(NO_FILES.to_owned()),
     reseed: |_| Err(NO_FILES.to_owned()),
-    join: |_, _| Err(NO_FILES.to_owned()),
+    join: |_, _, _| Err(NO_FILES.to_owned()),
     try_modules: || Ok(Vec::new()),
 };
 

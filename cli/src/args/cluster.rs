@@ -123,6 +123,9 @@ pub(crate) struct Join {
     /// Data directory of a node that does not run, after `appliance reset` [default: as for `appliance run`]
     #[arg(long, value_name = "DIR", help_heading = MORE)]
     pub(crate) data_dir: Option<String>,
+    /// Do not ask, even if the change can lock you out or takes access away
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
 }
 
 /// `leave`.
@@ -133,12 +136,15 @@ pub(crate) struct Join {
     The cluster deletes the member, its labels and its protection. The node keeps running, and `appliance join` makes it a\n\
     member again. To remove another host, use `appliance member remove`.")]
 pub(crate) struct Leave {
-    /// Keep the last rules on this host, also after a reboot; do not ask
+    /// Keep the last rules on this host, also after a reboot
     #[arg(long, conflicts_with = "open")]
     pub(crate) closed: bool,
-    /// Let this host accept all traffic; do not ask
+    /// Let this host accept all traffic
     #[arg(long)]
     pub(crate) open: bool,
+    /// Do not ask, even if the change can lock you out or takes access away
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
 }
 
 /// `cluster`.
@@ -258,6 +264,9 @@ pub(crate) enum Member {
         /// Only show what would happen
         #[arg(long)]
         dry_run: bool,
+        /// Do not ask, even if the change can lock you out or takes access away
+        #[arg(short = 'y', long)]
+        yes: bool,
     },
     /// Trust a restricted member with the whole cluster
     Unrestrict(MemberNamed),
@@ -284,6 +293,9 @@ pub(crate) enum Member {
         /// The fingerprint of the new host, from `cluster check` or from the error of its join
         #[arg(long = "with", value_name = "FINGERPRINT")]
         fingerprint: String,
+        /// Do not ask, even if the change can lock you out or takes access away
+        #[arg(short = 'y', long)]
+        yes: bool,
     },
 }
 
@@ -402,6 +414,9 @@ pub(crate) struct SnapshotRestore {
     /// snapshot
     #[arg(long, value_name = "N", default_value_t = REVISION_JUMP)]
     pub(crate) revision_jump: u64,
+    /// Do not ask, even if the change can lock you out or takes access away
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) format: OutputFlag,
 }

@@ -62,4 +62,7 @@ pub(crate) struct Import {
     /// Let the node check the data without storing it
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Do not ask, even if the change can lock you out or takes access away
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
 }

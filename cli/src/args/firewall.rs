@@ -157,8 +157,8 @@ pub(crate) struct Unprotect {
     /// Names of hosts [default: this host]
     #[arg(value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
-    /// Accepted as for `protect`; this command does not ask
-    #[arg(short = 'y', long, hide = true)]
+    /// Do not ask, even if the hosts lose access to others
+    #[arg(short = 'y', long)]
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,

@@ -99,7 +99,7 @@ pub(crate) struct RestoreFlags {
     /// Make the change at once, without a trial
     #[arg(long)]
     pub(crate) now: bool,
-    /// Accepted as in other commands; the change is still a trial, unless you add --now
+    /// Accepted as in other commands; it does not replace --now
     #[arg(short = 'y', long = "yes", hide = true)]
     _yes: bool,
     /// With --now: wait until every host has reported that it enforces the change
@@ -109,10 +109,10 @@ pub(crate) struct RestoreFlags {
     #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
     #[arg(help_heading = CHECKS)]
     pub(crate) timeout: Duration,
-    /// Enforce the change only for this time (5s to 1h), unless you confirm it
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "60s", conflicts_with = "now")]
+    /// Enforce the change only for this time (5s to 1h), unless you confirm it [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "now")]
     #[arg(help_heading = TRIAL)]
-    pub(crate) confirm: Duration,
+    pub(crate) confirm: Option<Duration>,
     /// Keep the change unless it stops a connection
     #[arg(long, conflicts_with_all = ["now", "detach"], help_heading = TRIAL)]
     pub(crate) keep_if_quiet: bool,
@@ -125,6 +125,13 @@ pub(crate) struct RestoreFlags {
     /// You are at the console of this host, so the change cannot lock you out
     #[arg(long, conflicts_with = "now", help_heading = TRIAL)]
     pub(crate) at_console: bool,
+}
+
+impl RestoreFlags {
+    /// Whether the command line has a flag that only a trial can honour.
+    pub(crate) fn asks_for_trial(&self) -> bool {
+        self.confirm.is_some() || self.keep_if_quiet || self.detach || !self.probe.is_empty()
+    }
 }
 
 #[derive(Debug, clap::Args)]

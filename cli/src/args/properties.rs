@@ -67,11 +67,25 @@ impl Command {
 
     /// Whether the command can close SSH for everybody, so that the node should know its ports. Finding them takes a moment.
     pub(crate) fn can_close_ssh(&self) -> bool {
-        self.changes()
+        (self.changes() || self.replaces_rules())
             && !matches!(
                 self,
                 Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_)
             )
+    }
+
+    /// Whether the command changes the rules of a host without a write of objects.
+    pub(crate) fn replaces_rules(&self) -> bool {
+        use cluster::Member::{Remove, Replace, Restrict};
+
+        matches!(
+            self,
+            Command::Join(_)
+                | Command::Recover(_)
+                | Command::Cluster(cluster::Cluster::Resume { .. })
+                | Command::Member(Remove(_) | Replace { .. } | Restrict { .. })
+                | Command::Snapshot(cluster::Snapshot::Restore(_))
+        )
     }
 
     /// Whether `--json` can describe the result: the command changes objects, or the cluster itself.

@@ -10,6 +10,7 @@ use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
 use crate::console::Console;
 use crate::error::ClientError;
+use crate::write::gate;
 
 /// The HTTP codes after which a retry can succeed: too many requests, unavailable, timeout, and a full disk.
 const TEMPORARY: [u16; 4] = [429, 503, 504, 507];
@@ -36,7 +37,11 @@ async fn create_command(socket: &Path, entry: &Entry) -> Result<(), ClientError>
     let mut client = Client::new(&Connection::Socket(socket.to_owned()), options, &Console::silent())?;
     client.set_session(entry.session.clone());
     client.set_tun_ports(entry.tun_ports.clone());
-    client.create(PATH, &json!({"spec": entry.spec})).await?;
+
+    let checked = gate::for_blocks(&entry.spec);
+    let checked =
+        checked.ok_or_else(|| ClientError::Local("only a block or an unblock can be queued".into()))?;
+    client.create(&checked, PATH, &json!({"spec": entry.spec})).await?;
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The HTTP client for the API of a cluster: over the Unix socket of a node, or over TLS to one of several servers.
 //!
-//! `api_path` builds the paths, `transport` opens connections, `retry` decides whether a request is sent again, and `response`
+//! `requests` has the requests with a body, and `route` says which of them need the permit of the gate. `api_path` builds the paths,
+//! `transport` opens connections, `retry` decides whether a request is sent again, and `response`
 //! reads the result. `events` and `download` read the two long responses: watches and snapshots.
 //!
 //! Every write has a request id, and the members answer a second request with the same id without a second effect. So
@@ -11,8 +12,10 @@ pub(crate) mod api_path;
 mod download;
 mod events;
 mod idle;
+mod requests;
 mod response;
 mod retry;
+pub(crate) mod route;
 mod transport;
 mod warnings;
 
@@ -48,6 +51,7 @@ use crate::output::printable;
 
 pub(crate) use events::EventStream;
 use idle::IdleConnection;
+pub(crate) use requests::Repeat;
 use response::{RESPONSE_TIMEOUT, connection_error, read_response, read_response_in_time};
 use retry::{Attempt, Decision, Retry};
 use transport::Transport;
@@ -132,7 +136,7 @@ impl Client {
 
     /// GETs an object or a list.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.request(Method::GET, path, None).await
+        self.request(Method::GET, path, None, Repeat::Allowed).await
     }
 
     /// GETs an object from the first server that returns one. Each server is asked once.
@@ -148,40 +152,6 @@ impl Client {
         self.warnings.withdraw();
         self.warnings.add(earlier.into_iter());
         result
-    }
-
-    /// POSTs a new object to its collection.
-    pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
-        self.request(Method::POST, path, Some(object)).await
-    }
-
-    /// The same for a long response, which is read much faster without a [`Value`].
-    pub(crate) async fn create_as<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        object: &Value,
-    ) -> Result<T, ClientError> {
-        self.request(Method::POST, path, Some(object)).await
-    }
-
-    /// PUTs an object in place of the stored one.
-    pub(crate) async fn replace(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
-        self.request(Method::PUT, path, Some(object)).await
-    }
-
-    /// PATCHes an object with a merge patch.
-    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<Value, ClientError> {
-        self.request(Method::PATCH, path, Some(patch)).await
-    }
-
-    /// The same, but a request that may have taken effect is not repeated at another server.
-    pub(crate) async fn merge_once(&self, path: &str, patch: &Value) -> Result<Value, ClientError> {
-        self.attempt(Method::PATCH, path, Some(patch), Retry::new(self.transport.servers(), false)).await
-    }
-
-    /// DELETEs an object. The options contain preconditions and `dryRun`.
-    pub(crate) async fn delete(&self, path: &str, options: &Value) -> Result<Value, ClientError> {
-        self.request(Method::DELETE, path, Some(options)).await
     }
 
     /// Opens a watch on a new connection.
@@ -336,25 +306,6 @@ impl Client {
             self.switch_server().await;
         }
         Err(last_error)
-    }
-
-    /// Sends a request, with the retries that are safe for it.
-    async fn request<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<T, ClientError> {
-        let repeatable = method == Method::GET || path.starts_with("/apis/");
-        let retry = Retry::new(self.transport.servers(), repeatable);
-        // This future is large, and would be a part of the future of every caller.
-        let response = Box::pin(self.attempt(method, path, body, retry)).await?;
-
-        // What remains are the writes of the admin API. They have no difference, and no revision.
-        if !repeatable && !path.contains("dryRun") {
-            self.outcome.record().changed = true;
-        }
-        Ok(response)
     }
 
     async fn attempt<T: DeserializeOwned>(

@@ -21,11 +21,11 @@ use crate::error::origin::Origin;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
+use crate::write::change::Change;
 use crate::write::forecast::Forecast;
-use crate::write::gate::Session;
+use crate::write::gate::{self, Checked, Objects, Session, warn_of_invalid_check};
 use crate::write::held_warnings::HeldWarnings;
-use crate::write::login_check;
-use crate::write::transaction::{self, Change};
+use crate::write::transaction;
 use crate::write::writer::{
     WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
 };
@@ -75,8 +75,10 @@ pub(crate) async fn run(
     }
 
     match Box::pin(batch.guard(env, &client, &planned, known, skip_exists)).await? {
-        Some(exit) => Ok(exit),
-        None => write_each(batch, env, &client, &manifests, skip_exists).await,
+        Guarded::Done(exit) => Ok(exit),
+        Guarded::OneByOne(checked) => {
+            write_each(batch, env, &client, &checked, &manifests, skip_exists).await
+        }
     }
 }
 
@@ -84,11 +86,12 @@ async fn write_each(
     mut batch: Batch<'_>,
     env: &mut Environment,
     client: &Client,
+    checked: &Checked,
     manifests: &[Manifest],
     skip_exists: bool,
 ) -> Result<ExitStatus, CommandError> {
     let verb = batch.verb;
-    let writer = Writer::new(client, batch.flags.dry_run);
+    let writer = Writer::new(client, checked);
     let progress = env.console.progress();
     let activity = progress.begin("");
     let mut warnings = HeldWarnings::new(env.console.warnings());
@@ -116,6 +119,14 @@ pub(crate) fn changes(verb: Verb, manifests: &[Manifest]) -> Result<Vec<Change>,
         Ok(Change::of_manifest(verb.infinitive(), manifest))
     };
     manifests.iter().map(change).collect()
+}
+
+/// What is left to do after the gate.
+pub(super) enum Guarded {
+    /// The changes were written or tried together.
+    Done(ExitStatus),
+    /// The caller writes them one by one.
+    OneByOne(Checked),
 }
 
 /// The results up to now.
@@ -149,8 +160,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Checks the changes for a lock-out, and makes them together if the operator needs that. `None` if the caller must write them one
-    /// by one. `known` has the changes that `ctl` refuses, and `skips` is the flag `--skip-exists` or `--skip-not-exists`.
+    /// Checks the changes for a lock-out, and makes them together if the operator needs that.
+    /// `known` has the changes that `ctl` refuses, and `skips` is the flag `--skip-exists` or `--skip-not-exists`.
     pub(super) async fn guard(
         &mut self,
         env: &mut Environment,
@@ -158,16 +169,17 @@ impl<'a> Batch<'a> {
         changes: &[Change],
         mut known: Forecast,
         skips: bool,
-    ) -> Result<Option<ExitStatus>, CommandError> {
+    ) -> Result<Guarded, CommandError> {
         if skips && changes.len() > transaction::LISTED_MAX && client.knows_ssh() {
             add_skipped(client, changes, &mut known).await?;
         }
 
-        let (risk, forecast) = login_check::of_batch(env, client, changes, known).await?;
-        if automatic::is_needed(env, client, &risk, self.flags.dry_run) {
+        let mut examined = gate::examine(env, client, Objects::Batch(changes, known)).await?;
+        let forecast = examined.forecast.take();
+        let Some(checked) = examined.direct(self.flags.dry_run.is_some()) else {
             let tried = for_trial(client, changes, &forecast.unwrap_or_default(), skips).await?;
-            return automatic::run(env, &risk, &tried).await.map(Some);
-        }
+            return automatic::run(env, &examined, &tried).await.map(Guarded::Done);
+        };
 
         // The guards of the node treat the deletion of a Node specially, but only outside of a transaction.
         let deletes_node =
@@ -177,11 +189,13 @@ impl<'a> Batch<'a> {
             Some(forecast)
                 if can_stop_halfway && !deletes_node && Session::of(env, client).is_ssh_terminal =>
             {
-                self.commit_accepted(env, client, changes, &forecast, skips).await.map(Some)
+                self.commit_accepted(env, client, &checked, changes, &forecast, skips)
+                    .await
+                    .map(Guarded::Done)
             }
             forecast => {
                 self.forecast = forecast;
-                Ok(None)
+                Ok(Guarded::OneByOne(checked))
             }
         }
     }
@@ -191,6 +205,7 @@ impl<'a> Batch<'a> {
         &mut self,
         env: &mut Environment,
         client: &Client,
+        checked: &Checked,
         changes: &[Change],
         forecast: &Forecast,
         skips: bool,
@@ -198,7 +213,7 @@ impl<'a> Batch<'a> {
         let accepted = forecast.written(changes);
         let mut written = BTreeMap::new();
         if !accepted.is_empty() {
-            let results = transaction::commit(client, &accepted, false).await?;
+            let results = transaction::commit(client, &accepted, checked).await?;
             written.extend(accepted.into_iter().map(|change| change.target).zip(results));
         }
 
@@ -258,12 +273,12 @@ impl<'a> Batch<'a> {
         client: &Client,
         changes: &[Change],
     ) -> Result<ExitStatus, CommandError> {
-        let risk = login_check::of_transaction(env, client, changes).await?;
-        if automatic::is_needed(env, client, &risk, self.flags.dry_run) {
-            return automatic::run(env, &risk, changes).await;
-        }
+        let examined = gate::examine(env, client, Objects::Transaction(changes)).await?;
+        let Some(checked) = examined.direct(self.flags.dry_run.is_some()) else {
+            return automatic::run(env, &examined, changes).await;
+        };
 
-        let results = transaction::commit(client, changes, self.flags.dry_run.is_some()).await?;
+        let results = transaction::commit(client, changes, &checked).await?;
         for (change, written) in changes.iter().zip(results) {
             if written.effect == Effect::Deleted && self.verb == Verb::Apply {
                 // A pruned object is always named, and does not count as applied.
@@ -362,11 +377,6 @@ impl<'a> Batch<'a> {
             matches!(entry.result, Err(_) | Ok(Effect::Skipped)) != forecast.refused.contains_key(&position)
         })
     }
-}
-
-fn warn_of_invalid_check(env: &mut Environment) {
-    let why = "the check assumed that other objects would be written too";
-    login_check::failed(env, ClientError::Local(why.into()));
 }
 
 /// Reads which changes will be skipped. A dry run names only the first ones, so a long file would need many dry runs.

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::args::{Delete, DryRun};
 use crate::client::Client;
 use crate::client::api_path::{collection_of, collection_path, with_query};
-use crate::commands::batch::Batch;
+use crate::commands::batch::{Batch, Guarded};
 use crate::commands::trial::start;
 use crate::commands::{kind, kind_and_names};
 use crate::enforcement::wait;
@@ -19,8 +19,9 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::object::{self, NamespaceFlags};
 use crate::output::summary::{Effect, Verb};
+use crate::write::change::Change;
 use crate::write::forecast::Forecast;
-use crate::write::transaction::Change;
+use crate::write::gate::Checked;
 use crate::write::writer::{WriteError, Writer, Written, check_allowed};
 
 /// One object to delete, and the version that it must have.
@@ -145,20 +146,24 @@ async fn delete_all(
         }
         return batch.commit(env, client, &changes).await;
     }
-    if let Some(client) = client
-        && let Some(exit) =
-            batch.guard(env, client, &changes, forbidden(deletions), args.skip_not_exists).await?
-    {
-        return Ok(exit);
+
+    let mut node = None;
+    if let Some(client) = client {
+        match batch.guard(env, client, &changes, forbidden(deletions), args.skip_not_exists).await? {
+            Guarded::Done(exit) => return Ok(exit),
+            Guarded::OneByOne(checked) => node = Some((client, checked)),
+        }
     }
 
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {
-        let result = match client {
+        let result = match &node {
             None => Ok(Written::local(Effect::Deleted)),
-            Some(client) if waits => delete_and_find_revision(args, client, deletion).await,
-            Some(client) => {
-                let writer = Writer::new(client, args.write.dry_run);
+            Some((client, checked)) if waits => {
+                delete_and_find_revision(args, client, checked, deletion).await
+            }
+            Some((client, checked)) => {
+                let writer = Writer::new(client, checked);
                 writer.delete(&deletion.target, deletion.version.as_deref(), args.skip_not_exists).await
             }
         };
@@ -179,12 +184,13 @@ fn forbidden(deletions: &[Deletion]) -> Forecast {
 async fn delete_and_find_revision(
     args: &Delete,
     client: &Client,
+    checked: &Checked,
     deletion: &Deletion,
 ) -> Result<Written, WriteError> {
     let before = wait::collection_version(client, &collection_of(&deletion.target))
         .await
         .map_err(WriteError::Unreachable)?;
-    let mut written = Writer::new(client, None)
+    let mut written = Writer::new(client, checked)
         .delete(&deletion.target, deletion.version.as_deref(), args.skip_not_exists)
         .await?;
     if written.effect == Effect::Deleted && written.revision == 0 {

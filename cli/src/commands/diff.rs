@@ -10,7 +10,8 @@ use similar::TextDiff;
 
 use crate::args::Diff;
 use crate::client::Client;
-use crate::client::api_path::{collection_of, collection_path, object_path, with_query};
+use crate::client::api_path::{collection_of, collection_path, object_path};
+use crate::client::route::DryRunOnly;
 use crate::commands::past;
 use crate::commands::prune;
 use crate::environment::Environment;
@@ -18,9 +19,10 @@ use crate::error::{ClientError, cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
+use crate::write::change::Change;
 use crate::write::plan::PlanRequest;
-use crate::write::transaction::Change;
 use crate::write::writer::check_name;
+use crate::write::writer::strict;
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -149,18 +151,16 @@ async fn difference(
     all: &[Manifest],
 ) -> Result<Option<String>, ClientError> {
     let target = &manifest.target;
-    let dry_run =
-        |path: &str| with_query(path, &[("fieldValidation", Some("Strict")), ("dryRun", Some("All"))]);
     let mut wanted = manifest.object.clone();
     object::take_version(&mut wanted);
     let (live, after) = match client.get(&object_path(target)).await {
         Ok(live) => {
             let object = object::merge_into_stored(&live, &wanted);
-            let after = client.replace(&dry_run(&object_path(target)), &object).await?;
+            let after = client.replace(&DryRunOnly, &strict(&object_path(target)), &object).await?;
             (Some(live), after)
         }
         Err(error) if error.is_not_found(target) => {
-            let created = client.create(&dry_run(&collection_of(target)), &wanted).await;
+            let created = client.create(&DryRunOnly, &strict(&collection_of(target)), &wanted).await;
             (None, created.or_else(|error| in_new_tier(manifest, all, &error).ok_or(error))?)
         }
         Err(error) => return Err(error),

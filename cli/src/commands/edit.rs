@@ -24,8 +24,8 @@ use crate::error::own_cause;
 use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, NamespaceFlags};
-use crate::write::login_check;
-use crate::write::transaction::Change;
+use crate::write::change::Change;
+use crate::write::gate::{self, Objects};
 use crate::write::writer::{WriteError, Writer};
 
 /// The start of each file. Lines with `#` are not part of the object.
@@ -60,20 +60,21 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         let parsed = parse(&edited, &target, &mut env.console);
         let changes = parsed.iter().map(|object| Change::new("replace", target.clone(), object.clone()));
         let changes = Vec::from_iter(changes);
-        let risk = match login_check::of_transaction(env, &client, &changes).await {
-            Ok(risk) => risk,
+        let examined = match gate::examine(env, &client, Objects::Transaction(&changes)).await {
+            Ok(examined) => examined,
             Err(error) => return Err(unsaved(error.into(), file)),
         };
 
-        let mut automatic_trial = None;
-        if args.trial.confirm.is_none() && automatic::is_needed(env, &client, &risk, None) {
-            automatic_trial = Some(automatic::announce(env, &risk, false));
-        }
-        let trial = automatic_trial.as_ref().unwrap_or(&args.trial);
-        let result = match (parsed, trial.confirm) {
-            (Ok(object), Some(duration)) => {
+        let direct = examined.direct(false).filter(|_| args.trial.confirm.is_none());
+        let result = match (parsed, direct) {
+            (Ok(object), None) => {
+                let automatic =
+                    args.trial.confirm.is_none().then(|| automatic::announce(env, examined.risk(), false));
+                let trial = automatic.as_ref().unwrap_or(&args.trial);
+                let duration = trial.confirm.unwrap_or_default();
+
                 let change = Change::new("replace", target, with_status(object, &stored));
-                return match start::run_with(env, client, trial, duration, &risk, &[change]).await {
+                return match start::run_with(env, client, trial, duration, &examined, &[change]).await {
                     Ok(ExitStatus::Success) if !trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
                         env.console.err(keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
@@ -82,9 +83,9 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                     Err(error) => Err(unsaved(error, file)),
                 };
             }
-            (Ok(object), None) => {
+            (Ok(object), Some(checked)) => {
                 let change = |stored: &Value| Ok(with_status(object.clone(), stored));
-                Writer::new(&client, None).change("edit", &target, &change).await
+                Writer::new(&client, &checked).change("edit", &target, &change).await
             }
             (Err(error), _) => Err(WriteError::Refused(error.into())),
         };

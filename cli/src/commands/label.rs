@@ -1,6 +1,5 @@
 //! `label`: sets or removes labels of hosts, or of objects of one kind. All labels of one object change in one write.
 
-use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::protection::{check_label, endpoint_key, is_own_endpoint};
 use appliance_resources::{HostEndpoint, Kind, Message};
 use serde_json::{Value, json};
@@ -19,9 +18,9 @@ use crate::object::NamespaceFlags;
 use crate::output::summary::Effect;
 use crate::response::decode;
 use crate::views::plan::PlanView;
-use crate::write::login_check;
+use crate::write::change::Change;
+use crate::write::gate::{self, Checked, Objects};
 use crate::write::plan::PlanRequest;
-use crate::write::transaction::Change;
 use crate::write::writer::{WriteError, Writer};
 
 /// The change of one label.
@@ -75,28 +74,28 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
 
     if args.impact {
         env.console.omits_plan_warnings = env.console.screen().is_some();
-        login_check::of_updates(env, &client, &changes(&objects)).await?;
+        gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
         client.outcome().record().changed =
             objects.iter().any(|object| object.change.object != object.stored);
         return question.print_impact(env, &client).await.map(|()| ExitStatus::Success);
     }
 
-    let risk = if is_offline {
-        Risk::None
-    } else {
-        login_check::of_updates(env, &client, &changes(&objects)).await?
-    };
-    if automatic::is_needed(env, &client, &risk, args.write.dry_run) {
-        for object in &mut objects {
-            *object = request.read(&client, args, &object.name, true).await?;
+    let mut checked = None;
+    if !is_offline {
+        let examined = gate::examine(env, &client, Objects::Updates(&changes(&objects))).await?;
+        checked = examined.direct(args.write.dry_run.is_some());
+        if checked.is_none() {
+            for object in &mut objects {
+                *object = request.read(&client, args, &object.name, true).await?;
+            }
+            return automatic::run(env, &examined, &changes(&objects)).await;
         }
-        return automatic::run(env, &risk, &changes(&objects)).await;
     }
 
     let mut revision = 0;
     for object in &objects {
-        if !is_offline {
-            revision = revision.max(request.write(&client, args, object).await?);
+        if let Some(checked) = &checked {
+            revision = revision.max(request.write(&client, checked, object).await?);
         }
         request.print(env, args, object);
     }
@@ -190,12 +189,16 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the revision.
-    async fn write(&self, client: &Client, args: &Label, object: &Labelled) -> Result<u64, CommandError> {
+    async fn write(
+        &self,
+        client: &Client,
+        checked: &Checked,
+        object: &Labelled,
+    ) -> Result<u64, CommandError> {
         let what = &object.what;
         let change = |stored: &Value| self.apply(what, stored);
 
-        let result =
-            Writer::new(client, args.write.dry_run).change("update", &object.change.target, &change).await;
+        let result = Writer::new(client, checked).change("update", &object.change.target, &change).await;
         let cannot_label = Message::from(format!("Cannot label {}: ", object.name));
         let written = result.map_err(|error| match error {
             // calicoctl hides this cause.
@@ -210,7 +213,7 @@ impl<'a> Request<'a> {
         if self.kind == Kind::Node && written.effect == Effect::Unchanged {
             for (key, _) in &self.labels {
                 revision =
-                    revision.max(label_protection(client, args, &object.name, key, &object.stored).await?);
+                    revision.max(label_protection(client, checked, &object.name, key, &object.stored).await?);
             }
         }
         Ok(revision)
@@ -253,7 +256,7 @@ impl LabelChange<'_> {
 /// Copies a label that a Node has already to its protection, where an operator may have changed it. Returns the revision.
 async fn label_protection(
     client: &Client,
-    args: &Label,
+    checked: &Checked,
     host: &str,
     key: &str,
     node: &Value,
@@ -268,7 +271,7 @@ async fn label_protection(
     }
     let change =
         |stored: &Value| change_label(host, key, LabelChange::Set { value, overwrite: true }, stored);
-    let written = Writer::new(client, args.write.dry_run).change("update", &target, &change).await;
+    let written = Writer::new(client, checked).change("update", &target, &change).await;
     Ok(written.map_err(|error| error.into_command_error(format!("failed to update {target}: ")))?.revision)
 }
 

@@ -1,11 +1,11 @@
 //! The commands, one file each. A command uses the client, formats the result with `output` and prints it to the
 //! console.
 //!
-//! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. Changes of single
-//! objects use `writer`, and those of many objects in one revision `transaction`. `trial` tries them for a limited time. `cluster` and
+//! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. `trial` tries a change for a
+//! limited time. `cluster` and
 //! `endpoint` have sub-commands. `firewall` has the commands that need no manifest. `past` reads the objects of an earlier revision.
 //!
-//! Before a write, `login_check` asks the node for its risk, and `gate` decides whether it becomes a trial.
+//! Each change of rules passes the gate in [`crate::write`].
 
 mod advice;
 mod batch;

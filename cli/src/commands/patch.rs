@@ -23,8 +23,8 @@ use crate::error::refusal;
 use crate::error::refusal::Refusal;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
-use crate::write::login_check;
-use crate::write::transaction::Change;
+use crate::write::change::Change;
+use crate::write::gate::{self, Objects};
 use crate::write::writer::{self, WriteError, Writer};
 
 pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -63,14 +63,16 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let stored = stored.map_err(|error| patch_error(refusal("patch", &target, &error)))?;
         check(change(&stored).map_err(patch_error)?).map_err(patch_error)?;
     } else {
+        let mut changes = Vec::new();
         if KINDS.contains(&kind) {
-            let changes = [replacement(&client, &target, &change).await?];
-            let risk = login_check::of_updates(env, &client, &changes).await?;
-            if automatic::is_needed(env, &client, &risk, args.write.dry_run) {
-                return automatic::run(env, &risk, &changes).await;
-            }
+            changes.push(replacement(&client, &target, &change).await?);
         }
-        let result = Writer::new(&client, args.write.dry_run).change("patch", &target, &change).await;
+        let examined = gate::examine(env, &client, Objects::Updates(&changes)).await?;
+        let Some(checked) = examined.direct(args.write.dry_run.is_some()) else {
+            return automatic::run(env, &examined, &changes).await;
+        };
+
+        let result = Writer::new(&client, &checked).change("patch", &target, &change).await;
         revision = match result {
             Ok(written) => written.revision,
             Err(WriteError::Refused(refusal)) => return Err(patch_error(refusal).into()),

@@ -17,7 +17,7 @@ use crate::manifest::{self, Manifest};
 use crate::object;
 use crate::output::first_names;
 use crate::output::summary::Verb;
-use crate::write::transaction::Change;
+use crate::write::change::Change;
 
 /// These belong to the cluster, whatever their labels are. The endpoints of a Node would be deleted with it.
 const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];

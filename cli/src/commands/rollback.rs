@@ -1,5 +1,7 @@
 //! `rollback` restores the policy of an earlier revision, and `undo` takes one change back. Both make one new revision, by default
-//! after a trial.
+//! after a trial. At a terminal, an `undo` that can lock nobody out needs none.
+
+use std::time::Duration;
 
 use appliance_planner::rollback;
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, RollbackSpec};
@@ -23,10 +25,13 @@ use crate::views::page::Page;
 use crate::views::plan::PlanView;
 use crate::views::screen::Tone;
 use crate::views::words::since;
-use crate::write::gate::{Choice, WriteKind, WriteMode};
+use crate::write::gate::{self, Choice, Passage, WriteKind};
 
 /// How the names of the nodes begin as authors.
 const SYSTEM: &str = "system:";
+
+/// The duration of the trial without `--confirm`.
+const TRIAL: Duration = Duration::from_secs(60);
 
 /// How a change is printed. Scripts read the objects that `rollback` names.
 #[derive(Clone, Copy, PartialEq)]
@@ -112,19 +117,24 @@ async fn restore(
         }
     };
 
-    command.kind = WriteKind::Restore;
+    let mut kind = WriteKind::Restore;
+    if shown == Shown::Commands && !is_dry_run && !flags.now && !flags.asks_for_trial() && plan.is_some() {
+        let changes = command.changes().await?;
+        kind = gate::kind_of_undo(env, &command.client, changes).await;
+    }
+
     let choice = Choice { is_dry_run, now: flags.now, confirm: false };
-    if command.mode(env, choice).await? != WriteMode::Direct {
+    let Passage::Direct(checked) = command.pass(env, kind, choice).await? else {
         let flags = TrialFlags {
-            confirm: Some(flags.confirm),
+            confirm: Some(flags.confirm.unwrap_or(TRIAL)),
             keep_if_quiet: flags.keep_if_quiet,
             probe: flags.probe.clone(),
             detach: flags.detach,
             at_console: flags.at_console,
         };
         return command.try_out(env, &flags, report).await;
-    }
-    let status = command.write(env, is_dry_run).await?;
+    };
+    let status = command.write(env, &checked).await?;
     report(env, &status);
     if flags.impact {
         command.print_impact(env, &status, false).await?;

@@ -4,18 +4,16 @@ use appliance_protocol::queries::impact::SeverStatus;
 use serde_json::json;
 
 use crate::args::Sever;
-use crate::client::api_path::with_query;
+use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 use crate::{facts, output};
 
-const PATH: &str = "/apis/appliance/v1/severs";
-
 pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let answer =
-        client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
+    let parameters = if args.dry_run { "dryRun=All" } else { "" };
+    let answer = client.query(Query::Severs, parameters, &json!({})).await?;
     let SeverStatus { connections, .. } = decode(&answer["status"])?;
 
     let title = match (args.dry_run, env.console.screen()) {

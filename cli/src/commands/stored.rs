@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::api_path::{collection_path, object_path};
+use crate::client::route::Query;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 
@@ -32,14 +33,20 @@ pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, Com
 }
 
 /// Creates an object of a kind that is not stored, and returns its status.
-pub(super) async fn query(client: &Client, plural: &str, spec: Value) -> Result<Value, CommandError> {
-    query_as(client, plural, spec).await
+pub(super) async fn query(
+    client: &Client,
+    query: Query,
+    parameters: &str,
+    spec: Value,
+) -> Result<Value, CommandError> {
+    query_as(client, query, parameters, spec).await
 }
 
 /// The same with the type of the status.
 pub(super) async fn query_as<T: DeserializeOwned>(
     client: &Client,
-    plural: &str,
+    query: Query,
+    parameters: &str,
     spec: Value,
 ) -> Result<T, CommandError> {
     #[derive(Deserialize)]
@@ -48,9 +55,8 @@ pub(super) async fn query_as<T: DeserializeOwned>(
     }
 
     let _activity = client.progress().begin("asking the hosts");
-    let path = format!("/apis/appliance/v1/{plural}");
 
-    match client.create_as::<Created<T>>(&path, &json!({"spec": spec})).await {
+    match client.query_as::<Created<T>>(query, parameters, &json!({"spec": spec})).await {
         Err(ClientError::Api(error)) if error.code == 404 => {
             Err("the node is too old for this command; upgrade it".into())
         }

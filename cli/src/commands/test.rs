@@ -10,14 +10,13 @@ use appliance_resources::expiry::Time;
 use serde_json::json;
 
 use crate::args::{Test, TestFormat};
+use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::test_report;
 use crate::response::decode;
 use crate::write::writer::check_offline;
-
-const PATH: &str = "/apis/appliance/v1/testruns";
 
 pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (cases, place) = if args.input.filename.is_some() {
@@ -28,7 +27,7 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
         manifest::warn(&manifests, &mut env.console);
         (cases, "the input")
     } else {
-        let answer = env.client()?.create(PATH, &json!({})).await?;
+        let answer = env.client()?.query(Query::TestRuns, "", &json!({})).await?;
         (decode::<TestRunStatus>(&answer["status"])?.cases, "the cluster")
     };
     if cases.is_empty() {

@@ -17,6 +17,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::args::{Trace, TraceFormat};
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::past;
 use crate::environment::Environment;
 use crate::error::ClientError;
@@ -28,8 +29,6 @@ use crate::services::Services;
 use crate::views::trace::{self as view, Asked};
 use crate::write::writer::check_offline;
 use crate::{fleet, manifest};
-
-const PATH: &str = "/apis/appliance/v1/traces?lagging=true";
 
 /// Upper limit for the pairs of hosts that labels stand for.
 const PAIRS_MAX: usize = 32;
@@ -55,7 +54,10 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
         spec["from"] = from.as_str().into();
         spec["to"] = to.as_str().into();
         let request = json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec});
-        let mut answer = client.create(PATH, &request).await.map_err(|error| explain(args, error))?;
+        let mut answer = client
+            .query(Query::Traces, "lagging=true", &request)
+            .await
+            .map_err(|error| explain(args, error))?;
 
         if has_labels && args.output == TraceFormat::Text && env.console.screen().is_none() {
             env.console.out(&format!("From {from} to {to}:\n"));

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use appliance_host::sockets::ssh;
-use appliance_resources::text;
+use appliance_resources::{Message, text};
 use rustix::termios::{
     LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, tcflush, tcgetattr, tcsetattr,
 };
@@ -25,7 +25,7 @@ use crate::args::{Args, Command, ConnectionFlags, Form};
 use crate::client::{Client, ClientOptions};
 use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
-use crate::environment::offline::Offline;
+use crate::environment::offline::{Logins, Offline};
 use crate::environment::session::ssh_connection;
 use crate::exit::CommandError;
 
@@ -187,6 +187,16 @@ impl Environment {
         self.read_yes()
     }
 
+    /// Asks a question that a script must answer with `--yes`.
+    pub(crate) fn confirm(&mut self, question: Message) -> Result<(), CommandError> {
+        if !self.interactive {
+            return Err(question.then("\nnothing was changed: confirm with --yes").into());
+        }
+
+        self.console.err(question.then("\nContinue? Type yes: "));
+        if self.read_yes()? { Ok(()) } else { Err("nothing was changed".into()) }
+    }
+
     /// Reads the answer to a question whose default is no.
     pub(crate) fn read_yes(&mut self) -> Result<bool, CommandError> {
         Ok(["y", "yes"].contains(&self.read_line()?.to_lowercase().as_str()))
@@ -266,6 +276,20 @@ impl Environment {
         Ok(client)
     }
 
+    /// How the operator has logged in, for a command that has no node to tell.
+    pub(crate) fn logins(&self) -> Logins {
+        let named = (self.ssh_connection)().and_then(|text| text.parse().ok());
+        let login_ports = if self.counts_logins { session::login_ports() } else { BTreeSet::new() };
+
+        let mut sessions = session::connections_to(&login_ports);
+        if sessions.is_empty() {
+            sessions.extend(named);
+        }
+
+        let ssh_ports = if sessions.is_empty() { Vec::from_iter((self.ssh_ports)()) } else { Vec::new() };
+        Logins { sessions, ssh_ports, tun_ports: session::tun_ports(named, &login_ports) }
+    }
+
     /// Tells the local node what it cannot see of the operator's SSH connections.
     fn describe_logins(&self, client: &mut Client) {
         if !client.is_local() {
@@ -289,7 +313,7 @@ fn counts_logins(args: &Args) -> bool {
         }
         Some(Command::Unblock(unblock)) => unblock.by.is_none(),
         Some(Command::Dashboard(_)) => true,
-        Some(command) => command.changes(),
+        Some(command) => command.changes() || command.replaces_rules(),
         None => false,
     }
 }

@@ -4,30 +4,63 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_host::sockets::connections::TcpConnection;
+use appliance_protocol::admin_plan::AdminPlan;
 use appliance_protocol::members::Switch;
 use appliance_protocol::snapshot::{Restored, SnapshotSummary};
 use appliance_resources::Message;
 use appliance_resources::network::HostNetwork;
 
+use crate::client::route::Permit;
+
 /// The new cluster, and a warning if this host may keep its last rules.
 type Restoration = (Restored, Option<Message>);
+
+/// The arguments are the data directory and the request. The result is the node name.
+type Join = fn(&dyn Permit, Option<String>, &Switch) -> Result<String, String>;
 
 /// The functions. Their errors are only printed.
 #[derive(Clone, Copy, Debug)]
 pub struct Offline {
     /// Verifies a whole snapshot file.
     pub inspect: fn(&Path) -> Result<SnapshotSummary, String>,
+    /// Compares the last rules of this host with those after a join or a restore. It must be called outside of a runtime.
+    pub plan: fn(StoppedChange, Logins) -> Result<AdminPlan, String>,
     /// Creates a data directory from a snapshot.
-    pub restore: fn(RestoreArgs) -> Result<Restoration, String>,
+    pub restore: fn(&dyn Permit, RestoreArgs) -> Result<Restoration, String>,
     /// Writes a reseed request into the data directory of a stopped node. Returns the message for the operator.
     pub reseed: fn(&Path) -> Result<String, String>,
     /// Joins a cluster with a data directory that has no member; `None` for that of the settings. Returns the node name. It must
     /// be called outside of a runtime.
-    pub join: fn(Option<String>, &Switch) -> Result<String, String>,
+    pub join: Join,
     /// Tries the kernel modules that the rules use. The error says why nft does not work.
     pub try_modules: fn() -> Result<Vec<TriedModule>, String>,
     /// Reads the interfaces and routes of this host.
     pub network: fn() -> std::io::Result<HostNetwork>,
+}
+
+/// A change of this host while its node is stopped.
+pub enum StoppedChange {
+    /// `join`.
+    Join {
+        /// `None` for that of the settings.
+        data_dir: Option<String>,
+        /// The request.
+        request: Switch,
+    },
+    /// `snapshot restore`.
+    Restore(RestoreArgs),
+}
+
+/// How the operator has logged in to this host.
+#[derive(Debug, Default)]
+pub struct Logins {
+    /// The SSH connections that count as the operator's.
+    pub sessions: Vec<TcpConnection>,
+    /// Without a session: the ports of the SSH server.
+    pub ssh_ports: Vec<u16>,
+    /// The ports of the programs whose tun devices carry the sessions, in the text form of `TunPorts`.
+    pub tun_ports: Option<String>,
 }
 
 /// The arguments of `snapshot restore`.

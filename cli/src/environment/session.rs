@@ -43,10 +43,7 @@ pub(crate) fn login_ports() -> BTreeSet<u16> {
 /// The ports of the programs whose tun devices carry the `named` session, or the connections to the [`login_ports`].
 pub(crate) fn tun_ports(named: Option<TcpConnection>, login_ports: &BTreeSet<u16>) -> Option<String> {
     let mut sessions = Vec::from_iter(named);
-    if !login_ports.is_empty() {
-        let open = established().unwrap_or_default();
-        sessions.extend(open.into_iter().filter(|login| login_ports.contains(&login.local.port())));
-    }
+    sessions.extend(connections_to(login_ports));
 
     let links = sessions.iter().filter_map(Link::of_connection);
     let devices: BTreeSet<String> = links.filter(Link::is_tun).map(|link| link.name).collect();
@@ -55,6 +52,16 @@ pub(crate) fn tun_ports(named: Option<TcpConnection>, login_ports: &BTreeSet<u16
         return None;
     }
     Some(TunPorts::find(&devices).to_string())
+}
+
+/// The open connections from other machines to these ports.
+pub(crate) fn connections_to(ports: &BTreeSet<u16>) -> Vec<TcpConnection> {
+    if ports.is_empty() {
+        return Vec::new();
+    }
+
+    let open = established().unwrap_or_default();
+    open.into_iter().filter(|login| ports.contains(&login.local.port()) && !login.is_internal()).collect()
 }
 
 /// A parent outside of the PID namespace has the id 0.

@@ -3,6 +3,7 @@
 //! A printer chooses its layout and its colours by the type of a row, and never by its words. Nothing here uses a printer.
 
 pub(crate) mod ca;
+pub(crate) mod consequences;
 pub(crate) mod duration;
 pub(crate) mod fact;
 pub(crate) mod host;

@@ -87,21 +87,9 @@ impl Wording {
     }
 
     fn rows(self, all: &[ChangedRow]) -> Vec<PlanRow> {
-        // DHCP and IGMP have rows only because they stay open for some packets while all other ports open or close.
-        let is_implied = |row: &ChangedRow| {
-            let mut shares = row.before.passing().chain(row.after.passing());
-            let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);
-
-            (row.is_housekeeping()
-                || is_forwarded_dhcp(row)
-                || (is_for_network && row.target.program.is_none()))
-                && row.losers.is_empty()
-                && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
-        };
-
         let mut rows = Vec::new();
         let mut omitted = 0;
-        for row in all.iter().filter(|row| self.is_wide || is_rest(row) || !is_implied(row)) {
+        for row in all.iter().filter(|row| self.is_wide || !is_implied(row, all)) {
             let is_important = !row.losers.is_empty() || row.target.program.is_some() || is_rest(row);
             if is_important || rows.len() < self.limit(ROWS_MAX) {
                 rows.push(self.row(row, all));
@@ -238,8 +226,20 @@ impl Wording {
     }
 }
 
+/// Whether a row says nothing new: DHCP and IGMP have rows only because they stay open for some packets while all other ports open or
+/// close.
+pub(super) fn is_implied(row: &ChangedRow, all: &[ChangedRow]) -> bool {
+    let mut shares = row.before.passing().chain(row.after.passing());
+    let is_for_network = shares.any(|share| share.decision.cause == Cause::Network);
+
+    (row.is_housekeeping() || is_forwarded_dhcp(row) || (is_for_network && row.target.program.is_none()))
+        && !is_rest(row)
+        && row.losers.is_empty()
+        && all.iter().any(|other| other.target.way == row.target.way && is_rest(other))
+}
+
 /// Whether this is the row of all other ports.
-fn is_rest(row: &ChangedRow) -> bool {
+pub(super) fn is_rest(row: &ChangedRow) -> bool {
     matches!(row.target.ports, Ports::AllOthers { .. })
 }
 
@@ -255,7 +255,7 @@ fn is_forwarded_dhcp(row: &ChangedRow) -> bool {
 }
 
 /// `10.0.0.2 (web1, connected)`. `None` without an address.
-fn client(loser: &LostClient) -> Option<String> {
+pub(super) fn client(loser: &LostClient) -> Option<String> {
     let address = loser.address?;
 
     let mut remarks = Vec::from_iter(loser.name.as_deref());

@@ -1,6 +1,6 @@
 //! The options of a join token, as the flags of `token create`.
 
-use appliance_planner::text;
+use appliance_planner::{text, token_options};
 use appliance_protocol::credentials::TokenInfo;
 
 /// The labels and the options with which a host is protected when it joins.
@@ -21,18 +21,10 @@ fn in_days(seconds: u64) -> String {
 
 /// The flags besides the labels and the limits of the token.
 pub(crate) fn options(token: &TokenInfo) -> String {
-    let protect = token.protect.clone().unwrap_or_default();
-    let flags = [
-        ("--allow", protect.allow),
-        ("--ssh-from", protect.ssh_from.unwrap_or_default()),
-        ("--ssh-on", protect.ssh_on.unwrap_or_default()),
-        ("--ssh-port", protect.ssh_ports.iter().map(u16::to_string).collect()),
-        ("--outgoing", Vec::from_iter(protect.outgoing)),
-        ("--forward", Vec::from_iter(protect.forward)),
-        ("--guests", protect.guests.unwrap_or_default()),
-        ("--ephemeral", Vec::from_iter(token.ephemeral_seconds.map(in_days))),
-    ];
+    let mut words = token_options::option_flags(&token.protect.clone().unwrap_or_default());
+    if let Some(seconds) = token.ephemeral_seconds {
+        words.extend(["--ephemeral".to_owned(), in_days(seconds)]);
+    }
 
-    let given = flags.iter().filter(|(_, values)| !values.is_empty());
-    Vec::from_iter(given.map(|(flag, values)| format!("{flag} {}", values.join(",")))).join(" ")
+    words.join(" ")
 }

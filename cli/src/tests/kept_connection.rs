@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::client::route::{Admin, Query};
 use crate::client::{Client, ClientOptions};
 use crate::config::Connection;
 use crate::console::Console;
@@ -35,7 +36,7 @@ async fn connected() -> (Client, UnixStream, UnixListener, TempDir) {
         Client::new(&Connection::Socket(socket), ClientOptions::default(), &Console::silent()).unwrap();
 
     let first = thread::spawn(move || (answer_once(&listener), listener));
-    client.create("/preview", &json!({})).await.expect("the first response");
+    client.query(Query::Impacts, "", &json!({})).await.expect("the first response");
 
     let (connection, listener) = first.join().expect("the first connection");
     (client, connection, listener, folder)
@@ -43,7 +44,10 @@ async fn connected() -> (Client, UnixStream, UnixListener, TempDir) {
 
 async fn assert_write_uses_a_new_connection(client: &Client, listener: UnixListener) {
     let _second = thread::spawn(move || answer_once(&listener));
-    assert_eq!(client.create("/change", &json!({})).await.expect("the second response"), json!({}));
+    assert_eq!(
+        client.administer(Admin::CreateToken, &json!({})).await.expect("the second response"),
+        json!({})
+    );
 }
 
 #[tokio::test]

@@ -129,7 +129,8 @@ const NOW: time::OffsetDateTime = time::macros::datetime!(2026-01-01 00:00 UTC);
 /// Functions that know one valid snapshot and return their arguments.
 const OFFLINE: crate::Offline = crate::Offline {
     network: || Ok(Default::default()),
-    join: |_, _| Err("no data directory".into()),
+    plan: |_, _| Ok(Default::default()),
+    join: |_, _, _| Err("no data directory".into()),
     try_modules: || Ok(Vec::new()),
     inspect: |file| match file.file_name().is_some_and(|name| name == "good.snapshot") {
         true => {
@@ -143,7 +144,7 @@ const OFFLINE: crate::Offline = crate::Offline {
         }
         false => Err(format!("{}: its hash does not match", file.display())),
     },
-    restore: |args| {
+    restore: |_, args| {
         let node = args.node_name.unwrap_or_default();
         Ok((Restored { node, revision: 42 + args.revision_jump, ..Restored::default() }, None))
     },

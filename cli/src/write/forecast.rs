@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::error::refusal::Refusal;
-use crate::write::transaction::{self, Change};
+use crate::write::change::Change;
+use crate::write::transaction;
 
 #[derive(Default)]
 pub(crate) struct Forecast {

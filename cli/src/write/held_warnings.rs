@@ -6,11 +6,13 @@
 use appliance_resources::Message;
 
 use crate::client::Client;
+use crate::client::route::DryRunOnly;
 use crate::console::Warnings;
 use crate::manifest::Manifest;
 use crate::object;
 use crate::output::summary::Effect;
-use crate::write::transaction::{self, Change};
+use crate::write::change::Change;
+use crate::write::transaction;
 use crate::write::writer::{WriteError, Written};
 
 pub(crate) struct HeldWarnings {
@@ -40,7 +42,7 @@ impl HeldWarnings {
             return;
         }
         let is_judged_again =
-            self.accepted.len() > 1 && transaction::commit(client, &self.accepted, true).await.is_ok();
+            self.accepted.len() > 1 && transaction::commit(client, &self.accepted, &DryRunOnly).await.is_ok();
         // The dry run changes nothing, so it does not repeat the warnings about a change, such as a broken test.
         if is_judged_again {
             self.texts.retain(|text| !self.console.is_of_state(&text.to_string()));

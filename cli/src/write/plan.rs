@@ -7,13 +7,12 @@ use appliance_analysis::policy_tests::CaseReport;
 use appliance_host::sockets::listeners;
 use appliance_protocol::queries::impact::ImpactStatus;
 use appliance_protocol::queries::plan::{AccessPlan, PlanStatus};
-use appliance_resources::{Kind, Message};
+use appliance_resources::{Kind, Message, TrialSpec};
 use serde_json::{Value, json};
 
-use super::login_check::{IMPACTS, impact_spec};
-use super::transaction::Change;
+use super::change::{Change, impact_spec};
 use crate::client::Client;
-use crate::client::api_path::with_query;
+use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -52,6 +51,13 @@ impl PlanRequest {
         PlanRequest { spec: impact_spec(changes), wants_advice: false, is_wide: false, is_strict: false }
     }
 
+    pub(crate) fn of_trial(trial: &TrialSpec) -> PlanRequest {
+        PlanRequest {
+            spec: json!({"objects": trial.put, "delete": trial.delete}),
+            ..PlanRequest::of(Vec::new())
+        }
+    }
+
     pub(crate) fn of_join(host: &str) -> PlanRequest {
         PlanRequest { spec: json!({"joined": host}), wants_advice: true, is_wide: false, is_strict: false }
     }
@@ -61,15 +67,18 @@ impl PlanRequest {
     pub(crate) async fn for_terminal(&self, env: &mut Environment, client: &Client) -> Option<Planned> {
         env.console.screen()?;
 
-        let planned = self.ask(client, Parts::OnlyPlan).await.and_then(|status| self.read(client, &status));
-        let planned = planned.unwrap_or_else(|error| {
-            let why = CommandError::from(error).message;
-            env.console.warn(Message::from("it is not known what this change opens or closes: ").then(why));
+        let planned = self.fetch(client).await.unwrap_or_else(|error| {
+            env.console.warn(unknown_effect(CommandError::from(error).message));
             None
         })?;
 
         env.console.omits_plan_warnings = planned.plan.has_all_rows();
         Some(planned)
+    }
+
+    /// `None` for an older node.
+    pub(crate) async fn fetch(&self, client: &Client) -> Result<Option<Planned>, ClientError> {
+        self.read(client, &self.ask(client, Parts::OnlyPlan).await?)
     }
 
     /// `--impact`.
@@ -100,7 +109,7 @@ impl PlanRequest {
         // The verdicts of endpoints do not show a connection that only gets another translation.
         if parts == Parts::WithoutPlan
             && self.changes_nat()
-            && let Some(planned) = self.read(client, &self.ask(client, Parts::OnlyPlan).await?)?
+            && let Some(planned) = self.fetch(client).await?
         {
             env.console.out(&output::impact::of_nat(planned.plan));
         }
@@ -118,15 +127,15 @@ impl PlanRequest {
 
     async fn ask(&self, client: &Client, parts: Parts) -> Result<Value, ClientError> {
         let _activity = client.progress().begin("asking the hosts whom the change affects");
-        let plan = match parts {
-            Parts::WithoutPlan => None,
-            Parts::All => Some("true"),
-            Parts::OnlyPlan => Some("only"),
+        let parameters = match (parts, self.wants_advice) {
+            (Parts::WithoutPlan, _) => "",
+            (Parts::All, false) => "plan=true",
+            (Parts::All, true) => "plan=true&advice=true",
+            (Parts::OnlyPlan, false) => "plan=only",
+            (Parts::OnlyPlan, true) => "plan=only&advice=true",
         };
-        let advice = (self.wants_advice && plan.is_some()).then_some("true");
-        let path = with_query(IMPACTS, &[("plan", plan), ("advice", advice)]);
 
-        let response = client.create(&path, &json!({"spec": self.spec})).await?;
+        let response = client.query(Query::Impacts, parameters, &json!({"spec": self.spec})).await?;
         Ok(response["status"].clone())
     }
 
@@ -143,6 +152,10 @@ impl PlanRequest {
 }
 
 impl Planned {
+    pub(crate) fn of(plan: AccessPlan) -> Planned {
+        Planned { plan, broken_tests: Vec::new(), is_wide: false }
+    }
+
     pub(crate) fn show(&self, env: &mut Environment, view: PlanView<'_>) {
         let Some(screen) = env.console.screen() else { return };
 
@@ -155,6 +168,11 @@ impl Planned {
         self.show(env, view);
         env.console.out("\n");
     }
+}
+
+/// The warning in place of a plan that has failed.
+pub(crate) fn unknown_effect(why: Message) -> Message {
+    Message::from("it is not known what this change opens or closes: ").then(why)
 }
 
 /// Prints the text for scripts, and notes the impact for `--json`.
@@ -171,7 +189,7 @@ fn print_released(env: &mut Environment, client: &Client, mut impact: ImpactStat
 }
 
 /// Names the unknown programs of this host, because this process may look into more processes than the node.
-fn add_programs(client: &Client, plan: &mut AccessPlan) {
+pub(super) fn add_programs(client: &Client, plan: &mut AccessPlan) {
     let own = [client.node().unwrap_or_default()];
     let mut groups = plan.change.groups.iter_mut();
     let Some(group) = groups.find(|group| client.is_local() && group.hosts == own) else { return };

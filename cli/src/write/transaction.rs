@@ -2,16 +2,16 @@
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::transaction::{OperationResult, Outcome, Transaction};
-use appliance_resources::{InvalidField, Message, ResourceKey};
+use appliance_resources::{InvalidField, Message};
 use serde_json::{Value, json};
 
+use super::change::Change;
 use crate::client::Client;
 use crate::client::api_path::with_query;
-use crate::error::origin::Origin;
+use crate::client::route::{DryRunOnly, Permit};
 use crate::error::refusal::Refusal;
 use crate::error::{ApiError, ClientError};
 use crate::exit::CommandError;
-use crate::manifest::Manifest;
 use crate::output::summary::Effect;
 use crate::response::decode;
 use crate::write::writer::Written;
@@ -21,86 +21,27 @@ const PATH: &str = "/apis/appliance/v1/transactions";
 /// A node lists at most this many refused changes.
 pub(crate) const LISTED_MAX: usize = 100;
 
-/// The metadata that only a node writes, apart from the version.
-const STORED_METADATA: [&str; 6] = [
-    "uid",
-    "generation",
-    "creationTimestamp",
-    "deletionTimestamp",
-    "deletionGracePeriodSeconds",
-    "managedFields",
-];
-
-/// The change of one object.
-#[derive(Clone)]
-pub(crate) struct Change {
-    /// `create`, `replace`, `apply` or `delete`.
-    pub(crate) operation: &'static str,
-    pub(crate) target: ResourceKey,
-    pub(crate) object: Value,
-    /// Where the object is written, if it comes from a file.
-    pub(crate) origin: Option<Origin>,
-}
-
-impl Change {
-    /// A change that comes from no file.
-    pub(crate) fn new(operation: &'static str, target: ResourceKey, object: Value) -> Change {
-        Change { operation, target, object, origin: None }
-    }
-
-    /// The deletion of an object, if it has this version.
-    pub(crate) fn deletion(target: &ResourceKey, version: Option<&str>) -> Change {
-        let ResourceKey { kind, namespace, name } = target;
-        let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": version});
-        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata});
-        Change::new("delete", target.clone(), object)
-    }
-
-    pub(crate) fn of_manifest(operation: &'static str, manifest: &Manifest) -> Change {
-        let Manifest { target, object, origin, .. } = manifest;
-        Change { operation, target: target.clone(), object: object.clone(), origin: Some(origin.clone()) }
-    }
-
-    /// Whether the change can replace a stored object.
-    pub(crate) fn is_update(&self) -> bool {
-        matches!(self.operation, "apply" | "replace")
-    }
-
-    /// Removes the fields that the update of a single object takes from the stored one. A transaction would compare or write them.
-    pub(crate) fn without_stored_fields(mut self) -> Change {
-        if self.is_update()
-            && let Some(object) = self.object.as_object_mut()
-        {
-            object.shift_remove("status");
-            if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-                metadata.retain(|name, _| !STORED_METADATA.contains(&name.as_str()));
-            }
-        }
-        self
-    }
-}
-
 /// Makes all changes. Returns the effect on each object.
 pub(crate) async fn commit(
     client: &Client,
     changes: &[Change],
-    dry_run: bool,
+    permit: &dyn Permit,
 ) -> Result<Vec<Written>, CommandError> {
-    commit_or(client, changes, dry_run, |why| Message::from("nothing was changed, because ").then(why)).await
+    commit_or(client, changes, permit, |why| Message::from("nothing was changed, because ").then(why)).await
 }
 
 /// The same with another message about refused changes. `describe` gets the reason: `2 of 5 resources were refused: …`.
 pub(crate) async fn commit_or(
     client: &Client,
     changes: &[Change],
-    dry_run: bool,
+    permit: &dyn Permit,
     describe: impl FnOnce(Message) -> Message,
 ) -> Result<Vec<Written>, CommandError> {
-    match send(client, changes, dry_run).await {
+    match send(client, changes, permit).await {
         Ok(answer) => {
             let Transaction { metadata, results, .. } = decode(&answer)?;
             let version = metadata.resource_version.unwrap_or_default();
-            let revision = if dry_run { 0 } else { version.parse().unwrap_or(0) };
+            let revision = if permit.is_dry_run() { 0 } else { version.parse().unwrap_or(0) };
 
             let results = results.iter().zip(changes);
             Ok(results
@@ -120,7 +61,7 @@ pub(crate) async fn refusals(
     client: &Client,
     changes: &[Change],
 ) -> Result<Vec<(usize, Refusal)>, ClientError> {
-    match send(client, changes, true).await {
+    match send(client, changes, &DryRunOnly).await {
         Ok(_) => Ok(Vec::new()),
         Err(ClientError::Api(error)) => match refused(changes, &error) {
             refused if refused.is_empty() => Err(ClientError::Api(error)),
@@ -130,13 +71,13 @@ pub(crate) async fn refusals(
     }
 }
 
-async fn send(client: &Client, changes: &[Change], dry_run: bool) -> Result<Value, ClientError> {
+async fn send(client: &Client, changes: &[Change], permit: &dyn Permit) -> Result<Value, ClientError> {
     let operations: Vec<Value> = changes
         .iter()
         .map(|change| json!({"operation": change.operation, "object": change.object}))
         .collect();
-    let path = with_query(PATH, &[("fieldValidation", Some("Strict")), ("dryRun", dry_run.then_some("All"))]);
-    client.create(&path, &json!({ "operations": operations })).await
+    let path = with_query(PATH, &[("fieldValidation", Some("Strict"))]);
+    client.create(permit, &path, &json!({ "operations": operations })).await
 }
 
 /// Lists the changes with these positions, each with its reason.

@@ -9,9 +9,9 @@ use appliance_resources::kinds::tier;
 use appliance_resources::{FailureCause, InvalidField, Kind, Message, OBJECT_BYTES_MAX, ResourceKey};
 use serde_json::{Value, json};
 
-use crate::args::DryRun;
 use crate::client::Client;
 use crate::client::api_path::{collection_of, object_path, with_query};
+use crate::client::route::Permit;
 use crate::error::refusal::Refusal;
 use crate::error::{ClientError, refusal};
 use crate::exit::CommandError;
@@ -73,13 +73,13 @@ pub(crate) type Change<'a> = &'a (dyn Fn(&Value) -> Result<Value, String> + Sync
 /// Writes objects, or lets the node check them in a dry run.
 pub(crate) struct Writer<'a> {
     client: &'a Client,
-    dry_run: bool,
+    permit: &'a dyn Permit,
 }
 
 impl<'a> Writer<'a> {
     /// Creates a writer. A client dry run does not use one.
-    pub(crate) fn new(client: &'a Client, dry_run: Option<DryRun>) -> Writer<'a> {
-        Writer { client, dry_run: dry_run == Some(DryRun::Server) }
+    pub(crate) fn new(client: &'a Client, permit: &'a dyn Permit) -> Writer<'a> {
+        Writer { client, permit }
     }
 
     /// Creates an object. With `skip`, an existing object is kept without an error.
@@ -172,7 +172,7 @@ impl<'a> Writer<'a> {
             if !has_own_version {
                 object::set_version(&mut object, &version);
             }
-            match self.client.replace(&self.query(&object_path(target)), &object).await {
+            match self.client.replace(self.permit, &strict(&object_path(target)), &object).await {
                 Ok(after) => return Ok(self.updated(&before, &after).noted(self.client, target)),
                 Err(error) if error.is_conflict() && required.is_none() && !has_own_version => {
                     tracing::info!(%target, attempt, "another client changed the object, trying again");
@@ -197,10 +197,7 @@ impl<'a> Writer<'a> {
         if let Some(version) = version {
             options["preconditions"] = json!({"resourceVersion": version});
         }
-        if self.dry_run {
-            options["dryRun"] = json!(["All"]);
-        }
-        match self.client.delete(&object_path(target), &options).await {
+        match self.client.delete(self.permit, &object_path(target), &options).await {
             Ok(answer) => Ok(Written { effect: Effect::Deleted, revision: self.revision(&answer) }
                 .noted(self.client, target)),
             Err(error) if skip && error.is_not_found(target) => Ok(Written::local(Effect::Skipped)),
@@ -209,13 +206,13 @@ impl<'a> Writer<'a> {
     }
 
     async fn post(&self, target: &ResourceKey, object: &Value) -> Result<Written, ClientError> {
-        let created = self.client.create(&self.query(&collection_of(target)), object).await?;
+        let created = self.client.create(self.permit, &strict(&collection_of(target)), object).await?;
         Ok(Written { effect: Effect::Created, revision: self.revision(&created) }.noted(self.client, target))
     }
 
     /// The result of an update. A node returns an unchanged object with its old version.
     fn updated(&self, before: &Value, after: &Value) -> Written {
-        let same = if self.dry_run {
+        let same = if self.permit.is_dry_run() {
             object::without_volatile_fields(before.clone()) == object::without_volatile_fields(after.clone())
         } else {
             object::version(before) == object::version(after)
@@ -225,12 +222,13 @@ impl<'a> Writer<'a> {
     }
 
     fn revision(&self, object: &Value) -> u64 {
-        if self.dry_run { 0 } else { object::version(object).parse().unwrap_or(0) }
+        if self.permit.is_dry_run() { 0 } else { object::version(object).parse().unwrap_or(0) }
     }
+}
 
-    fn query(&self, path: &str) -> String {
-        with_query(path, &[("fieldValidation", Some("Strict")), ("dryRun", self.dry_run.then_some("All"))])
-    }
+/// The path with the parameter that makes the node refuse unknown fields.
+pub(crate) fn strict(path: &str) -> String {
+    with_query(path, &[("fieldValidation", Some("Strict"))])
 }
 
 /// Checks a manifest without a node.

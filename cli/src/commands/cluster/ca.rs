@@ -6,7 +6,8 @@ use appliance_resources::Message;
 use serde_json::Value;
 
 use super::args::{Ca, CaRotate, OutputFormat};
-use super::{confirm, get, post, render, screen_for};
+use super::{administer, confirm, get, render, screen_for};
+use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::ca;
@@ -32,7 +33,7 @@ async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, Co
         confirm(env, args.yes, &question)?;
     }
     let wanted = Rotate { finish: args.finish, force: args.force };
-    let answer = post(&client, path::CA_ROTATE, &wanted).await?;
+    let answer = administer(&client, Admin::RotateAuthority, &wanted).await?;
     print(env, &answer, args.format.output)
 }
 

@@ -5,7 +5,8 @@ use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::{Credential, Revoke};
-use super::{cluster_error, cluster_path, get, post, print_revocation, render, screen_for};
+use super::{administer, get, print_revocation, render, screen_for};
+use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -28,15 +29,15 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
         }
         Credential::Revoke(Revoke { id: None, user, host }) => {
             let is_for_user = user.is_some();
-            let answer = post(&env.client()?, path::REVOCATIONS, &Revocation { user, host }).await;
+            let answer =
+                administer(&env.client()?, Admin::RevokeCredentials, &Revocation { user, host }).await;
             if is_for_user {
                 env.console.err(unrecorded_note().then("\n"));
             }
             print_revocation(env, &answer?, "The credentials are revoked.");
         }
         Credential::Revoke(Revoke { id: Some(id), .. }) => {
-            let path = cluster_path(path::CREDENTIALS, &id, "");
-            let answer = env.client()?.delete(&path, &json!({})).await.map_err(cluster_error)?;
+            let answer = administer(&env.client()?, Admin::RevokeCredential(&id), &json!({})).await?;
             print_revocation(env, &answer, &format!("Credential {id} is revoked."));
         }
     }

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_analysis::exposure::HostExposure;
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberName, Switch, Switched};
 use appliance_protocol::path;
 use appliance_protocol::queries::exposure::ExposureStatus;
+use appliance_protocol::queries::impact::JoinImpact;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::command::WarningReason;
 use appliance_resources::host::state::Protection;
@@ -15,13 +17,15 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::args::Join;
-use super::{cluster_error, confirm, local_client, post, wait_for_status};
+use super::{cluster_error, local_client, post, wait_for_status};
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::client::route::{DryRunOnly, Query};
 use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::enforcement::host_states;
 use crate::enforcement::node_reports::Report;
 use crate::environment::Environment;
+use crate::environment::offline::StoppedChange;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::closed_ports;
@@ -29,7 +33,7 @@ use crate::response::decode;
 use crate::services::nfs;
 use crate::views::plan::PlanView;
 use crate::views::words::many;
-use crate::write::login_check;
+use crate::write::gate::{Consent, Untried};
 use crate::write::plan::PlanRequest;
 
 /// Time limit for the restart of the node and its first copy of the data.
@@ -38,10 +42,11 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 /// A host compares each change of the cluster with its last rules, so it gets this time to follow by itself.
 const COMPARISON_TIME: Duration = Duration::from_secs(5);
 
-const EXPOSURES: &str = "/apis/appliance/v1/exposures";
-
 /// Time limit for the list of this host's ports, which must not hold up the join.
 const EXPOSURE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time limit for the warnings about its labels.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The beginning of each join token.
 const TOKEN_PREFIX: &str = "at1.";
@@ -73,30 +78,32 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     };
     let address = with_port(&address);
     let token = token_in(&text)?;
-    let Join { node_name, proxy, discard, keep_rules, .. } = args;
+    let Join { node_name, proxy, discard, keep_rules, data_dir, yes, .. } = args;
     let mut request = Switch { address, token, node_name, proxy, discard, keep_rules, dry_run: false };
-    if env.interactive && !is_stopped && !discard && !keep_rules {
-        request.keep_rules = ask_for_handover(env, &client, &request).await?;
+    if is_stopped {
+        return join_while_stopped(env, data_dir, request, yes).await;
     }
+
+    // A person who has not chosen a flag is offered to bring the rules along.
+    let mut consent = Consent::if_dangerous(yes);
+    if env.interactive
+        && !discard
+        && !keep_rules
+        && let Some(summary) = handover_summary(&client, &request).await?
+    {
+        request.keep_rules = true;
+        env.console.err(summary.then("\n"));
+        consent = Consent::always(yes, "The host joins with these rules.");
+    }
+    let untried = Untried::of_cluster(env, &client, AdminChange::Join(request.clone())).await;
+    (env.discard_typed)();
+    let checked = untried.pass(env, consent)?;
+    let has_shown_plan = untried.is_complete && env.console.screen().is_some();
 
     env.console.err(format!("Joining the cluster at {}\n", request.address));
     let activity = client.progress().begin("waiting until the cluster accepts this host");
-    if is_stopped {
-        let join = env.offline.join;
-        let joined = tokio::task::spawn_blocking(move || join(args.data_dir, &request)).await;
-        let name = joined.map_err(|error| error.to_string())??;
-        env.console.outcome().record().changed = true;
-        env.console
-            .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
-        if !discard {
-            env.console
-                .err("If this host has earlier rules, it keeps them while the cluster's rules would allow something that they deny.\n");
-        }
-        return Ok(ExitStatus::Success);
-    }
-
     let before = own_exposure(&client).await.ok();
-    let mut switched: Switched = decode(&post(&client, path::SWITCH, &request).await?)?;
+    let mut switched: Switched = decode(&post(&client, &checked, path::SWITCH, &request).await?)?;
     if (keep_rules || discard) && !switched.summary.is_empty() {
         env.console.err(switched.summary.clone().then("\n"));
     }
@@ -104,12 +111,16 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let member = switched.member.clone();
     let is_new_member = earlier.as_ref() != Some(&member.id);
     env.console.outcome().record().changed = is_new_member;
-    env.console.err(format!("Accepted as {}; waiting for the rules\n", member.name));
+    if is_new_member {
+        env.console.err(format!("Accepted as {}; waiting for the rules\n", member.name));
+    } else {
+        say_already_member(env, &request, &switched);
+    }
     activity.update("copying the rules of the cluster");
     if request.keep_rules && is_new_member {
         // The new member writes the rules by itself. The repeated request waits for the result.
         wait_until_member(&client, &member).await?;
-        switched = decode(&post(&client, path::SWITCH, &request).await?)?;
+        switched = decode(&post(&client, &checked, path::SWITCH, &request).await?)?;
     }
     if let Some(refusal) = &switched.refusal {
         return Err(CommandError::from(format!("{} has joined, but ", member.name))
@@ -121,9 +132,10 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     drop(activity);
 
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
+    let news = if is_new_member { format!("{name} has joined. ") } else { String::new() };
     env.console.say_either(
         &format!("{name} is a member of cluster {cluster}, with {others} more.\n"),
-        format!("{name} has joined. The cluster has {}.\n", many(others + 1, "host", "hosts")),
+        format!("{news}The cluster has {}.\n", many(others + 1, "host", "hosts")),
     );
 
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
@@ -138,9 +150,48 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         );
     }
     if is_new_member {
-        report_effect(env, &client, name, before.as_ref()).await;
+        report_effect(env, &client, name, before.as_ref(), has_shown_plan).await;
     }
     Ok(ExitStatus::Success)
+}
+
+async fn join_while_stopped(
+    env: &mut Environment,
+    data_dir: Option<String>,
+    request: Switch,
+    yes: bool,
+) -> Result<ExitStatus, CommandError> {
+    let change = StoppedChange::Join { data_dir: data_dir.clone(), request: request.clone() };
+    let checked = Untried::of_stopped_node(env, change).await.pass(env, Consent::if_dangerous(yes))?;
+
+    env.console.err(format!("Joining the cluster at {}\n", request.address));
+    let activity = env.console.progress().begin("waiting until the cluster accepts this host");
+    let (join, discards) = (env.offline.join, request.discard);
+    let joined = tokio::task::spawn_blocking(move || join(&checked, data_dir, &request)).await;
+    let name = joined.map_err(|error| error.to_string())??;
+    drop(activity);
+
+    env.console.outcome().record().changed = true;
+    env.console
+        .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
+    if !discards {
+        env.console.err(
+            "If this host has earlier rules, it keeps them while the cluster's rules would allow something that they deny.\n",
+        );
+    }
+    Ok(ExitStatus::Success)
+}
+
+/// A token takes effect only when a host becomes a member. With a flag, the command can still complete an earlier join.
+fn say_already_member(env: &mut Environment, request: &Switch, switched: &Switched) {
+    let name = &switched.member.name;
+    let is_completed = (request.keep_rules || request.discard) && switched.has_consent;
+
+    let effect = if is_completed { "the token has no effect" } else { "nothing has changed" };
+    env.console.err(format!("{name} is a member of this cluster already, so {effect}.\n"));
+    for part in &switched.unapplied {
+        env.console.warn_with_reason(WarningReason::Kept, part);
+    }
 }
 
 /// The two words can stand in any order. A token does not contain the address of its cluster.
@@ -158,27 +209,42 @@ fn address_and_token(args: &Join) -> Result<(String, Option<String>), Message> {
     }
 }
 
-/// Shows the rules of this host, and fails unless the user agrees to bring them along. Returns whether it has any.
-async fn ask_for_handover(
-    env: &mut Environment,
-    client: &Client,
-    request: &Switch,
-) -> Result<bool, CommandError> {
+/// What would happen to the rules of this host with `--keep-rules`. `None` if it has none.
+async fn handover_summary(client: &Client, request: &Switch) -> Result<Option<Message>, CommandError> {
     // An older node has no dry run. The join itself reports any other error.
-    let dry_run = Switch { keep_rules: true, dry_run: true, ..request.clone() };
-    let Ok(response) = post(client, path::SWITCH, &dry_run).await else { return Ok(false) };
-    let Switched { summary, .. } = decode(&response)?;
-    if summary.is_empty() {
-        return Ok(false);
-    }
+    let request = Switch { keep_rules: true, ..request.clone() };
+    let Ok(response) = post(client, &DryRunOnly, path::SWITCH, &request).await else { return Ok(None) };
 
-    (env.discard_typed)();
-    confirm(env, false, summary)?;
-    Ok(true)
+    let Switched { summary, .. } = decode(&response)?;
+    Ok(Some(summary).filter(|summary| !summary.is_empty()))
 }
 
-/// Says what the join has opened and closed: as a plan on a terminal, and otherwise as warnings.
-async fn report_effect(env: &mut Environment, client: &Client, host: &str, before: Option<&HostExposure>) {
+/// Warns of what the join has opened and closed, unless a plan has shown it.
+async fn report_effect(
+    env: &mut Environment,
+    client: &Client,
+    host: &str,
+    before: Option<&HostExposure>,
+    has_shown_plan: bool,
+) {
+    env.console.omits_plan_warnings = has_shown_plan;
+    let shows_own_ports = has_shown_plan || show_past_plan(env, client, host, before).await;
+
+    if !shows_own_ports {
+        warn_of_closed_ports(env, client, before).await;
+    } else if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
+        env.console.warn(warning);
+    }
+    warn_of_labels(env, client, host).await;
+}
+
+/// An older cluster can tell the plan only after the join. Returns whether that plan has the ports of this host.
+async fn show_past_plan(
+    env: &mut Environment,
+    client: &Client,
+    host: &str,
+    before: Option<&HostExposure>,
+) -> bool {
     // The cluster does not know which rules the host had alone, so its plan is right only for a host that had none.
     let was_open =
         before.is_some_and(|before| before.exposure.endpoints.is_empty() && before.exposure.nat.is_empty());
@@ -195,13 +261,18 @@ async fn report_effect(env: &mut Environment, client: &Client, host: &str, befor
             planned.show(env, PlanView { is_past: true, ..PlanView::default() });
         }
     }
+    shows_own_ports
+}
 
-    if !shows_own_ports {
-        warn_of_closed_ports(env, client, before).await;
-    } else if let Some(warning) = before.and_then(|before| nfs::warning(before, |_| true)) {
-        env.console.warn(warning);
-    }
-    login_check::warn_of_join(env, client, host).await;
+/// Warns of what the labels of the new member open or close through the existing rules.
+async fn warn_of_labels(env: &mut Environment, client: &Client, host: &str) {
+    let query = json!({"spec": {"joined": host, "sshOnly": true}});
+    let Ok(Ok(response)) = timeout(WARNINGS_TIMEOUT, client.query(Query::Impacts, "", &query)).await else {
+        return;
+    };
+
+    let JoinImpact { warnings } = decode(&response["status"]).unwrap_or_default();
+    env.console.warn_of(&warnings);
 }
 
 /// The host has joined, so a failure of the query is only a warning.
@@ -224,7 +295,7 @@ async fn warn_of_closed_ports(env: &mut Environment, client: &Client, before: Op
 
 async fn own_exposure(client: &Client) -> Result<HostExposure, CommandError> {
     let query = json!({"spec": {}});
-    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.create(EXPOSURES, &query)).await else {
+    let Ok(response) = timeout(EXPOSURE_TIMEOUT, client.query(Query::Exposures, "", &query)).await else {
         return Err("the node does not respond in time".into());
     };
 

@@ -4,11 +4,11 @@ use std::io::Write;
 
 use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
 use appliance_protocol::kubeconfig::{NewCredentials, write_kubeconfig};
-use appliance_protocol::path;
 
+use super::administer;
 use super::args::{Kubeconfig, Role};
 use super::atomic_file::AtomicFile;
-use super::post;
+use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
@@ -26,7 +26,7 @@ pub(crate) async fn run(args: &Kubeconfig, env: &mut Environment) -> Result<Exit
     let ttl_seconds = Some(args.ttl.as_secs());
     let wanted =
         CredentialRequest { user: Some(user.into()), role: role.into(), ttl_seconds, kind, csr: None };
-    let answer = post(&env.client()?, path::CREDENTIALS, &wanted).await?;
+    let answer = administer(&env.client()?, Admin::CreateCredential, &wanted).await?;
     let issued: IssuedCredential = decode(&answer)?;
     let text = kubeconfig(user, &issued)?;
     match file {

@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
 use appliance_protocol::members::Opening;
 use appliance_protocol::path;
@@ -15,15 +16,16 @@ use appliance_resources::{FailureCause, Kind, Message, ResourceKey};
 use serde_json::json;
 
 use super::args::Leave;
-use super::{cluster_error, cluster_path, cluster_status, local_client, post, wait_for_status};
-use crate::args::DryRun;
+use super::{administer, cluster_error, cluster_status, local_client, wait_for_status};
 use crate::client::Client;
+use crate::client::route::{Admin, DryRunOnly, Permit, cluster_path};
 use crate::commands::stored;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
+use crate::write::gate::{Checked, Consent, Untried};
 use crate::write::writer::Writer;
 
 /// The warning for a gateway that is opened.
@@ -46,21 +48,25 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     let local = local_client(env, "leave")?;
     let status = cluster_status(&local).await?;
     let own = check(&status)?;
-    delete_node(&local, own, Some(DryRun::Server)).await.map_err(|why| why.then("\nnothing was changed"))?;
+    delete_node(&local, own, &DryRunOnly).await.map_err(|why| why.then("\nnothing was changed"))?;
     // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
     let warnings = env.console.warnings();
     warnings.withdraw();
     // An older node does not know the kind.
     let has_nat = stored::has_nat(&local, &own.name).await.unwrap_or(false);
     let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name, has_nat)?);
+
+    let untried = Untried::of_cluster(env, &local, AdminChange::Leave { open: opens }).await;
+    let checked = untried.pass(env, Consent::if_dangerous(args.yes))?;
+
     let (other, token_id) = other_members(env, &local, own).await?;
-    let left = leave(&local, &other, own, opens).await;
+    let left = leave(&local, &other, &checked, own, opens).await;
     // The token also expires by itself.
-    let _ = other.delete(&cluster_path(path::CREDENTIALS, &token_id, ""), &json!({})).await;
+    let _ = other.administer(Admin::RevokeCredential(&token_id), &json!({})).await;
     warnings.withdraw();
     left?;
     let state = match opens {
-        true => open(&local, &own.name).await?,
+        true => open(&local, &checked, &own.name).await?,
         false => Message::from("It keeps its last ")
             .either("policy", "rules")
             .then(", also after a reboot. To open it: ")
@@ -73,13 +79,19 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     Ok(ExitStatus::Success)
 }
 
-async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) -> Result<(), CommandError> {
+async fn leave(
+    local: &Client,
+    other: &Client,
+    checked: &Checked,
+    own: &MemberStatus,
+    opens: bool,
+) -> Result<(), CommandError> {
     let name = &own.name;
     cluster_status(other)
         .await
         .map_err(|why| why.context("no other member responds: ").then("\nnothing was changed"))?;
     if opens {
-        delete_node(local, own, None).await.map_err(|why| {
+        delete_node(local, own, checked).await.map_err(|why| {
             if why.cause != FailureCause::TrialRequired {
                 return why;
             }
@@ -88,8 +100,10 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
         })?;
     }
 
-    let removed =
-        other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);
+    let removed = other
+        .delete(checked, &cluster_path(path::MEMBERS, &own.id, ""), &json!({}))
+        .await
+        .map_err(cluster_error);
     removed.map_err(|why| match opens {
         true => why
             .context(format!("{name} accepts all traffic that is not blocked, but may still be a member: ")),
@@ -106,16 +120,16 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
     let noticed = wait_for_status(local, WAIT_MAX, ClusterStatus::is_removed).await;
     noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})").into()))?;
     if !opens {
-        delete_node(other, own, None).await.map_err(unfinished)?;
+        delete_node(other, own, checked).await.map_err(unfinished)?;
     }
     Ok(())
 }
 
 /// Waits until the removed node enforces no policy. Returns the sentence about the state of its host.
-async fn open(local: &Client, name: &str) -> Result<Message, CommandError> {
+async fn open(local: &Client, checked: &Checked, name: &str) -> Result<Message, CommandError> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let why = match local.create(path::OPEN, &json!({})).await {
+        let why = match local.create(checked, path::OPEN, &json!({})).await {
             Ok(answer) if decode::<Opening>(&answer)?.open => return Ok("It accepts all traffic.".into()),
             Ok(_) => "its kernel still has the old rules".into(),
             Err(ClientError::Api(error)) if error.code == 404 => {
@@ -187,13 +201,9 @@ fn ask_whether_to_open(env: &mut Environment, name: &str, has_nat: bool) -> Resu
     }
 }
 
-async fn delete_node(
-    client: &Client,
-    own: &MemberStatus,
-    dry_run: Option<DryRun>,
-) -> Result<(), CommandError> {
+async fn delete_node(client: &Client, own: &MemberStatus, permit: &dyn Permit) -> Result<(), CommandError> {
     let deleted =
-        Writer::new(client, dry_run).delete(&ResourceKey::global(Kind::Node, &own.name), None, true).await;
+        Writer::new(client, permit).delete(&ResourceKey::global(Kind::Node, &own.name), None, true).await;
     deleted.map(drop).map_err(|error| error.into_command_error("the Node cannot be deleted: "))
 }
 
@@ -211,7 +221,7 @@ async fn other_members(
         csr: None,
     };
     let IssuedCredential { secret, ca, mut servers, .. } =
-        decode(&post(local, path::CREDENTIALS, &wanted).await?)?;
+        decode(&administer(local, Admin::CreateCredential, &wanted).await?)?;
     let Some(Secret::Token { id, token }) = secret else { return Err("the node returned no token".into()) };
     servers.retain(|server| !own.api.iter().any(|address| *server == format!("https://{address}")));
     let endpoints = config::endpoints(&servers.join(","))?;

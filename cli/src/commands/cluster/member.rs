@@ -1,17 +1,20 @@
 //! `member`: lists, promotes, demotes, restricts and replaces members.
 
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{Demotion, Preview, Replacement};
 use appliance_protocol::path;
 use serde_json::{Value, json};
 
-use super::args::Member;
-use super::{cluster_path, get, post, print_message, removal, render, screen_for};
+use super::args::{Member, MemberNamed};
+use super::{administer, get, post, print_message, removal, render, screen_for};
+use crate::client::route::{Admin, DryRunOnly, Permit, cluster_path};
 use crate::cluster_status::read;
 use crate::enforcement::host_states;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::cluster_status::{members, with_absent_hosts};
 use crate::views;
+use crate::write::gate::{Consent, Untried};
 
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -37,49 +40,72 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
             env.console.out(&text);
             Ok(ExitStatus::Success)
         }
-        Member::Promote(args) => change_vote(&args.member, "promote", json!({}), "votes now", env).await,
+        Member::Promote(MemberNamed { member }) => {
+            change_vote(&member, Admin::Promote(&member), json!({}), "votes now", env).await
+        }
         Member::Demote { member, replica } => {
             let result = "does not vote until you promote it";
-            change_vote(&member, "demote", json!(Demotion { replica }), result, env).await
+            change_vote(&member, Admin::Demote(&member), json!(Demotion { replica }), result, env).await
         }
-        Member::Restrict { member, dry_run } => {
-            change(&member, "restrict", json!(Preview { dry_run }), "is restricted", env).await
-        }
-        Member::Unrestrict(args) => {
-            change(&args.member, "unrestrict", json!({}), "is not restricted", env).await
+        Member::Restrict { member, dry_run, yes } => restrict(&member, dry_run, yes, env).await,
+        Member::Unrestrict(MemberNamed { member }) => {
+            let answer = administer(&env.client()?, Admin::Unrestrict(&member), &json!({})).await?;
+            print_message(env, &answer, format!("{member} is not restricted."));
+            Ok(ExitStatus::Success)
         }
         Member::Remove(args) => removal::run(&args, env).await,
-        Member::Replace { name, fingerprint } => {
-            change(&name, "replace", json!(Replacement { fingerprint }), "is replaced", env).await
-        }
+        Member::Replace { name, fingerprint, yes } => replace(&name, fingerprint, yes, env).await,
     }
 }
 
 /// The message of the node names the new role in Raft, so a person gets `result` instead.
 async fn change_vote(
     member: &str,
-    verb: &str,
+    kind: Admin<'_>,
     request: Value,
     result: &str,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
-    let Some(screen) = env.console.screen() else { return change(member, verb, request, result, env).await };
+    let answer = administer(&env.client()?, kind, &request).await?;
 
-    let client = env.client()?;
-    post(&client, &cluster_path(path::MEMBERS, member, verb), &request).await?;
-    env.console.show(views::cluster::members::changed(screen, &format!("{member} {result}")));
+    match env.console.screen() {
+        Some(screen) => {
+            env.console.show(views::cluster::members::changed(screen, &format!("{member} {result}")))
+        }
+        None => print_message(env, &answer, format!("{member} {result}.")),
+    }
     Ok(ExitStatus::Success)
 }
 
-async fn change(
+async fn restrict(
     member: &str,
-    verb: &str,
-    request: Value,
-    becomes: &str,
+    is_dry_run: bool,
+    yes: bool,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
-    let path = cluster_path(path::MEMBERS, member, verb);
-    let answer = post(&env.client()?, &path, &request).await?;
-    print_message(env, &answer, format!("{member} {becomes}."));
+    let client = env.client()?;
+    let untried = Untried::of_cluster(env, &client, AdminChange::Restrict { host: member.to_owned() }).await;
+    let permit: &dyn Permit =
+        if is_dry_run { &DryRunOnly } else { &untried.pass(env, Consent::if_dangerous(yes))? };
+
+    let answer =
+        post(&client, permit, &cluster_path(path::MEMBERS, member, "restrict"), &Preview::default()).await?;
+    print_message(env, &answer, format!("{member} is restricted."));
+    Ok(ExitStatus::Success)
+}
+
+async fn replace(
+    name: &str,
+    fingerprint: String,
+    yes: bool,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let change = AdminChange::Replace { host: name.to_owned(), fingerprint: fingerprint.clone() };
+    let checked = Untried::of_cluster(env, &client, change).await.pass(env, Consent::if_dangerous(yes))?;
+
+    let path = cluster_path(path::MEMBERS, name, "replace");
+    let answer = post(&client, &checked, &path, &Replacement { fingerprint }).await?;
+    print_message(env, &answer, format!("{name} is replaced."));
     Ok(ExitStatus::Success)
 }

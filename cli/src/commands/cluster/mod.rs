@@ -31,11 +31,11 @@ use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::{FailureCause, Message, Status};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::output_format::render;
 use crate::client::Client;
-use crate::client::api_path::encode_segment;
+use crate::client::route::{Admin, Permit};
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::{ClientError, read_status};
@@ -94,14 +94,23 @@ async fn get(client: &Client, path: &str) -> Result<Value, CommandError> {
     client.get(path).await.map_err(cluster_error)
 }
 
-async fn post(client: &Client, path: &str, request: &impl Serialize) -> Result<Value, CommandError> {
-    client.create(path, &serde_json::json!(request)).await.map_err(cluster_error)
+/// Sends a request that leaves the rules alone.
+async fn administer(
+    client: &Client,
+    kind: Admin<'_>,
+    request: &impl Serialize,
+) -> Result<Value, CommandError> {
+    client.administer(kind, &json!(request)).await.map_err(cluster_error)
 }
 
-/// The API path of a named object, such as `/cluster/members/node2/promote`.
-fn cluster_path(collection: &str, name: &str, verb: &str) -> String {
-    let slash = if verb.is_empty() { "" } else { "/" };
-    format!("{collection}/{}{slash}{verb}", encode_segment(name))
+/// Sends a request that can change the rules of a host.
+async fn post(
+    client: &Client,
+    permit: &dyn Permit,
+    path: &str,
+    request: &impl Serialize,
+) -> Result<Value, CommandError> {
+    client.create(permit, path, &json!(request)).await.map_err(cluster_error)
 }
 
 /// Prints the message of a response, or `otherwise` if it has none.
@@ -119,14 +128,7 @@ fn print_revocation(env: &mut Environment, answer: &Value, otherwise: &str) {
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.
 fn confirm(env: &mut Environment, yes: bool, question: impl Into<Message>) -> Result<(), CommandError> {
-    if yes {
-        return Ok(());
-    }
-    if !env.interactive {
-        return Err(question.into().then("\nnothing was changed: confirm with --yes").into());
-    }
-    env.console.err(question.into().then("\nContinue? Type yes: "));
-    if env.read_yes()? { Ok(()) } else { Err("nothing was changed".into()) }
+    if yes { Ok(()) } else { env.confirm(question.into()) }
 }
 
 /// The message for an error from `/cluster/…`.

@@ -1,16 +1,16 @@
 //! `cluster ping`: asks every host to answer, and names those that do not.
 
 use appliance_protocol::members::{Ping, PingResult};
-use appliance_protocol::path;
 
-use super::{args, post};
+use super::{administer, args};
+use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 
 pub(crate) async fn run(args: &args::Ping, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let request = Ping { timeout_ms: u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX) };
-    let answer = post(&env.client()?, path::PING, &request).await?;
+    let answer = administer(&env.client()?, Admin::Ping, &request).await?;
     let PingResult { answered, missing, milliseconds } = decode(&answer)?;
     if missing.is_empty() {
         env.console.out(&format!("All {answered} hosts answered within {milliseconds} ms.\n"));

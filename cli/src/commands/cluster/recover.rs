@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::credentials::{IssuedToken, TokenRequest};
 use appliance_protocol::members::Recovery;
 use appliance_protocol::path;
@@ -13,13 +14,15 @@ use appliance_resources::Message;
 
 use super::args::Recover;
 use super::token::join_command;
-use super::{cluster_status, post, wait_for_status};
+use super::{administer, cluster_status, post, wait_for_status};
 use crate::client::Client;
+use crate::client::route::Admin;
 use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
+use crate::write::gate::{Consent, Untried};
 
 /// Time limit for the restart of the node. A large store takes longer.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -48,9 +51,13 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     env.console.err(describe_losses(&status, &name, env.console.screen().is_some()));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
-    confirm(args, &status, env)?;
+
+    let untried = Untried::of_cluster(env, &client, AdminChange::Recover).await;
+    let consent = confirm(args, &status, env)?;
+    let checked = untried.pass(env, consent)?;
+
     let wanted = Recovery { cluster: status.cluster.clone(), force: args.force };
-    post(&client, path::RECOVER, &wanted).await?;
+    post(&client, &checked, path::RECOVER, &wanted).await?;
     env.console.err(format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
     env.console.say_either(
@@ -164,8 +171,8 @@ fn check_for_newer_data(args: &Recover, status: &ClusterStatus, here: &str) -> R
     }
 }
 
-/// Asks for the cluster id, because "yes" is typed too easily.
-fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Result<(), CommandError> {
+/// Asks for the cluster id, because "yes" is typed too easily. Returns what is left to ask.
+fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Result<Consent, CommandError> {
     let typed = match &args.cluster {
         Some(cluster) => cluster.clone(),
         None if args.yes || !env.interactive => {
@@ -189,9 +196,9 @@ fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Res
         return Err(format!("nothing was changed: '{typed}' is not the id of this cluster").into());
     }
     if args.cluster.is_some() && !args.yes {
-        return super::confirm(env, false, "The lost members will be removed permanently.");
+        return Ok(Consent::Always("The lost members will be removed permanently.".into()));
     }
-    Ok(())
+    Ok(Consent::if_dangerous(args.yes))
 }
 
 /// Waits until the node has a quorum. Returns its revision.
@@ -227,7 +234,7 @@ async fn advise_joins(
         description: "after recovery".to_string(),
         ..TokenRequest::default()
     };
-    let token = post(client, path::TOKENS, &wanted).await?;
+    let token = administer(client, Admin::CreateToken, &wanted).await?;
     let names = others.join(", ");
     let issued: IssuedToken = decode(&token)?;
 

@@ -1,5 +1,6 @@
 //! `member remove`: for one host, for a stolen one, or for all that the node selects.
 
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{MemberChanged, MemberName, Preview, Removal, Removed, RemovedHost};
 use appliance_protocol::path;
 use appliance_resources::Message;
@@ -7,13 +8,15 @@ use appliance_resources::name_list::{NAMED_MAX, first_names};
 use serde_json::json;
 
 use super::args::MemberRemove;
-use super::{cluster_error, cluster_path, cluster_status, confirm, post, print_message};
+use super::{cluster_error, cluster_status, post, print_message};
+use crate::client::route::{DryRunOnly, cluster_path};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
 use crate::views::cluster::members;
 use crate::views::words::{duration, many};
+use crate::write::gate::{Consent, Untried};
 
 pub(super) async fn run(args: &MemberRemove, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let is_plain = args.labels.is_empty() && args.silent_for.is_none() && !args.purge && !args.dry_run;
@@ -39,7 +42,7 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
         purge: args.purge,
         dry_run: true,
     };
-    let Removed { hosts, kept } = decode(&post(&client, path::REMOVALS, &request).await?)?;
+    let Removed { hosts, kept } = decode(&post(&client, &DryRunOnly, path::REMOVALS, &request).await?)?;
 
     if !kept.is_empty() {
         let names = first_names(&kept, NAMED_MAX);
@@ -53,17 +56,20 @@ async fn remove_several(args: &MemberRemove, env: &mut Environment) -> Result<Ex
     }
 
     env.console.out(&table(&hosts, args.purge));
+    let ids = hosts.iter().map(|host| host.member.id.clone()).collect();
+    let untried =
+        Untried::of_cluster(env, &client, AdminChange::Remove { hosts: ids, purge: args.purge }).await;
     if args.dry_run {
         env.console.out(&format!("{} would be removed.\n", many(hosts.len(), "host", "hosts")));
         return Ok(ExitStatus::Success);
     }
-    confirm(env, args.yes, question(hosts.len(), args.purge))?;
+    let checked = untried.pass(env, Consent::always(args.yes, question(hosts.len(), args.purge)))?;
 
     // Each request has the conditions again, so a host stays if it has returned since the question.
     let mut names = Vec::new();
     for RemovedHost { member: MemberName { id, name }, .. } in &hosts {
         let request = Removal { hosts: vec![id.clone()], dry_run: false, ..request.clone() };
-        let response = post(&client, path::REMOVALS, &request).await;
+        let response = post(&client, &checked, path::REMOVALS, &request).await;
         let removed: Removed =
             decode(&response.map_err(|why| why.context(format!("cannot remove {name}: ")))?)?;
 
@@ -136,9 +142,13 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     .then("Its host keeps enforcing its ")
     .either("last policy", "last rules")
     .then(".");
-    confirm(env, yes, &question)?;
+
+    let change = AdminChange::Remove { hosts: vec![member.id.clone()], purge: false };
+    let checked =
+        Untried::of_cluster(env, &client, change).await.pass(env, Consent::always(yes, question))?;
+
     let path = cluster_path(path::MEMBERS, &member.id, "");
-    let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
+    let answer = client.delete(&checked, &path, &json!({})).await.map_err(cluster_error)?;
 
     if let Some(screen) = env.console.screen() {
         env.console.show(members::removed(screen, &member.name));
@@ -154,10 +164,19 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
 
 async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
+
+    let mut consent = Consent::Given;
     if !yes {
-        let preview: MemberChanged = decode(&post(&client, &path, &Preview { dry_run: true }).await?)?;
-        confirm(env, false, preview.done.text())?;
+        let preview: MemberChanged = decode(&post(&client, &DryRunOnly, &path, &Preview::default()).await?)?;
+        consent = Consent::Always(preview.done.text());
     }
-    print_message(env, &post(&client, &path, &Preview::default()).await?, format!("{name} is removed."));
+    let change = AdminChange::Remove { hosts: vec![name.to_owned()], purge: false };
+    let checked = Untried::of_cluster(env, &client, change).await.pass(env, consent)?;
+
+    print_message(
+        env,
+        &post(&client, &checked, &path, &Preview::default()).await?,
+        format!("{name} is removed."),
+    );
     Ok(ExitStatus::Success)
 }

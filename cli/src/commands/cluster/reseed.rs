@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use appliance_protocol::path;
 use appliance_resources::Message;
 use serde_json::json;
 
-use super::{cluster_status, confirm, post, print_message};
+use super::{administer, cluster_status, confirm, print_message};
+use crate::client::route::Admin;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(
             .either("last policy", "last rules")
             .then(" meanwhile.");
     confirm(env, yes, &question)?;
-    let answer = post(&client, path::RESEED, &json!({})).await?;
+    let answer = administer(&client, Admin::Reseed, &json!({})).await?;
     let done = Message::from(format!("{name} fetches a new copy; "))
         .mention("cluster status")
         .then(" shows the progress.");

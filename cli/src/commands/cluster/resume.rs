@@ -1,19 +1,22 @@
 //! `cluster resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 
+use appliance_protocol::admin_plan::AdminChange;
 use appliance_protocol::members::{Preview, ResumePreview};
 use appliance_protocol::path;
 use appliance_resources::Message;
 
-use super::{confirm, post, print_message};
+use super::{post, print_message};
+use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
+use crate::write::gate::{Consent, Untried};
 
 const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has lost changes.";
 
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let preview = post(&client, path::RESUME, &Preview { dry_run: true }).await?;
+    let preview = post(&client, &DryRunOnly, path::RESUME, &Preview::default()).await?;
     let preview: ResumePreview = decode(&preview)?;
     let hosts = preview.hosts();
     if hosts.is_empty() {
@@ -21,18 +24,21 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
         return Ok(ExitStatus::Success);
     }
 
-    for (host, opens) in &preview.opens {
+    // What a host has reported leaves out the protection that this command puts back, so it only stands in for a missing plan.
+    let untried = Untried::of_cluster(env, &client, AdminChange::Resume).await;
+    for (host, opens) in preview.opens.iter().filter(|_| !untried.is_complete) {
         env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
     }
+
     let question =
         Message::from("These hosts will replace their last rules by those that the cluster has now: ")
             .then(format!("{}. A protected host stays protected, ", hosts.join(", ")))
             .then("but each rule and block that the cluster has lost ends. ")
             .mention("export")
             .then(" shows the rules that the cluster has.");
-    confirm(env, yes, &question)?;
+    let checked = untried.pass(env, Consent::always(yes, question))?;
 
-    let response = post(&client, path::RESUME, &Preview { dry_run: false }).await?;
+    let response = post(&client, &checked, path::RESUME, &Preview::default()).await?;
     print_message(env, &response, NOTHING_TO_DO);
     Ok(ExitStatus::Success)
 }

@@ -11,11 +11,12 @@ use super::atomic_file::AtomicFile;
 use super::{cluster_error, render, screen_for};
 use crate::client::api_path::with_query;
 use crate::environment::Environment;
-use crate::environment::offline::RestoreArgs;
+use crate::environment::offline::{RestoreArgs, StoppedChange};
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::text;
 use crate::views;
+use crate::write::gate::{Consent, Untried};
 
 pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
@@ -77,13 +78,20 @@ fn status(args: &SnapshotStatus, env: &mut Environment) -> Result<ExitStatus, Co
 async fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let output = args.format.output;
     let directory = args.data_dir.display().to_string();
-    let SnapshotRestore { file, data_dir, node_name, revision_jump, format: _ } = args;
+    let SnapshotRestore { file, data_dir, node_name, revision_jump, yes, format: _ } = args;
+    let arguments = RestoreArgs { file, data_dir, node_name, revision_jump };
+
+    // With another format, standard output has only the result.
+    if output != OutputFormat::Table {
+        env.console.screens.out = None;
+    }
+    let untried = Untried::of_stopped_node(env, StoppedChange::Restore(arguments.clone())).await;
+    let checked = untried.pass(env, Consent::if_dangerous(yes))?;
+
     let progress = env.console.progress();
-    let activity = progress.begin(format_args!("restoring {}", file.display()));
+    let activity = progress.begin(format_args!("restoring {}", arguments.file.display()));
     let restore = env.offline.restore;
-    let restoring = tokio::task::spawn_blocking(move || {
-        restore(RestoreArgs { file, data_dir, node_name, revision_jump })
-    });
+    let restoring = tokio::task::spawn_blocking(move || restore(&checked, arguments));
     let (made, warning) = restoring.await.map_err(|error| error.to_string())??;
     drop(activity);
 

@@ -6,7 +6,8 @@ use appliance_resources::Message;
 use serde_json::json;
 
 use super::args::{OutputFormat, Token, TokenCreate};
-use super::{cluster_error, cluster_path, get, older_node, post, print_revocation, render, screen_for};
+use super::{administer, get, older_node, print_revocation, render, screen_for};
+use crate::client::route::Admin;
 use crate::commands::firewall::protect::spec_of_token;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -44,10 +45,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
             // A whole token has its id in the second part, and then its secret.
             let id = id.split('.').nth(1).unwrap_or(&id);
             let client = env.client()?;
-            let answer = client
-                .delete(&cluster_path(path::TOKENS, id, ""), &json!({}))
-                .await
-                .map_err(cluster_error)?;
+            let answer = administer(&client, Admin::RevokeToken(id), &json!({})).await?;
             print_revocation(env, &answer, &format!("Token {id} is revoked."));
             Ok(ExitStatus::Success)
         }
@@ -96,7 +94,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         protect: spec_of_token(&args.protect, env)?,
         ephemeral_seconds: args.ephemeral.map(|silence| silence.as_secs()),
     };
-    let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
+    let answer = administer(&env.client()?, Admin::CreateToken, &wanted).await?;
     let issued: IssuedToken = decode(&answer)?;
     let uses = match (&args.node_name, args.uses) {
         (Some(name), _) => format!("the node name {name}"),

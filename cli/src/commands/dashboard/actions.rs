@@ -24,7 +24,7 @@ use crate::commands::cluster::token::join_command;
 use crate::console::outcome::Record;
 use crate::environment::terminal::PAGE_VARIABLE;
 use crate::error::ClientError;
-use crate::write::gate::{self, Choice, Session, WriteKind, WriteMode};
+use crate::write::gate;
 
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 
@@ -244,9 +244,7 @@ fn reasons_for_trial(of_node: Option<Vec<String>>, warnings: &[CommandWarning]) 
     };
     found.push((gate::risk_in(warnings), "it may lock you out, as the warning says".to_owned()));
 
-    found.retain(|(risk, _)| {
-        gate::write_mode(risk, WriteKind::Page, Session::default(), Choice::default()) != WriteMode::Direct
-    });
+    found.retain(|(risk, _)| gate::page_needs_trial(risk));
     found.into_iter().map(|(_, reason)| reason).collect()
 }
 

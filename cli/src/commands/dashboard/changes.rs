@@ -12,6 +12,7 @@ use similar::{ChangeTag, TextDiff};
 use super::{history, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::client::route::Query;
 use crate::commands::diff::DIFF_TIMEOUT;
 use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
@@ -88,7 +89,7 @@ pub(super) async fn impact(client: &Client, writes: Writes) -> Result<Value, Cli
     }
 
     let request = json!({"spec": {"objects": objects, "delete": delete}});
-    let mut response = client.create("/apis/appliance/v1/impacts?plan=true", &request).await?;
+    let mut response = client.query(Query::Impacts, "plan=true", &request).await?;
     Ok(response.get_mut("status").map(Value::take).unwrap_or_default())
 }
 

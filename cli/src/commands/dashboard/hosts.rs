@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::{changes, tables};
 use crate::client::Client;
 use crate::client::api_path::object_path;
+use crate::client::route::DryRunOnly;
 use crate::commands::firewall::remote_source::RemoteSource;
 use crate::error::ClientError;
 use crate::response::decode;
@@ -28,7 +29,7 @@ pub(super) async fn ssh(client: &Client, host: &str) -> Result<Value, ClientErro
 /// The dry run of `member remove` for the member with this id. Its `impact` is the effect on the other hosts.
 pub(super) async fn removal(client: &Client, id: &str, purge: bool) -> Result<Value, ClientError> {
     let request = Removal { hosts: vec![id.to_owned()], purge, dry_run: true, ..Removal::default() };
-    let Removed { hosts, .. } = decode(&client.create(REMOVALS, &json!(request)).await?)?;
+    let Removed { hosts, .. } = decode(&client.create(&DryRunOnly, REMOVALS, &json!(request)).await?)?;
     let host = hosts.first().ok_or_else(|| ClientError::InvalidResponse("it names no host".to_owned()))?;
 
     let name = &host.member.name;

@@ -37,6 +37,7 @@ use self::actions::Actions;
 use self::requests::Server;
 use crate::args::traffic::Dashboard;
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::completion::service_names;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -108,8 +109,7 @@ pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitS
 async fn facts(env: &Environment, client: &Client) -> Value {
     let mut earlier_trial = Value::Null;
     if client.is_local() && (env.ssh_connection)().is_some() {
-        let status =
-            client.create("/apis/appliance/v1/exposures", &json!({"spec": {}})).await.unwrap_or_default();
+        let status = client.query(Query::Exposures, "", &json!({"spec": {}})).await.unwrap_or_default();
         earlier_trial = status["status"]["trial"]["name"].clone();
     }
 

@@ -18,6 +18,7 @@ use super::actions::Actions;
 use super::limits::{self, refusal};
 use super::{changes, history, hosts, older_node, rules, tables, trace};
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::enforcement::host_states;
 use crate::error::ClientError;
 
@@ -46,19 +47,19 @@ const READS: [&str; 5] = [
 ];
 
 /// The query whose response gets the tables of `status`.
-const WITH_ACCESS: &str = "/apis/appliance/v1/exposures?view=true&access=true";
+const WITH_ACCESS: (Query, &str) = (Query::Exposures, "view=true&access=true");
 
-/// The queries that the page sends, besides traces. None of them changes anything.
-const QUERIES: [&str; 9] = [
+/// The queries that the page sends, besides traces, each with its parameters.
+const QUERIES: [(Query, &str); 9] = [
     WITH_ACCESS,
-    "/apis/appliance/v1/exposures",
-    "/apis/appliance/v1/impacts",
-    "/apis/appliance/v1/impacts?observed=true",
-    "/apis/appliance/v1/ruleusages",
-    "/apis/appliance/v1/traces",
-    "/apis/appliance/v1/traffics",
-    "/apis/appliance/v1/traffics?advice=true",
-    "/apis/authentication.k8s.io/v1/selfsubjectreviews",
+    (Query::Exposures, ""),
+    (Query::Impacts, ""),
+    (Query::Impacts, "observed=true"),
+    (Query::RuleUsages, ""),
+    (Query::Traces, ""),
+    (Query::Traffics, ""),
+    (Query::Traffics, "advice=true"),
+    (Query::WhoAmI, ""),
 ];
 
 /// Longer than a calculation of a node.
@@ -177,23 +178,30 @@ impl Server {
 
     /// `None` if the page has no such request.
     async fn post(&self, client: &Client, address: &str, body: Value) -> Option<Result<Value, ClientError>> {
+        if let Some(known) = QUERIES.into_iter().find(|(kind, parameters)| kind.path(parameters) == address) {
+            return Some(query(client, known, &body).await);
+        }
+
         match address {
             trace::PATH => Some(trace::ask(client, body).await),
             "/pairs" => Some(trace::pairs(client, &body).await),
-            _ if QUERIES.contains(&address) => Some(query(client, address, &body).await),
             _ => self.actions.act(client, address.strip_prefix("/actions/")?, &body).await,
         }
     }
 }
 
 /// The response stays JSON, so that the page also gets the fields of a newer node.
-async fn query(client: &Client, path: &str, body: &Value) -> Result<Value, ClientError> {
-    let mut response = client.create(path, body).await?;
+async fn query(
+    client: &Client,
+    (kind, parameters): (Query, &str),
+    body: &Value,
+) -> Result<Value, ClientError> {
+    let mut response = client.query(kind, parameters, body).await?;
 
     if let Some(status) = response.get_mut("status") {
         older_node::add_rules(status);
         rules::add_titles(status);
-        if path == WITH_ACCESS {
+        if (kind, parameters) == WITH_ACCESS {
             tables::add_ports(status);
         }
     }

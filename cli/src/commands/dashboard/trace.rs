@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::limits::refusal;
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::trace;
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -28,10 +29,11 @@ pub(super) async fn ask(client: &Client, mut request: Value) -> Result<Value, Cl
     }
 
     // The message of the node begins with a field of the request, which the user has not typed.
-    let mut response = client.create(PATH, &request).await.map_err(|error| match error {
-        ClientError::Api(api) if !api.field.is_empty() => invalid(&api.why().into()),
-        other => other,
-    })?;
+    let mut response =
+        client.query(Query::Traces, "lagging=true", &request).await.map_err(|error| match error {
+            ClientError::Api(api) if !api.field.is_empty() => invalid(&api.why().into()),
+            other => other,
+        })?;
     let Ok(TraceStatus { answer, lagging, .. }) = TraceStatus::deserialize(&response["status"]) else {
         return Ok(response);
     };

@@ -11,7 +11,7 @@ pub use self::import::read_export;
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Kind, ResourceKey, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::{Datastore, Migrate};
 use crate::client::Client;
@@ -20,14 +20,16 @@ use crate::environment::Environment;
 use crate::error::own_cause;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object;
+use crate::write::change::Change;
+use crate::write::gate::{Consent, Untried};
 use crate::write::writer::Writer;
 
 pub(super) async fn run(args: Datastore, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let text = match args {
         Datastore::CheckFelix(args) => return check_felix::run(&args, env).await,
         Datastore::Migrate(Migrate::Import(args)) => return import::run(&args, env).await,
-        Datastore::Migrate(Migrate::Lock) => set_ready(&env.client()?, false).await?,
-        Datastore::Migrate(Migrate::Unlock) => set_ready(&env.client()?, true).await?,
+        Datastore::Migrate(Migrate::Lock) => set_ready(env, false).await?,
+        Datastore::Migrate(Migrate::Unlock) => set_ready(env, true).await?,
         Datastore::Migrate(Migrate::Export) => export(&env.client()?).await?,
     };
     env.console.out(&text);
@@ -45,13 +47,17 @@ fn belongs_to_cluster(kind: Kind, name: &str) -> bool {
 
 /// Calico's programs ignore changes while `datastoreReady` is false. Clients can still write, and the hosts of this cluster keep
 /// enforcing changes.
-async fn set_ready(client: &Client, ready: bool) -> Result<String, CommandError> {
+async fn set_ready(env: &mut Environment, ready: bool) -> Result<String, CommandError> {
+    let client = env.client()?;
+    let planned = [Change::new("replace", cluster_information(), json!({"spec": {"datastoreReady": ready}}))];
+    let checked = Untried::of_objects(env, &client, &planned).await?.pass(env, Consent::IfDangerous)?;
+
     let change = |stored: &Value| {
         let mut information = stored.clone();
         information["spec"]["datastoreReady"] = ready.into();
         Ok(information)
     };
-    let written = Writer::new(client, None).change("patch", &cluster_information(), &change).await;
+    let written = Writer::new(&client, &checked).change("patch", &cluster_information(), &change).await;
     written.map_err(|error| error.into_command_error(""))?;
     Ok(format!("Datastore {}.\n", if ready { "unlocked" } else { "locked" }))
 }

@@ -14,6 +14,8 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::output::{boxed_table, wrapped_text};
+use crate::write::change;
+use crate::write::gate::{Consent, Untried};
 use crate::write::writer::Writer;
 use appliance_resources::{Kind, ResourceKey};
 
@@ -63,7 +65,7 @@ async fn answer(
     match changed_profiles(change, &endpoint.profiles, profiles) {
         Err(refusal) => Ok((wrapped_text::render(&refusal), ExitStatus::Success)),
         Ok(_) => {
-            write(&client, &endpoint, change, profiles).await?;
+            write(env, &client, &endpoint, change, profiles).await?;
             Ok((wrapped_text::render(&success_message(change, profiles)), ExitStatus::Success))
         }
     }
@@ -150,6 +152,7 @@ fn success_message(change: Change, profiles: &[String]) -> String {
 
 /// Changes the profiles of the stored endpoint.
 async fn write(
+    env: &mut Environment,
     client: &Client,
     endpoint: &Endpoint,
     change: Change,
@@ -163,7 +166,15 @@ async fn write(
         spec.insert("profiles".to_string(), json!(changed_profiles(change, &present, profiles)?));
         Ok(object)
     };
-    let result = Writer::new(client, None).change("update", &endpoint.target, &update).await;
+
+    // If the object cannot be read, the write reports that in calicoctl's words.
+    let stored = client.get(&object_path(&endpoint.target)).await.ok();
+    let planned = stored.and_then(|stored| update(&stored).ok());
+    let planned =
+        Vec::from_iter(planned.map(|object| change::Change::new("replace", endpoint.target.clone(), object)));
+    let checked = Untried::of_objects(env, client, &planned).await?.pass(env, Consent::IfDangerous)?;
+
+    let result = Writer::new(client, &checked).change("update", &endpoint.target, &update).await;
     result.map(drop).map_err(|error| error.into_command_error(""))
 }
 

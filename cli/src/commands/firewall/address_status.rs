@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::args::cluster::OutputFormat;
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::stored;
 use crate::environment::Environment;
 use crate::exit::CommandError;
@@ -25,7 +26,7 @@ pub(super) async fn print(
     address: IpAddr,
     format: OutputFormat,
 ) -> Result<(), CommandError> {
-    let status = stored::query(client, "exposures", json!({"address": address})).await?;
+    let status = stored::query(client, Query::Exposures, "", json!({"address": address})).await?;
 
     match (format, env.console.screen()) {
         (OutputFormat::Json, _) => env.console.out(&output::json::render(&status)),

@@ -6,6 +6,7 @@ use appliance_protocol::queries::exposure::ExposureStatus;
 use serde_json::Value;
 
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::stored;
 use crate::exit::CommandError;
 
@@ -29,12 +30,12 @@ pub(super) async fn ask_with(
     spec: Value,
     extra: Extra,
 ) -> Result<ExposureStatus, CommandError> {
-    let path = match extra {
-        Extra::Nothing => "exposures",
-        Extra::Words => "exposures?view=true",
-        Extra::Tables => "exposures?view=true&access=true",
+    let parameters = match extra {
+        Extra::Nothing => "",
+        Extra::Words => "view=true",
+        Extra::Tables => "view=true&access=true",
     };
-    let mut status: ExposureStatus = stored::query_as(client, path, spec).await?;
+    let mut status: ExposureStatus = stored::query_as(client, Query::Exposures, parameters, spec).await?;
 
     // An older node sends no state, and its list of ports ignores the gaps.
     for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {

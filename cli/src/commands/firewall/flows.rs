@@ -14,6 +14,7 @@ use crate::args::cluster::OutputFormat;
 use crate::args::port_filter::PortFilter;
 use crate::args::traffic::{FlowFlags, Verdict};
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
@@ -96,8 +97,8 @@ async fn run(
     }
 
     let is_data = matches!(args.format.output, OutputFormat::Json | OutputFormat::Yaml);
-    let path = if is_data { "traffics" } else { "traffics?advice=true" };
-    let answer = stored::query(&client, path, spec).await?;
+    let parameters = if is_data { "" } else { "advice=true" };
+    let answer = stored::query(&client, Query::Traffics, parameters, spec).await?;
     let mut status: TrafficStatus = decode(&answer)?;
     let advised =
         status.traffic.flows.iter().filter(|flow| flow.description.remedy.is_some() && !flow.is_scan);
@@ -157,7 +158,7 @@ async fn watch(
     let mut counts: Option<Counts> = None;
     let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
     while !env.console.is_closed() {
-        let status: TrafficStatus = decode(&stored::query(client, "traffics", spec.clone()).await?)?;
+        let status: TrafficStatus = decode(&stored::query(client, Query::Traffics, "", spec.clone()).await?)?;
         let (known, now) = (counts.take(), counts.insert(BTreeMap::new()));
         let mut changed = Vec::new();
         for flow in status.traffic.flows {

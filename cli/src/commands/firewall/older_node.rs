@@ -17,11 +17,13 @@ use serde_json::json;
 use super::exposure;
 use super::remote_source::{self, RemoteSource};
 use crate::client::Client;
+use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::trial::start;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
-use crate::write::transaction::{self, Change};
+use crate::write::change::Change;
+use crate::write::transaction;
 
 /// A larger change, which only a long list has, takes several revisions. A node accepts 16 MiB at once.
 const TRANSACTION_BYTES_MAX: usize = 15 * 1024 * 1024;
@@ -32,8 +34,9 @@ const ATTEMPTS_MAX: usize = 5;
 pub(super) async fn run(
     client: &Client,
     spec: &CommandSpec,
-    is_dry_run: bool,
+    permit: &dyn Permit,
 ) -> Result<CommandStatus, ClientError> {
+    let is_dry_run = permit.is_dry_run();
     let now = spec.now.as_ref().and_then(|now| now.parse().ok()).unwrap_or_default();
     let host = if client.is_local() { client.node() } else { None };
     let request = Request::parse(spec, Defaults { host, now })
@@ -71,7 +74,8 @@ pub(super) async fn run(
         && plan.is_change()
         && !is_dry_run
     {
-        let started = start::create(client, duration, &changes(&plan).iter().collect::<Vec<_>>()).await?;
+        let started =
+            start::create(client, permit, duration, &changes(&plan).iter().collect::<Vec<_>>()).await?;
         return Ok(CommandStatus {
             revision: started.revision,
             trial: Some(started.name),
@@ -88,7 +92,7 @@ pub(super) async fn run(
             status.warn([CommandWarning::new(WarningReason::Other, message)]);
         }
 
-        let error = match commit(client, &parts, is_dry_run).await {
+        let error = match commit(client, &parts, permit).await {
             Ok(revision) => return Ok(CommandStatus { revision, ..status }),
             Err(error) => error,
         };
@@ -192,18 +196,21 @@ pub(super) fn changes(plan: &Plan) -> Vec<Change> {
 }
 
 /// Returns the last revision, or 0 if nothing was written.
-async fn commit(client: &Client, parts: &[&[Change]], is_dry_run: bool) -> Result<u64, CommandError> {
+async fn commit(client: &Client, parts: &[&[Change]], permit: &dyn Permit) -> Result<u64, CommandError> {
+    let is_dry_run = permit.is_dry_run();
     let mut revision = 0;
     // A refusal of the last part must not leave a part of a list.
     if is_dry_run || parts.len() > 1 {
         for part in parts {
-            transaction::commit(client, part, true).await?;
+            transaction::commit(client, part, &DryRunOnly).await?;
         }
     }
     if !is_dry_run {
         for part in parts {
-            revision =
-                transaction::commit(client, part, false).await?.first().map_or(0, |written| written.revision);
+            revision = transaction::commit(client, part, permit)
+                .await?
+                .first()
+                .map_or(0, |written| written.revision);
         }
     }
     Ok(revision)

@@ -10,11 +10,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 
-use super::post::{has_long_list, post};
+use super::post::post;
 use super::send::Command;
 use crate::args::firewall::ChangeFlags;
+use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::write::change::has_long_list;
 
 /// After this time without an answer, the command continues without the flag.
 const ANSWER_SECONDS_MAX: i64 = 30;
@@ -74,7 +76,7 @@ fn with_consent(spec: &CommandSpec) -> Option<CommandSpec> {
 /// An error of the dry run is left to the write.
 async fn docker_would_drop(command: &Command, flags: &ChangeFlags) -> bool {
     let trial = flags.trial.confirm.map(|duration| format!("{}s", duration.as_secs()));
-    let preview = post(&command.client, &CommandSpec { trial, ..command.spec.clone() }, true).await;
+    let preview = post(&command.client, &CommandSpec { trial, ..command.spec.clone() }, &DryRunOnly).await;
 
     preview.is_ok_and(|status| status.warnings.iter().any(|warning| warning.needs_past_docker))
 }

@@ -1,26 +1,24 @@
 //! The request with a Command, for a node of any version.
 
-use appliance_resources::command::{CommandSpec, CommandStatus, PATH, RuleSpec};
+use appliance_resources::command::{CommandSpec, CommandStatus, PATH};
 use serde_json::json;
 
 use super::older_node;
 use crate::client::Client;
-use crate::client::api_path::with_query;
+use crate::client::route::Permit;
 use crate::error::{ClientError, plain_refusal};
 use crate::response::decode;
-
-/// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
-const SHORT_LIST_MAX: usize = 10_000;
+use crate::write::change::{SHORT_LIST_MAX, has_long_list};
 
 pub(super) async fn post(
     client: &Client,
     spec: &CommandSpec,
-    is_dry_run: bool,
+    permit: &dyn Permit,
 ) -> Result<CommandStatus, ClientError> {
-    let _activity = client.progress().begin(activity(spec, is_dry_run));
+    let _activity = client.progress().begin(activity(spec, permit.is_dry_run()));
     let refusal = if spec.block.is_some() { "Cannot block" } else { "Cannot make this change" };
 
-    Box::pin(post_to_any_version(client, spec, is_dry_run))
+    Box::pin(post_to_any_version(client, spec, permit))
         .await
         .map_err(|error| plain_refusal::of_command(refusal, error))
 }
@@ -44,25 +42,24 @@ fn activity(spec: &CommandSpec, is_dry_run: bool) -> String {
 async fn post_to_any_version(
     client: &Client,
     spec: &CommandSpec,
-    is_dry_run: bool,
+    permit: &dyn Permit,
 ) -> Result<CommandStatus, ClientError> {
     let is_long = [&spec.allow, &spec.deny].into_iter().flatten().any(has_long_list)
         || spec.block.as_ref().is_some_and(|block| block.addresses.len() > SHORT_LIST_MAX);
     if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
-        return older_node::run(client, spec, is_dry_run).await;
+        return older_node::run(client, spec, permit).await;
     }
-    let path = with_query(PATH, &[("dryRun", is_dry_run.then_some("All"))]);
-    let mut response = client.create(&path, &json!({"spec": spec})).await;
+    let mut response = client.create(permit, PATH, &json!({"spec": spec})).await;
     let mut warning = None;
     if response.as_ref().is_err_and(older_node::refuses_profiles) {
         warning = older_node::shared_ports_warning(spec);
-        response = client.create(&path, &json!({"spec": older_node::without_profiles(spec)})).await;
+        response = client.create(permit, PATH, &json!({"spec": older_node::without_profiles(spec)})).await;
     }
 
     match response {
         // A cluster with older members cannot store a very long list in one revision.
         Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
-            older_node::run(client, spec, is_dry_run).await
+            older_node::run(client, spec, permit).await
         }
         response => {
             let mut status: CommandStatus = decode(&response?["status"])?;
@@ -74,8 +71,4 @@ async fn post_to_any_version(
 
 pub(super) fn is_import(spec: &CommandSpec) -> bool {
     spec.protect.as_ref().is_some_and(|protect| protect.with.is_some())
-}
-
-pub(super) fn has_long_list(rule: &RuleSpec) -> bool {
-    rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
 }

@@ -17,8 +17,8 @@ use crate::facts::preview::{Keep, notes};
 use crate::output::preview;
 use crate::services::{Resolved, Services, nfs};
 use crate::views::plan::PlanView;
-use crate::write::gate::WriteKind;
-use crate::write::login_check::impact_spec;
+use crate::write::change::{self, impact_spec};
+use crate::write::gate::{self, WriteKind};
 use crate::{fleet, object};
 
 pub(super) fn spec(args: &Protect, allowed: Resolved) -> ProtectSpec {
@@ -71,10 +71,8 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let mut command = Command::new(env, CommandSpec::default())?;
     spec.hosts = hosts(&command.client, &args.hosts, &env.words).await;
     command.spec.protect = Some(spec.clone());
-    command.now = Some(args.now);
-    command.kind = if args.observe { WriteKind::Ordinary } else { WriteKind::Protect };
     let planned = command.preview().await?.clone();
-    command.check_logins(env).await?;
+    command.examine(env).await?;
 
     // A host that joins meanwhile is not in the preview, so it stays as it is.
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
@@ -83,13 +81,27 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     (spec.all, spec.hosts) = (false, Some(hosts));
     command.spec.protect = Some(spec);
 
-    command.run(env, &args.change).await
+    let kind = if args.observe { WriteKind::Ordinary } else { WriteKind::Protect { narrows_ssh: false } };
+    command.run_as(env, &args.change, kind, Some(args.now)).await
 }
 
 pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let mut command = Command::new(env, CommandSpec::default())?;
     command.spec.unprotect =
         Some(UnprotectSpec { hosts: hosts(&command.client, &args.hosts, &env.words).await });
+
+    // Only a protected host has labels in the rules of other hosts, so its access to them can end.
+    let flags = &args.change;
+    if !flags.impact
+        && flags.objects().is_none()
+        && let Some(planned) = command.plan(env, flags.is_wide()).await
+    {
+        planned.show_as_paragraph(env, PlanView::default());
+        if !args.yes && !flags.is_dry_run() && flags.trial.confirm.is_none() {
+            command.examine(env).await?;
+            gate::ask_if_access_is_lost(env, &command.client, &planned.plan)?;
+        }
+    }
     command.run(env, &args.change).await
 }
 
@@ -164,7 +176,7 @@ async fn after_change(
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<Vec<HostExposure>, CommandError> {
-    let mut change = impact_spec(send::changes(planned));
+    let mut change = impact_spec(change::of_status(planned));
     let mut spec = json!({"hosts": hosts, "objects": change["objects"].take()});
 
     // An older node refuses this field.

@@ -1,19 +1,16 @@
 //! Sends a Command to a node, and prints its result. Nothing is printed as done before the node has done it.
 
-use std::collections::BTreeSet;
-
-use appliance_protocol::queries::login_check::Risk;
-use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, RuleSpec, WarningReason};
+use appliance_resources::command::{CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{Kind, Message, ResourceKey, yaml};
+use appliance_resources::{Message, yaml};
 use serde_json::json;
 
-use super::post::{has_long_list, is_import, post};
+use super::post::{is_import, post};
 use crate::args::WriteFlags;
 use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::client::api_path::object_path;
+use crate::client::route::{DryRunOnly, Permit};
 use crate::commands::trial::automatic::{self, DURATION};
 use crate::commands::trial::start::{self, Started};
 use crate::console::outcome::WayBack;
@@ -23,28 +20,19 @@ use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::lagging::Intent;
 use crate::views::change::Made;
-use crate::write::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
-use crate::write::login_check::{self, CheckedAddresses};
+use crate::write::change::{self, Change};
+use crate::write::gate::{self, Choice, Examined, Passage, TrialCause, WriteKind};
 use crate::write::plan::{PlanRequest, Planned};
-use crate::write::transaction::Change;
-use crate::{object, output, views};
-
-const NARROWS_SSH: &str = "nothing was changed, because this narrows SSH. Add --confirm 2m, so that the change ends unless you can \
-                           log in again, or --now";
+use crate::{output, views};
 
 pub(crate) struct Command {
     pub(crate) client: Client,
     pub(crate) spec: CommandSpec,
-    /// The value of `--now`. `None` if the command lacks that flag.
-    pub(crate) now: Option<bool>,
-    pub(crate) kind: WriteKind,
-    /// Whether the caller has found that fewer clients can reach SSH afterwards.
-    pub(super) narrows_ssh: bool,
     preview: Option<CommandStatus>,
     /// Whether the caller has the result of [`Command::plan`], which `--impact` must not repeat.
     has_plan: bool,
-    /// The result of [`Command::check_logins`].
-    risk: Option<Risk>,
+    /// The result of [`Command::examine`].
+    examined: Option<Examined>,
 }
 
 impl Command {
@@ -55,42 +43,45 @@ impl Command {
         }
         env.console.outcome().record().intent = Intent::of(&spec);
 
-        Ok(Command {
-            client: env.client()?,
-            spec,
-            now: None,
-            kind: WriteKind::Ordinary,
-            narrows_ssh: false,
-            preview: None,
-            has_plan: false,
-            risk: None,
-        })
+        Ok(Command { client: env.client()?, spec, preview: None, has_plan: false, examined: None })
     }
 
     /// Makes the change, or tries it, and prints the result.
     pub(crate) async fn run(
-        mut self,
+        self,
         env: &mut Environment,
         flags: &ChangeFlags,
     ) -> Result<ExitStatus, CommandError> {
+        let kind = if self.spec.local { WriteKind::Local } else { WriteKind::Ordinary };
+
+        self.run_as(env, flags, kind, None).await
+    }
+
+    /// The same for a command with its own rule about trials. `now` is the value of `--now`, if the command has that flag.
+    pub(crate) async fn run_as(
+        mut self,
+        env: &mut Environment,
+        flags: &ChangeFlags,
+        kind: WriteKind,
+        now: Option<bool>,
+    ) -> Result<ExitStatus, CommandError> {
         self.spec.show_objects = flags.objects().is_some();
-        match self.allowed_mode(env, flags).await? {
-            WriteMode::RequestedTrial => {
+        let checked = match self.pass(env, kind, choice(flags, now == Some(true))).await? {
+            Passage::Direct(checked) => checked,
+            Passage::Trial(TrialCause::Requested) => {
                 return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
             }
-            WriteMode::TrialForRisk => {
-                let risk = self.check_logins(env).await?;
-                let trial = automatic::announce(env, &risk, self.now.is_some());
+            Passage::Trial(TrialCause::Risk) => {
+                let examined = self.examine(env).await?;
+                let trial = automatic::announce(env, examined.risk(), now.is_some());
                 return self.try_out(env, &trial, |env, status| print(env, flags, status)).await;
             }
-            WriteMode::UsualTrial => return self.try_protection(env, flags).await,
-            WriteMode::Refuse => return Err(NARROWS_SSH.into()),
-            WriteMode::Direct => {}
-        }
+            Passage::Trial(TrialCause::Usual) => return self.try_protection(env, flags).await,
+        };
 
         self.spec.show_objects |= flags.impact;
         env.console.omits_plan_warnings |= flags.impact && env.console.screen().is_some();
-        let status = self.write(env, flags.is_dry_run()).await?;
+        let status = self.write(env, &checked).await?;
         self.report(env, flags, &status).await?;
         if flags.impact {
             self.print_impact(env, &status, flags.is_wide()).await?;
@@ -137,7 +128,7 @@ impl Command {
             return Err("--impact is not for a command with --local".into());
         }
         if !self.has_plan {
-            self.plan_request(changes(status), is_wide).print_impact(env, &self.client).await?;
+            self.plan_request(change::of_status(status), is_wide).print_impact(env, &self.client).await?;
         }
         Ok(())
     }
@@ -145,7 +136,7 @@ impl Command {
     /// The plan for a terminal, unless nothing changes. An error of the dry run is left to the write.
     pub(crate) async fn plan(&mut self, env: &mut Environment, is_wide: bool) -> Option<Planned> {
         env.console.screen()?;
-        let changes = changes(self.preview().await.ok()?);
+        let changes = self.changes().await.ok()?;
         if changes.is_empty() {
             return None;
         }
@@ -167,113 +158,53 @@ impl Command {
         let status = match self.preview.take() {
             Some(status) => status,
             None => {
-                post(&self.client, &CommandSpec { show_objects: true, ..self.spec.clone() }, true).await?
+                post(&self.client, &CommandSpec { show_objects: true, ..self.spec.clone() }, &DryRunOnly)
+                    .await?
             }
         };
         Ok(self.preview.insert(status))
     }
 
-    /// The decision of the gate for a command with these flags. A refusal is an error.
-    pub(super) async fn allowed_mode(
-        &mut self,
-        env: &mut Environment,
-        flags: &ChangeFlags,
-    ) -> Result<WriteMode, CommandError> {
-        let choice = Choice {
-            is_dry_run: flags.is_dry_run(),
-            now: self.now == Some(true),
-            confirm: flags.trial.confirm.is_some(),
-        };
-
-        match self.mode(env, choice).await? {
-            WriteMode::Refuse => Err(NARROWS_SSH.into()),
-            mode => Ok(mode),
-        }
+    /// The objects that the command would write and delete.
+    pub(crate) async fn changes(&mut self) -> Result<Vec<Change>, ClientError> {
+        Ok(change::of_status(self.preview().await?))
     }
 
-    /// The decision of the gate.
-    pub(crate) async fn mode(
+    /// The decision of the gate. A refusal is an error.
+    pub(crate) async fn pass(
         &mut self,
         env: &mut Environment,
+        kind: WriteKind,
         choice: Choice,
-    ) -> Result<WriteMode, ClientError> {
-        let kind = if self.spec.local { WriteKind::Local } else { self.kind };
-        let session = Session::of(env, &self.client);
-
-        // The objects of a trial can differ from those of a direct write, so a command that is a trial in any case is checked later.
-        let known = if self.narrows_ssh { Risk::NarrowsSsh } else { Risk::None };
-        match write_mode(&known, kind, session, choice) {
-            WriteMode::Direct => Ok(write_mode(&self.check_logins(env).await?, kind, session, choice)),
-            mode => Ok(mode),
+    ) -> Result<Passage, CommandError> {
+        match gate::certain_trial(env, &self.client, kind, choice)? {
+            Some(cause) => Ok(Passage::Trial(cause)),
+            None => self.examine(env).await?.pass(kind, choice),
         }
     }
 
-    /// Warns if the command can cut off the operator. The node is asked only once.
-    pub(super) async fn check_logins(&mut self, env: &mut Environment) -> Result<Risk, ClientError> {
-        if let Some(risk) = &self.risk {
-            return Ok(risk.clone());
-        }
-
-        let is_large = self.rule().is_some_and(|rule| rule.download.is_some() || has_long_list(rule));
-        let risk = if !self.client.knows_ssh() || self.needs_no_check().await {
-            Risk::None
-        } else if self.preview.is_none() && (is_large || self.spec.refresh.is_some()) {
-            match self.changes_of_list().await {
-                Ok(changes) => login_check::of_command(env, &self.client, changes).await,
-                Err(error) => login_check::failed(env, error),
+    /// Warns if the command can cut off the operator. The node is asked only once, so a command can warn before its question.
+    pub(super) async fn examine(&mut self, env: &mut Environment) -> Result<&Examined, ClientError> {
+        let examined = match self.examined.take() {
+            Some(examined) => examined,
+            None => {
+                let Command { client, spec, preview, .. } = &*self;
+                let dry_run = async |spec: &CommandSpec| post(client, spec, &DryRunOnly).await;
+                Box::pin(gate::examine_command(env, client, spec, preview.as_ref(), dry_run)).await?
             }
-        } else {
-            let changes = changes(self.preview().await?);
-            login_check::of_command(env, &self.client, changes).await
         };
-        Ok(self.risk.insert(risk).clone())
+        Ok(self.examined.insert(examined))
     }
 
-    /// Whether the command only opens, or only changes blocks. The node refuses a block that cuts off the operator.
-    async fn needs_no_check(&self) -> bool {
-        let CommandSpec { allow, block, unblock, never_block, refresh, export, .. } = &self.spec;
-        if let Some(rule) = allow {
-            return !rule.remove
-                && self.spec.instead_of.is_none()
-                && rule.addresses.is_none()
-                && rule.download.is_none();
-        }
-        if let Some(refresh) = refresh {
-            let path = object_path(&ResourceKey::global(Kind::ListSource, &refresh.list));
-            return self.client.get(&path).await.is_ok_and(|source| source["spec"]["block"] == true);
-        }
-        *export || block.is_some() || unblock.is_some() || never_block.is_some()
-    }
-
-    fn rule(&self) -> Option<&RuleSpec> {
-        self.spec.allow.as_ref().or(self.spec.deny.as_ref())
-    }
-
-    /// The changes of a command with a long or a downloaded list, as far as the check needs them. An error does not end the
-    /// command, because the node records only a failed download that is no dry run.
-    async fn changes_of_list(&self) -> Result<Vec<Change>, ClientError> {
-        let checked = CheckedAddresses::ask(&self.client).await?;
-        let mut spec = CommandSpec { show_objects: true, ..self.spec.clone() };
-
-        if let Some(rule) = spec.allow.as_mut().or(spec.deny.as_mut())
-            && let Some(addresses) = &mut rule.addresses
-        {
-            checked.shorten(addresses, String::as_str);
-        }
-        Ok(changes(&post(&self.client, &spec, true).await?))
-    }
-
-    /// Makes the change without a trial. A warning about a lock-out comes first, because it may not arrive afterwards.
+    /// Makes the change without a trial.
     pub(crate) async fn write(
-        &mut self,
+        &self,
         env: &mut Environment,
-        is_dry_run: bool,
+        permit: &dyn Permit,
     ) -> Result<CommandStatus, CommandError> {
-        self.check_logins(env).await?;
-
-        let status = post(&self.client, &self.spec, is_dry_run).await?;
+        let status = post(&self.client, &self.spec, permit).await?;
         self.client.outcome().of_command(&status);
-        if !is_dry_run {
+        if !permit.is_dry_run() {
             let way_back = if self.spec.local { WayBack::OppositeCommand } else { WayBack::Undo };
             self.client.outcome().record().way_back = Some(way_back);
         }
@@ -322,7 +253,7 @@ impl Command {
         let duration = flags.confirm.unwrap_or_default();
         self.spec.trial = Some(format!("{}s", duration.as_secs()));
         self.spec.show_objects = true;
-        if self.risk.is_none() {
+        if self.examined.is_none() {
             // The check needs the objects of the trial, and an earlier preview has those of a direct write.
             self.preview = None;
         }
@@ -331,10 +262,13 @@ impl Command {
         if self.preview().await.map_err(start::refusal)?.changed == Some(true) {
             let client = start::checked_client(env, flags)?;
             start::check_probes(flags).await?;
-            self.check_logins(env).await?;
+            self.examine(env).await?;
             self.client = client;
         }
-        let status = match post(&self.client, &self.spec, false).await {
+        let examined = self.examine(env).await?;
+        let (checked, risk) = (examined.for_trial(), examined.risk().clone());
+
+        let status = match post(&self.client, &self.spec, &checked).await {
             // The response to a retry has only the name and the revision of the trial.
             Ok(CommandStatus { trial: trial @ Some(_), revision, written, deleted, .. })
                 if written.is_empty() && deleted.is_empty() =>
@@ -360,7 +294,6 @@ impl Command {
             objects: status.written.len() + status.deleted.len(),
             named: start::Named::of_command(&self.spec),
         };
-        let risk = self.risk.unwrap_or(Risk::None);
         let exit =
             Box::pin(start::follow(env, &self.client, flags, &started, &risk, |env| report(env, &status)))
                 .await?;
@@ -368,21 +301,9 @@ impl Command {
     }
 }
 
-/// The changes in a status that has its objects.
-pub(super) fn changes(status: &CommandStatus) -> Vec<Change> {
-    let written: BTreeSet<_> = status.written.iter().filter_map(ObjectName::key).collect();
-    let mut changes: Vec<Change> =
-        applied(status).filter(|change| written.contains(&change.target)).collect();
-    changes.extend(status.deleted.iter().filter_map(ObjectName::key).map(|key| Change::deletion(&key, None)));
-    changes
-}
-
-/// Each object in a status as a change.
-fn applied(status: &CommandStatus) -> impl Iterator<Item = Change> {
-    status.objects.iter().filter_map(|object| {
-        let kind = Kind::from_name(&object::text(object, "/kind"))?;
-        Some(Change::new("apply", object::key(kind, object), object.clone()))
-    })
+/// What these flags ask of the gate.
+pub(super) fn choice(flags: &ChangeFlags, now: bool) -> Choice {
+    Choice { is_dry_run: flags.is_dry_run(), now, confirm: flags.trial.confirm.is_some() }
 }
 
 /// Prints the warnings that are not printed yet.

@@ -14,6 +14,7 @@ use super::{address_status, port_status};
 use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::commands::{repeat, stored};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -111,7 +112,7 @@ async fn denied_packets(client: &Client, host: &HostExposure) -> DeniedPackets {
     if host.answered && host.exposure.services.iter().any(|service| !service.is_open) {
         let filter = Filter { verdicts: vec![Outcome::Deny], scans: true, ..Filter::default() };
         let response =
-            stored::query(client, "traffics", json!({"hosts": [host.name], "filter": filter})).await;
+            stored::query(client, Query::Traffics, "", json!({"hosts": [host.name], "filter": filter})).await;
         let status: TrafficStatus = decode(&response.unwrap_or_default()).unwrap_or_default();
 
         for flow in status

@@ -24,6 +24,7 @@ use super::random_ports::{self, HostPort};
 use super::remote_source::RemoteSource;
 use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
+use crate::client::route::Query;
 use crate::commands::stored;
 use crate::commands::trial::start;
 use crate::duration::age;
@@ -55,7 +56,8 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     let selector = RemoteSource::calculate(&client, |source| to.host_selector(source)).await?;
     let selector = selector.ok_or("--to takes hosts, labels such as role=db, or `all`")?;
     let spec = json!({"selector": selector, "seconds": u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX), "outgoing": args.out});
-    let suggestion: Suggestion = decode(&stored::query(&client, "suggestions?names=true", spec).await?)?;
+    let suggestion: Suggestion =
+        decode(&stored::query(&client, Query::Suggestions, "names=true", spec).await?)?;
     warn_of_unknown(env, &suggestion.unknown);
     if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
         return Err(

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::flows::warn_of_unknown;
 use crate::args::cluster::OutputFormat;
 use crate::args::traffic::Unused;
+use crate::client::route::Query;
 use crate::commands::stored;
 use crate::duration::age;
 use crate::environment::Environment;
@@ -31,7 +32,8 @@ pub(crate) async fn run(args: &Unused, env: &mut Environment) -> Result<ExitStat
     let mut received = Vec::new();
     let unknown = loop {
         let spec = json!({"unusedSeconds": seconds, "offset": received.len()});
-        let page: RuleUsageStatus<Value> = decode(&stored::query(&client, "ruleusages", spec).await?)?;
+        let page: RuleUsageStatus<Value> =
+            decode(&stored::query(&client, Query::RuleUsages, "", spec).await?)?;
         received.extend_from_slice(&page.policies);
         if page.policies.is_empty() || page.total <= received.len() {
             break page.unknown;

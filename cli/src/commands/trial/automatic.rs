@@ -6,23 +6,15 @@ use std::time::Duration;
 
 use appliance_protocol::queries::login_check::Risk;
 
-use super::{danger, start};
-use crate::args::DryRun;
+use super::start;
 use crate::args::trial::TrialFlags;
-use crate::client::Client;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::write::gate::{Choice, Session, WriteKind, WriteMode, write_mode};
-use crate::write::transaction::Change;
+use crate::write::change::Change;
+use crate::write::gate::{Examined, danger};
 
 /// The time for a new login.
 pub(crate) const DURATION: Duration = Duration::from_secs(120);
-
-/// Whether the gate makes a trial of a write in YAML.
-pub(crate) fn is_needed(env: &Environment, client: &Client, risk: &Risk, dry_run: Option<DryRun>) -> bool {
-    let choice = Choice { is_dry_run: dry_run.is_some(), ..Choice::default() };
-    write_mode(risk, WriteKind::Ordinary, Session::of(env, client), choice) == WriteMode::TrialForRisk
-}
 
 /// Says that the change is a trial, and returns its flags. `has_now` is whether the command has the flag `--now`.
 pub(crate) fn announce(env: &mut Environment, risk: &Risk, has_now: bool) -> TrialFlags {
@@ -36,10 +28,10 @@ pub(crate) fn announce(env: &mut Environment, risk: &Risk, has_now: bool) -> Tri
 /// Tries a write in YAML.
 pub(crate) async fn run(
     env: &mut Environment,
-    risk: &Risk,
+    examined: &Examined,
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
-    let flags = announce(env, risk, false);
+    let flags = announce(env, examined.risk(), false);
     let client = start::checked_client(env, &flags)?;
-    Box::pin(start::run_with(env, client, &flags, DURATION, risk, changes)).await
+    Box::pin(start::run_with(env, client, &flags, DURATION, examined, changes)).await
 }

@@ -3,7 +3,7 @@
 //! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
 //! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
 //! [`stopped_flows`] warns of what the change denies, and [`watch`] shows what the kernel really drops. [`quiet`] decides by that.
-//! [`automatic`] makes a trial of a change that cuts off the operator.
+//! [`automatic`] makes a trial of a change that cuts off the operator, and [`reverted`] says what is in force after an unconfirmed one.
 
 pub(super) mod automatic;
 mod decision;
@@ -11,6 +11,7 @@ mod nodes;
 mod probe;
 mod quiet;
 mod quiet_rules;
+mod reverted;
 mod running;
 pub(super) mod start;
 mod state;
@@ -18,10 +19,8 @@ mod stopped_flows;
 mod watch;
 
 use appliance_protocol::OpenEnum::Known;
-use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::{Kind, Message, TrialPhase, TrialStatus};
 use serde_json::json;
 
@@ -31,6 +30,7 @@ use crate::args::cluster::OutputFormat;
 use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
 use crate::client::api_path::{collection_path, with_query};
+use crate::client::route::Query;
 use crate::commands::output_format::render;
 use crate::enforcement::tick;
 use crate::environment::Environment;
@@ -38,9 +38,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::facts::impact::flow_count;
 use crate::object::{self, text};
 use crate::views::words::{countdown, since};
-use crate::write::login_check;
-
-const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+use crate::write::gate::{self, Objects, danger};
 
 pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
@@ -53,16 +51,17 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             }
             if trial.phase == TrialPhase::Open {
                 // A login through a tunnel that is older than the trial works although the trial closes that tunnel.
-                let mut risk = Risk::None;
+                let mut examined = None;
                 if client.is_ssh_session() {
-                    risk = login_check::of_trial(env, &client, &trial.spec).await;
+                    examined = Some(gate::examine(env, &client, Objects::OnTrial(&trial.spec)).await?);
                 }
                 let flows = stopped_flows::find(&client, &trial).await;
                 let stops_flows = stopped_flows::warn(env, flows.as_ref());
                 let has_drops = stopped_flows::print_observed(env, &client, &trial).await;
 
-                if !args.force && automatic::is_needed(env, &client, &risk, None) {
-                    ask_to_keep(env, &format!("it {}", danger(&risk)))?;
+                if let Some(examined) = examined.filter(|examined| !args.force && examined.endangers_person())
+                {
+                    ask_to_keep(env, &format!("it {}", danger(examined.risk())))?;
                 } else if args.ask && (stops_flows || has_drops) {
                     ask_to_keep(env, "it denies flows that worked")?;
                 } else if args.ask && flows.is_none() {
@@ -84,30 +83,12 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
                         &format!("Trial {} has ended. Revision {revision} is in force.\n", trial.name()),
                         format!("Reverted trial {}. The earlier rules are in force.\n", trial.name()),
                     );
+                    reverted::print(env, &client, trial.name()).await;
                     Ok(ExitStatus::Success)
                 }
                 other => Ok(report(env, &client, &trial, other).await),
             }
         }
-    }
-}
-
-/// What a change with this risk can do, as the predicate of a sentence.
-fn danger(risk: &Risk) -> String {
-    match other_hosts(risk) {
-        Some(hosts) => format!("can lock you out of {hosts}"),
-        None if *risk == Risk::Unknown => "could not be checked for a lock-out".to_owned(),
-        None => "can lock you out".to_owned(),
-    }
-}
-
-/// The endangered hosts besides that of the session.
-fn other_hosts(risk: &Risk) -> Option<String> {
-    match risk {
-        Risk::CutsOffOperator { other_hosts } if !other_hosts.is_empty() => {
-            Some(first_names(other_hosts, NAMED_MAX))
-        }
-        _ => None,
     }
 }
 
@@ -145,7 +126,7 @@ async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, C
 
 /// The trial of the operator may have ended, and another user may have started the open one.
 async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
-    let user = text(&client.create(WHO_AM_I, &json!({})).await?, "/status/userInfo/username");
+    let user = text(&client.query(Query::WhoAmI, "", &json!({})).await?, "/status/userInfo/username");
     let (name, started_by) = (&trial.name, &trial.status.started_by);
     if user == *started_by {
         return Ok(());
@@ -226,9 +207,8 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
         format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
     let mut text = format!("Trial {name}: {}, {line}\n", count(objects));
-    if matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired))
-        && let Some(counts) = nodes::connections(&client, name).await
-    {
+    let has_reverted = matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired));
+    if has_reverted && let Some(counts) = nodes::connections(&client, name).await {
         let line =
             format!("TCP connections that began during the trial and were still open at its end: {counts}\n");
         text += &line;
@@ -242,6 +222,12 @@ async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, C
     stopped_flows::warn(env, flows.as_ref());
     if *phase == TrialPhase::Open {
         stopped_flows::print_observed(env, &client, &trial).await;
+    }
+
+    // Nobody waits for the end of a detached trial, so a person learns here what is in force.
+    let is_for_person = env.console.screen().is_some() && args.format.output == OutputFormat::Table;
+    if has_reverted && is_for_person && args.trial.name.is_none() {
+        reverted::print(env, &client, name).await;
     }
     Ok(ExitStatus::Success)
 }
@@ -281,6 +267,7 @@ async fn report(
         Ended::NotConfirmed { revision } => {
             note_end(env, &revision, false);
             env.console.err("Not confirmed. The change is reverted.\n");
+            reverted::print(env, client, trial.name()).await;
             ExitStatus::NotConfirmed
         }
         Ended::NoAnswer { may_be_confirmed } => {

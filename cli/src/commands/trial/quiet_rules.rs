@@ -5,9 +5,9 @@ use appliance_protocol::queries::login_check::Risk;
 use appliance_resources::Message;
 use appliance_resources::command::CommandSpec;
 
-use super::danger;
 use super::watch::Observation;
 use crate::views::stopped_working::unknown_hosts;
+use crate::write::gate::danger;
 
 /// Which of the connections that a command stops are named in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use appliance_resources::{Kind, ResourceKey, TrialDecision, TrialPhase, TrialSpe
 use serde_json::{Value, json};
 
 use super::state::State;
-use crate::client::Client;
 use crate::client::api_path::{object_path, with_query};
+use crate::client::{Client, Repeat};
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::views::words::countdown;
@@ -34,6 +34,16 @@ pub(super) enum Ended {
     Confirmed { revision: String },
     NotConfirmed { revision: String },
     NoAnswer { may_be_confirmed: bool },
+}
+
+/// What a decision rests on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grounds {
+    Usual,
+    /// No connection has stopped working.
+    Quiet,
+    /// The operator accepts that some hosts do not enforce the trial.
+    Forced,
 }
 
 pub(super) struct RunningTrial<'a> {
@@ -71,34 +81,35 @@ impl<'a> RunningTrial<'a> {
 
     /// Confirms the trial. A refusal is an error, and the trial goes on.
     pub(super) async fn confirm(&self) -> Result<Ended, CommandError> {
-        self.decide(&self.path(), TrialDecision::Confirm, false).await
+        self.decide(TrialDecision::Confirm, Grounds::Usual).await
     }
 
     /// Confirms the trial for `--keep-if-quiet`, which needs no new login.
     pub(super) async fn confirm_as_quiet(&self) -> Result<Ended, CommandError> {
-        let path = with_query(&self.path(), &[("quiet", Some("true"))]);
-        self.decide(&path, TrialDecision::Confirm, false).await
+        self.decide(TrialDecision::Confirm, Grounds::Quiet).await
     }
 
     /// Confirms the trial, also if some hosts do not enforce it.
     pub(super) async fn force(&self) -> Result<Ended, CommandError> {
-        self.decide(&self.path(), TrialDecision::Confirm, true).await
+        self.decide(TrialDecision::Confirm, Grounds::Forced).await
     }
 
     pub(super) async fn abort(&self) -> Result<Ended, CommandError> {
-        self.decide(&self.path(), TrialDecision::Abort, false).await
+        self.decide(TrialDecision::Abort, Grounds::Usual).await
     }
 
-    async fn decide(&self, path: &str, decision: TrialDecision, force: bool) -> Result<Ended, CommandError> {
-        let spec = TrialSpec { decision: Some(decision), force, ..TrialSpec::default() };
-        self.client.disconnect().await;
+    async fn decide(&self, decision: TrialDecision, grounds: Grounds) -> Result<Ended, CommandError> {
+        let spec =
+            TrialSpec { decision: Some(decision), force: grounds == Grounds::Forced, ..TrialSpec::default() };
         let patch = json!({"spec": spec});
+
+        // The refusal of a second member would hide that the first confirmation may still take effect.
         let confirms = decision == TrialDecision::Confirm;
-        let answer = match confirms {
-            // The refusal of a second member would hide that the first request may still take effect.
-            true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(path, &patch)).await,
-            false => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge(path, &patch)).await,
-        };
+        let repeat = if confirms { Repeat::Never } else { Repeat::Allowed };
+
+        self.client.disconnect().await;
+        let request = self.client.decide_trial(&self.name, grounds == Grounds::Quiet, &patch, repeat);
+        let answer = tokio::time::timeout(DECISION_TIMEOUT, request).await;
         match answer {
             Ok(Ok(trial)) => Ok(ended(&trial).unwrap_or(Ended::NoAnswer { may_be_confirmed: confirms })),
             Err(_late) => Ok(Ended::NoAnswer { may_be_confirmed: confirms }),

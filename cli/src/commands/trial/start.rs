@@ -19,19 +19,21 @@ use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
 use super::watch::Watch;
 use super::{
-    client, count, decision, nodes, note_end, other_hosts, probe, quiet, report, stopped_flows,
-    warn_of_open_trial,
+    client, count, decision, nodes, note_end, probe, quiet, report, stopped_flows, warn_of_open_trial,
 };
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::client::api_path::{collection_path, with_query};
+use crate::client::api_path::collection_path;
+use crate::client::route::{DryRunOnly, Permit};
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
-use crate::write::login_check;
-use crate::write::transaction::{self, Change};
+use crate::write::change::Change;
+use crate::write::gate::{self, Examined, Objects, other_hosts};
+use crate::write::transaction;
+use crate::write::writer::strict;
 
 /// A trial that a node has stored.
 pub(crate) struct Started {
@@ -51,8 +53,8 @@ pub(crate) async fn run(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
-    let risk = login_check::of_command(env, &client, changes.to_vec()).await;
-    run_with(env, client, flags, duration, &risk, changes).await
+    let examined = gate::examine(env, &client, Objects::Planned(changes)).await?;
+    run_with(env, client, flags, duration, &examined, changes).await
 }
 
 /// The same for a write in YAML, which first gets the warnings about its effect.
@@ -63,8 +65,8 @@ pub(crate) async fn run_yaml(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
-    let risk = login_check::of_transaction(env, &client, changes).await?;
-    run_with(env, client, flags, duration, &risk, changes).await
+    let examined = gate::examine(env, &client, Objects::Transaction(changes)).await?;
+    run_with(env, client, flags, duration, &examined, changes).await
 }
 
 /// The same for a command that has a [`checked_client`] already.
@@ -73,7 +75,7 @@ pub(crate) async fn run_with(
     client: Client,
     flags: &TrialFlags,
     duration: Duration,
-    risk: &Risk,
+    examined: &Examined,
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     check_probes(flags).await?;
@@ -87,8 +89,8 @@ pub(crate) async fn run_with(
         warn_of_open_trial(env, &client).await;
         return Ok(ExitStatus::Success);
     }
-    match create(&client, duration, &changes).await {
-        Ok(started) => Box::pin(follow(env, &client, flags, &started, risk, |_| ())).await,
+    match create(&client, &examined.for_trial(), duration, &changes).await {
+        Ok(started) => Box::pin(follow(env, &client, flags, &started, examined.risk(), |_| ())).await,
         Err(error) => {
             client.outcome().forget_change();
             failed(env, error)
@@ -104,11 +106,13 @@ pub(crate) async fn check_probes(flags: &TrialFlags) -> Result<(), String> {
 
 pub(crate) async fn create(
     client: &Client,
+    permit: &dyn Permit,
     duration: Duration,
     changes: &[&Change],
 ) -> Result<Started, ClientError> {
-    let path = with_query(&collection_path(Kind::Trial, None), &[("fieldValidation", Some("Strict"))]);
-    let State { name, revision, .. } = State::read(&client.create(&path, &trial(duration, changes)).await?);
+    let path = strict(&collection_path(Kind::Trial, None));
+    let State { name, revision, .. } =
+        State::read(&client.create(permit, &path, &trial(duration, changes)).await?);
 
     let only_deletes = changes.iter().all(|change| change.operation == "delete");
     let named = if only_deletes { Named::DenialsAndRemovals } else { Named::Denials };
@@ -271,7 +275,7 @@ async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Ch
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let results = transaction::commit(client, changes, true).await?;
+    let results = transaction::commit(client, changes, &DryRunOnly).await?;
     if results.iter().all(|written| written.effect == Effect::Unchanged) {
         return Ok(Vec::new());
     }

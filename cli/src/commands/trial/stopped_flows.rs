@@ -14,10 +14,11 @@ use tokio::time::timeout;
 use super::state::State;
 use super::watch::{self, Watch};
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::facts::impact::{flow_count, flow_lines};
 use crate::response::decode;
-use crate::write::login_check::{IMPACTS, PARTS_OF_TRIAL};
+use crate::write::gate::PARTS_OF_TRIAL;
 
 /// The hosts have three seconds for their answers.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
@@ -25,7 +26,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(4);
 /// `None` if the node is older, or does not answer in time.
 pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
     let spec = json!({"spec": {"trial": trial.name}});
-    let response = timeout(time_limit(trial), client.create(IMPACTS, &spec)).await.ok()?.ok()?;
+    let response = timeout(time_limit(trial), client.query(Query::Impacts, "", &spec)).await.ok()?.ok()?;
     Some(decode::<TrialImpact>(&response["status"]).ok()?.flows)
 }
 

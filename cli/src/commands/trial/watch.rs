@@ -11,11 +11,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::client::Client;
+use crate::client::route::Query;
 use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::response::decode;
 use crate::views::stopped_working;
-use crate::write::login_check::IMPACTS;
 
 /// The hosts have three seconds for their answers, and the node then tests its advice.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -112,10 +112,9 @@ impl<'a> Watch<'a> {
     }
 
     async fn query(&self, parameters: &str, limit: Duration) -> Observation {
-        let path = format!("{IMPACTS}?{parameters}");
         let body = json!({"spec": {"trial": self.trial}});
 
-        let response = timeout(limit, Box::pin(self.client.create(&path, &body))).await;
+        let response = timeout(limit, Box::pin(self.client.query(Query::Impacts, parameters, &body))).await;
         let response = response.map_err(|_| "the node has not answered in time")?;
         let impact = response.and_then(|response| decode::<ObservedImpact>(&response["status"]));
 

@@ -14,15 +14,15 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use crate::client::Client;
 use crate::client::api_path::object_path;
 use crate::client::route::Query;
-use crate::write::change::{self, Change, has_long_list, impact_spec};
-use crate::client::Client;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::object;
 use crate::response::decode;
+use crate::write::change::{self, Change, has_long_list, impact_spec};
 use crate::write::forecast::Forecast;
 
 /// With more networks in its sets, a change can be too large for a request.
@@ -125,7 +125,8 @@ pub(super) async fn of_command(
     }
 
     let rule = spec.allow.as_ref().or(spec.deny.as_ref());
-    let has_list = spec.refresh.is_some() || rule.is_some_and(|rule| rule.download.is_some() || has_long_list(rule));
+    let has_list =
+        spec.refresh.is_some() || rule.is_some_and(|rule| rule.download.is_some() || has_long_list(rule));
     let mut spec = CommandSpec { show_objects: true, ..spec.clone() };
     if !has_list {
         return Ok(of_planned(env, client, change::of_status(&dry_run(&spec).await?)).await);
@@ -146,7 +147,10 @@ pub(super) async fn of_command(
 async fn needs_no_check(client: &Client, spec: &CommandSpec) -> bool {
     let CommandSpec { allow, block, unblock, never_block, refresh, export, .. } = spec;
     if let Some(rule) = allow {
-        return !rule.remove && spec.instead_of.is_none() && rule.addresses.is_none() && rule.download.is_none();
+        return !rule.remove
+            && spec.instead_of.is_none()
+            && rule.addresses.is_none()
+            && rule.download.is_none();
     }
     if let Some(refresh) = refresh {
         let path = object_path(&ResourceKey::global(Kind::ListSource, &refresh.list));

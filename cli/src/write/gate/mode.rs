@@ -18,8 +18,12 @@ pub(crate) enum WriteKind {
     /// A command with `--local`, for which there are no trials.
     Local,
     /// `protect` and `import`, which close all ports that they do not name.
-    Protect { narrows_ssh: bool },
-    Sync { narrows_ssh: bool },
+    Protect {
+        narrows_ssh: bool,
+    },
+    Sync {
+        narrows_ssh: bool,
+    },
     /// `undo` and `rollback`.
     Restore,
     /// An `undo` at a terminal, for which the node has found no reason for a trial.
@@ -76,7 +80,9 @@ pub(super) fn write_mode(risk: &Risk, kind: WriteKind, session: Session, choice:
     }
 
     match (kind, risk) {
-        (WriteKind::Restore | WriteKind::Protect { narrows_ssh: true }, _) => WriteMode::Trial(TrialCause::Usual),
+        (WriteKind::Restore | WriteKind::Protect { narrows_ssh: true }, _) => {
+            WriteMode::Trial(TrialCause::Usual)
+        }
         (WriteKind::Protect { .. }, _) if session.is_ssh_on_host => WriteMode::Trial(TrialCause::Usual),
         (WriteKind::Sync { narrows_ssh: true }, _) => WriteMode::Refuse,
         (WriteKind::Local, _) | (_, Risk::None) => WriteMode::Direct,
@@ -105,7 +111,10 @@ pub(crate) fn risk_in(warnings: &[CommandWarning]) -> Risk {
 
 impl Session {
     pub(crate) fn of(env: &Environment, client: &Client) -> Session {
-        Session { is_ssh_on_host: client.is_ssh_session(), ..Session::without_node(env, client.has_session()) }
+        Session {
+            is_ssh_on_host: client.is_ssh_session(),
+            ..Session::without_node(env, client.has_session())
+        }
     }
 
     pub(super) fn without_node(env: &Environment, has_ssh_session: bool) -> Session {

@@ -13,14 +13,16 @@ use super::belongs_to_cluster;
 use crate::args::Import;
 use crate::client::Client;
 use crate::client::api_path::collection_path;
+use crate::client::route::{DryRunOnly, Permit};
 use crate::enforcement::tick;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
 use crate::output::summary::Effect;
-use crate::write::login_check;
-use crate::write::transaction::{self, Change};
+use crate::write::change::Change;
+use crate::write::gate::{Consent, Untried};
+use crate::write::transaction;
 use crate::write::writer::Written;
 
 pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -32,13 +34,18 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     keep_addresses_of_hosts(&client, &mut changes).await?;
     // The summary names these kinds.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
-    login_check::of_transaction(env, &client, &changes).await?;
+
+    // An export has Nodes and other objects that a trial cannot contain.
+    let untried = Untried::of_objects(env, &client, &changes).await?;
+    let permit: &dyn Permit =
+        if args.dry_run { &DryRunOnly } else { &untried.pass(env, Consent::if_dangerous(args.yes))? };
+
     let describe = |why: Message| {
         Message::from("nothing was imported, because ")
             .then(why)
             .then("\nChange or remove them in the file, and import it again")
     };
-    let written = transaction::commit_or(&client, &changes, args.dry_run, describe).await?;
+    let written = transaction::commit_or(&client, &changes, permit, describe).await?;
     let suffix = if args.dry_run { " (server dry run)" } else { "" };
     env.console.out(&format!("Successfully imported {} resource(s){suffix}\n", changes.len()));
     env.console.out(&replaced(&changes, &written));

@@ -137,12 +137,12 @@ async fn import(
         ).into());
     }
     say(args, env, &preview);
-    command.now = Some(args.now);
-    command.kind = if is_change { WriteKind::Protect } else { WriteKind::Ordinary };
-    command.narrows_ssh = narrows_ssh && has_other_host;
-    command.check_logins(env).await?;
+    command.examine(env).await?;
     protect::show_preview(&args.change, args.yes, env, &mut command, &hosts, &planned).await?;
-    match command.run(env, &args.change).await {
+
+    let narrows_ssh = narrows_ssh && has_other_host;
+    let kind = if is_change { WriteKind::Protect { narrows_ssh } } else { WriteKind::Ordinary };
+    match command.run_as(env, &args.change, kind, Some(args.now)).await {
         Err(error) if error.cause == FailureCause::TooLargeForTrial => Err(too_large(&error.message).into()),
         result => Ok((result?, import.nat)),
     }

@@ -10,6 +10,7 @@ use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, Warning
 use super::protect::read_consent;
 use super::send::{self, Command};
 use crate::args::rules_file::SyncFile;
+use crate::client::route::DryRunOnly;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -19,8 +20,8 @@ use crate::views::{self, page::Page};
 use crate::write::gate::WriteKind;
 
 pub(crate) async fn export(stale: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut command = Command::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
-    let status = command.write(env, true).await.map_err(|error| error.advising_stale("export"))?;
+    let command = Command::new(env, CommandSpec { export: true, stale, ..CommandSpec::default() })?;
+    let status = command.write(env, &DryRunOnly).await.map_err(|error| error.advising_stale("export"))?;
     env.console.out(&text(&status.messages));
     Ok(ExitStatus::Success)
 }
@@ -47,10 +48,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         env.console.out(&text(&planned.difference));
     }
     send::warn(env, &planned);
-    command.now = Some(args.now);
-    command.kind = WriteKind::Sync;
-    command.narrows_ssh = narrows_ssh(&planned);
-    command.check_logins(env).await?;
+    command.examine(env).await?;
 
     if args.check || args.change.is_dry_run() || !is_change {
         command.client.outcome().of_command(&planned);
@@ -65,7 +63,8 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
         return Ok(if args.check && is_change { ExitStatus::Differs } else { ExitStatus::Success });
     }
     // A refusal comes before the question.
-    command.allowed_mode(env, &args.change).await?;
+    let kind = WriteKind::Sync { narrows_ssh: narrows_ssh(&planned) };
+    command.pass(env, kind, send::choice(&args.change, args.now)).await?;
     if !args.yes {
         if env.interactive {
             (env.discard_typed)();
@@ -76,7 +75,7 @@ pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitS
     if let Some(spec) = &mut command.spec.sync {
         spec.agreed = Some(planned.difference);
     }
-    command.run(env, &args.change).await
+    command.run_as(env, &args.change, kind, Some(args.now)).await
 }
 
 fn narrows_ssh(status: &CommandStatus) -> bool {

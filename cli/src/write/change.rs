@@ -1,0 +1,105 @@
+//! The change of one object, as a transaction, a trial and the questions about them contain it.
+
+use std::collections::BTreeSet;
+
+use appliance_analysis::tracer::KINDS;
+use appliance_resources::command::{CommandStatus, ObjectName, RuleSpec};
+use appliance_resources::packet::origin::Reference;
+use appliance_resources::{Kind, ResourceKey};
+use serde_json::{Value, json};
+
+use crate::error::origin::Origin;
+use crate::manifest::Manifest;
+use crate::object;
+
+/// A longer list is sent only once. With it, an older node may close the connection before it says that it lacks the path.
+pub(crate) const SHORT_LIST_MAX: usize = 10_000;
+
+/// The metadata that only a node writes, apart from the version.
+const STORED_METADATA: [&str; 6] = [
+    "uid",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "managedFields",
+];
+
+/// The change of one object.
+#[derive(Clone)]
+pub(crate) struct Change {
+    /// `create`, `replace`, `apply` or `delete`.
+    pub(crate) operation: &'static str,
+    pub(crate) target: ResourceKey,
+    pub(crate) object: Value,
+    /// Where the object is written, if it comes from a file.
+    pub(crate) origin: Option<Origin>,
+}
+
+impl Change {
+    /// A change that comes from no file.
+    pub(crate) fn new(operation: &'static str, target: ResourceKey, object: Value) -> Change {
+        Change { operation, target, object, origin: None }
+    }
+
+    /// The deletion of an object, if it has this version.
+    pub(crate) fn deletion(target: &ResourceKey, version: Option<&str>) -> Change {
+        let ResourceKey { kind, namespace, name } = target;
+        let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": version});
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata});
+        Change::new("delete", target.clone(), object)
+    }
+
+    pub(crate) fn of_manifest(operation: &'static str, manifest: &Manifest) -> Change {
+        let Manifest { target, object, origin, .. } = manifest;
+        Change { operation, target: target.clone(), object: object.clone(), origin: Some(origin.clone()) }
+    }
+
+    /// Whether the change can replace a stored object.
+    pub(crate) fn is_update(&self) -> bool {
+        matches!(self.operation, "apply" | "replace")
+    }
+
+    pub(crate) fn is_about_packets(&self) -> bool {
+        KINDS.contains(&self.target.kind)
+    }
+
+    /// Removes the fields that the update of a single object takes from the stored one. A transaction would compare or write them.
+    pub(crate) fn without_stored_fields(mut self) -> Change {
+        if self.is_update()
+            && let Some(object) = self.object.as_object_mut()
+        {
+            object.shift_remove("status");
+            if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+                metadata.retain(|name, _| !STORED_METADATA.contains(&name.as_str()));
+            }
+        }
+        self
+    }
+}
+
+/// The changes of a command whose status has its objects.
+pub(crate) fn of_status(status: &CommandStatus) -> Vec<Change> {
+    let written: BTreeSet<_> = status.written.iter().filter_map(ObjectName::key).collect();
+    let applied = status.objects.iter().filter_map(|object| {
+        let kind = Kind::from_name(&object::text(object, "/kind"))?;
+        Some(Change::new("apply", object::key(kind, object), object.clone()))
+    });
+
+    let mut changes = Vec::from_iter(applied.filter(|change| written.contains(&change.target)));
+    changes.extend(status.deleted.iter().filter_map(ObjectName::key).map(|key| Change::deletion(&key, None)));
+    changes
+}
+
+pub(crate) fn has_long_list(rule: &RuleSpec) -> bool {
+    rule.addresses.as_ref().is_some_and(|list| list.len() > SHORT_LIST_MAX)
+}
+
+/// The `spec` of an Impact.
+pub(crate) fn impact_spec(changes: Vec<Change>) -> Value {
+    let (deleted, written): (Vec<Change>, Vec<Change>) =
+        changes.into_iter().partition(|change| change.operation == "delete");
+    let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
+    let delete: Vec<Reference> = deleted.iter().map(|change| Reference::from(&change.target)).collect();
+    json!({"objects": objects, "delete": delete})
+}

@@ -1,0 +1,206 @@
+//! The changes that no trial can take back, such as a join or the removal of a member.
+//!
+//! A person sees the plan first, and is asked if the change can lock them out or takes access away. A script gets the same facts as
+//! warnings, and is not stopped by them.
+
+use std::time::Duration;
+
+use appliance_protocol::admin_plan::{AdminChange, AdminPlan};
+use appliance_protocol::queries::login_check::{LoginCheck, Risk};
+use appliance_protocol::queries::plan::AccessPlan;
+use appliance_resources::command::{CommandWarning, WarningReason};
+use appliance_resources::{FailureCause, Message};
+use serde_json::json;
+
+use super::{Checked, Session, danger, login_check};
+use crate::client::Client;
+use crate::client::route::Query;
+use crate::environment::Environment;
+use crate::environment::offline::StoppedChange;
+use crate::error::ClientError;
+use crate::exit::CommandError;
+use crate::facts::consequences;
+use crate::write::change::Change;
+use crate::write::plan::{self, PlanRequest, Planned};
+
+/// Longer than the node needs to ask the hosts and another cluster, and to calculate.
+const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 90 } else { 45 });
+
+const TAKES_ACCESS: &str = "takes access away from other machines";
+
+/// A change whose plan and warnings are printed.
+pub(crate) struct Untried {
+    risk: Risk,
+    takes_access: bool,
+    session: Session,
+    /// Whether the plan has covered all hosts whose rules change.
+    pub(crate) is_complete: bool,
+}
+
+/// When the operator is asked.
+pub(crate) enum Consent {
+    /// The command line has `--yes`.
+    Given,
+    /// Only a person is asked, and only if there is a danger.
+    IfDangerous,
+    /// The command always asks this question, so a script needs `--yes`.
+    Always(Message),
+}
+
+impl Consent {
+    pub(crate) fn if_dangerous(yes: bool) -> Consent {
+        if yes { Consent::Given } else { Consent::IfDangerous }
+    }
+
+    pub(crate) fn always(yes: bool, question: impl Into<Message>) -> Consent {
+        if yes { Consent::Given } else { Consent::Always(question.into()) }
+    }
+}
+
+impl Untried {
+    /// Examines a command for the cluster.
+    pub(crate) async fn of_cluster(env: &mut Environment, client: &Client, change: AdminChange) -> Untried {
+        let session = Session::of(env, client);
+
+        // A script gets the warnings about the ports of a new member after its join.
+        let wants_rows = session.is_terminal || !matches!(change, AdminChange::Join(_));
+        if !wants_rows && !client.knows_ssh() {
+            return Untried { risk: Risk::None, takes_access: false, session, is_complete: false };
+        }
+
+        let activity = client.progress().begin("asking the hosts whom the change affects");
+        let request = json!(change);
+        let response =
+            login_check::within(TIME_LIMIT, client.query_as(Query::AdminPlans, "", &request)).await;
+        drop(activity);
+
+        let mut answer = match response {
+            Ok(answer) => answer,
+            // The command needs the same role, so it will be refused too.
+            Err(ClientError::Api(api)) if api.code == 403 => AdminPlan::nothing(),
+            Err(error) => unknown(why_unknown(error), client.knows_ssh()),
+        };
+        plan::add_programs(client, &mut answer.plan);
+        Untried::shown(env, session, answer, wants_rows)
+    }
+
+    /// Examines a change of this host while its node is stopped.
+    pub(crate) async fn of_stopped_node(env: &mut Environment, change: StoppedChange) -> Untried {
+        let logins = env.logins();
+        let session = Session::without_node(env, !logins.sessions.is_empty());
+        let knows_ssh = !logins.sessions.is_empty() || !logins.ssh_ports.is_empty();
+
+        let wants_rows = session.is_terminal || !matches!(change, StoppedChange::Join { .. });
+        if !wants_rows && !knows_ssh {
+            return Untried { risk: Risk::None, takes_access: false, session, is_complete: false };
+        }
+
+        let calculate = env.offline.plan;
+        let result = tokio::task::spawn_blocking(move || calculate(change, logins)).await;
+        let result = result.unwrap_or_else(|error| Err(error.to_string()));
+
+        let plan = result.unwrap_or_else(|why| unknown(why.into(), knows_ssh));
+        Untried::shown(env, session, plan, wants_rows)
+    }
+
+    /// Examines a transaction with objects that a trial cannot contain.
+    pub(crate) async fn of_objects(
+        env: &mut Environment,
+        client: &Client,
+        changes: &[Change],
+    ) -> Result<Untried, ClientError> {
+        let risk = login_check::of_transaction(env, client, changes).await?;
+        let session = Session::of(env, client);
+
+        // The check has printed the warnings that a script needs. An invalid object has no plan, and the write reports it.
+        let mut planned = None;
+        if session.is_terminal && changes.iter().any(Change::is_about_packets) {
+            planned = PlanRequest::of(changes.to_vec()).fetch(client).await.ok().flatten();
+        }
+
+        let takes_access = planned.as_ref().is_some_and(|planned| planned.plan.takes_access());
+        let is_complete = planned.is_some();
+        if let Some(planned) = planned {
+            show(env, planned.plan);
+        }
+        Ok(Untried { risk, takes_access, session, is_complete })
+    }
+
+    fn shown(env: &mut Environment, session: Session, answer: AdminPlan, wants_rows: bool) -> Untried {
+        let AdminPlan { plan, logins, warnings, is_complete } = answer;
+        let takes_access = plan.takes_access() || !plan.has_all_rows();
+
+        if wants_rows {
+            show(env, plan);
+            env.console.warn_of(&warnings);
+        }
+        let risk = login_check::print(env, logins);
+        Untried { risk, takes_access, session, is_complete }
+    }
+
+    /// Asks the operator if that is needed. The default is no.
+    pub(crate) fn pass(&self, env: &mut Environment, consent: Consent) -> Result<Checked, CommandError> {
+        match (consent, self.danger()) {
+            (Consent::Given, _) | (Consent::IfDangerous, None) => {}
+            (Consent::IfDangerous, Some(danger)) => ask(env, &danger)?,
+            (Consent::Always(question), None) => env.confirm(question)?,
+            (Consent::Always(question), Some(danger)) => env.confirm(question.then(format!("\n{danger}")))?,
+        }
+        Ok(Checked { is_dry_run: false })
+    }
+
+    /// The sentence that a person must read before the change.
+    fn danger(&self) -> Option<String> {
+        if self.session.is_endangered_by(&self.risk) {
+            return Some(format!("This change {}, and no trial can take it back.", danger(&self.risk)));
+        }
+        (self.takes_access && self.session.is_terminal).then(|| format!("This change {TAKES_ACCESS}."))
+    }
+}
+
+/// The question for a command that can be tried, but whose name does not say that others lose access.
+pub(crate) fn ask_if_access_is_lost(
+    env: &mut Environment,
+    client: &Client,
+    plan: &AccessPlan,
+) -> Result<(), CommandError> {
+    if plan.takes_access() && Session::of(env, client).is_terminal {
+        ask(env, &format!("This change {TAKES_ACCESS}."))?;
+    }
+    Ok(())
+}
+
+fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandError> {
+    if env.agrees(&format!("{danger} Continue?"))? { Ok(()) } else { Err("nothing was changed".into()) }
+}
+
+/// Prints the tables on a screen, and otherwise one warning for each of the first rows.
+fn show(env: &mut Environment, plan: AccessPlan) {
+    if env.console.screen().is_none() {
+        return env.console.warn_of(&consequences::warnings(&plan));
+    }
+
+    if !plan.is_empty() {
+        Planned::of(plan).show_as_paragraph(env, Default::default());
+    }
+}
+
+fn why_unknown(error: ClientError) -> Message {
+    match error {
+        ClientError::Api(api) if api.cause == FailureCause::UnknownPath => {
+            "the node is too old to tell".into()
+        }
+        ClientError::Api(api) => api.message,
+        error => login_check::why_failed(error),
+    }
+}
+
+/// Without a login, the node would have had no lock-out to look for.
+fn unknown(why: Message, knows_ssh: bool) -> AdminPlan {
+    if knows_ssh {
+        return AdminPlan { logins: LoginCheck::unknown(why), ..AdminPlan::default() };
+    }
+
+    let warning = CommandWarning::new(WarningReason::NotChecked, plan::unknown_effect(why));
+    AdminPlan { warnings: vec![warning], ..AdminPlan::default() }
+}
