@@ -12,7 +12,7 @@
 pub mod admission;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -260,6 +260,15 @@ impl PortForward {
     /// Whether it has this port of the host.
     pub fn has_port(&self, protocol: u8, port: u16) -> bool {
         self.protocols.contains(&protocol) && self.ports.contains(&port)
+    }
+
+    /// The ports of the host that lead to one of these ports of the target. Of a range that leads to a single port, only both ends.
+    pub fn ports_to(&self, targets: &BTreeSet<u16>) -> BTreeSet<u16> {
+        match self.port {
+            Some(port) if targets.contains(&port) => [*self.ports.start(), *self.ports.end()].into(),
+            Some(_) => BTreeSet::new(),
+            None => targets.iter().copied().filter(|port| self.ports.contains(port)).collect(),
+        }
     }
 
     /// Whether the target sees the address of the host. Without `--masquerade`, it does only if its reply would not return through the

@@ -8,7 +8,7 @@
 //!
 //! The cells and the words are those of [`crate::access`], so no case depends on a pattern for it. A finding is a row of the plan that
 //! the change has not named, or a row that it names and does not change. `leftover` and `defaults` are about what stays beside a new rule.
-//! `conflicts` says which conflicts between policies in YAML are worth a warning.
+//! `conflicts` says which conflicts between policies in YAML are worth a warning. `ssh_forwards` judges the port forwards that lead to SSH.
 //!
 //! Blocks are left out. They change only what they name, and a long one would make each command slow.
 
@@ -19,6 +19,7 @@ mod finding;
 mod judge;
 mod leftover;
 mod search;
+mod ssh_forwards;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use appliance_resources::rule::overlap::Comparer;
 
 pub use self::conflicts::{loses_all_packets, loses_by_name};
 use self::search::find;
+pub use self::ssh_forwards::{FoundPorts, narrowed_behind_forwards};
 pub use self::statement::Change;
 use self::statement::Statement;
 use self::wording::Wording;
@@ -47,7 +49,9 @@ pub fn warnings(stored: &Tracer, change: Change, may_continue: &dyn Fn() -> bool
 
     let judged = find(&states, &statement, may_continue);
     let wording = Wording { before, after: &after, statement: &statement, comparer: Comparer::default() };
-    let mut warnings = wording.warnings(&judged.findings);
+    let bypassing = ssh_forwards::bypassing(before, &after, &|nat| statement.states_nat(nat), may_continue);
+    let mut warnings = wording.of_bypassed_ssh(&bypassing);
+    warnings.extend(wording.warnings(&judged.findings));
     if judged.is_incomplete || !may_continue() {
         warnings.push(not_checked());
     }

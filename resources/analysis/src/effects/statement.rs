@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_planner::as_command::is_shared;
 use appliance_planner::plan::{Operation, Plan, StatedRule, manifest};
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
-use appliance_resources::nat::admission::Keys;
+use appliance_resources::nat::Nat;
+use appliance_resources::nat::admission::{Keys, nat_name};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use crate::evaluator::Changes;
@@ -162,6 +163,13 @@ impl Statement {
     /// Whether the author expects the rules of this policy to have an effect, or to lose it.
     pub(super) fn states(&self, policy: &ResourceKey) -> bool {
         self.rules.contains_key(policy) || self.written.contains(policy)
+    }
+
+    /// Whether a command adds or repeats this NAT.
+    pub(super) fn states_nat(&self, nat: &Nat) -> bool {
+        self.rules
+            .iter()
+            .any(|(policy, claim)| *claim != Claim::Removed && nat_name(&policy.name) == Some(&nat.name))
     }
 
     pub(super) fn states_any(&self) -> bool {

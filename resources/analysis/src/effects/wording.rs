@@ -17,6 +17,7 @@ use appliance_resources::{AnyResource, Kind, Message, ResourceKey, Rule, Selecto
 use super::connections::Connections;
 use super::defaults::{always_open, stays_open, uncovered_guests};
 use super::finding::{Cause, Finding, Findings, Obstacle};
+use super::ssh_forwards::SshForward;
 use super::statement::{Origin, Statement};
 use crate::tracer::Tracer;
 use crate::words::Author;
@@ -52,6 +53,36 @@ impl Wording<'_> {
 
         let of_guests = uncovered_guests(findings, self.after).into_iter();
         warnings.extend(of_guests.map(|message| CommandWarning::new(WarningReason::NotEnforced, message)));
+        warnings
+    }
+
+    /// One warning for each forward that gets around the limits of SSH servers.
+    pub(super) fn of_bypassed_ssh(&self, forwards: &[SshForward<'_>]) -> Vec<CommandWarning> {
+        let mut servers: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+        for SshForward { nat, server, ssh, .. } in forwards {
+            let is_only_rule = self.statement.rules.len() == 1 && self.statement.states_nat(nat);
+            servers.entry((&nat.name, is_only_rule, ssh.is_restricted())).or_default().insert(server);
+        }
+
+        let mut warnings = Vec::new();
+        for ((name, is_only_rule, has_flags), servers) in servers.into_iter().take(WARNINGS_OF_REASON_MAX + 1)
+        {
+            let key = ResourceKey::global(Kind::NatPolicy, name);
+            let forward = match self.object(&key).and_then(rule_of) {
+                _ if is_only_rule => Message::from("this forward"),
+                Some(rule) => format!("the rule `{}`", rule.without_options()).into(),
+                None => Message::from(key.to_string()).about(&key, ""),
+            };
+            let limit = if has_flags { "--ssh-from and --ssh-on" } else { "the rules for its SSH port" };
+
+            let message = if warnings.len() < WARNINGS_OF_REASON_MAX {
+                let effect = format!(" reach SSH of {} in spite of {limit}", first_names(servers, NAMED_MAX));
+                Message::from("the clients of ").then(forward).then(effect)
+            } else {
+                left_out(WarningReason::OpensMore)
+            };
+            warnings.push(CommandWarning::new(WarningReason::OpensMore, message));
+        }
         warnings
     }
 

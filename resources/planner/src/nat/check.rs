@@ -78,8 +78,8 @@ pub(super) fn compare(
         let loopback_ports = own.map_or(&loopback_ports, |own| &own.loopback_ports);
 
         warn_of_competing_rules(compared, host, fleet, plan)?;
+        warn_of_policy(host, fleet, plan);
         for NatRule { nat, .. } in compared {
-            warn_of_policy(nat, host, fleet, plan);
             if let Some(network) = &network {
                 Check { nat, host: &host.name, network, closes_forwarding, plan }
                     .run(own.map(|own| &own.listening).or(reported.as_ref()));
@@ -153,20 +153,9 @@ fn ssh_ports(host: &Host, facts: &Facts) -> BTreeSet<u16> {
     ports
 }
 
-/// Warns where the forward gets around a restriction of SSH, and where the host's policy is not that of `protect`.
-fn warn_of_policy(nat: &Nat, host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
+/// Warns where the host's policy is not that of `protect`.
+fn warn_of_policy(host: &Host, fleet: &Fleet<'_>, plan: &mut Plan) {
     let name = &host.name;
-    let leads_to_ssh = |forward: &PortForward| {
-        forward.address.is_none()
-            && forward.protocols.contains(&TCP)
-            && forward.port.is_some_and(|port| host.ssh.ports.contains(&port))
-    };
-    if host.ssh.is_restricted() && nat.forward().is_some_and(leads_to_ssh) {
-        let message =
-            format!("the clients of this forward reach SSH of {name} in spite of --ssh-from and --ssh-on");
-        plan.warn(WarningReason::OpensMore, message);
-    }
-
     let in_yaml = fleet.hosts.iter().filter(|other| other.name == *name && !other.is_of_protect());
     let in_yaml = first_names(
         in_yaml.map(|other| format!("HostEndpoint({})", other.endpoint.metadata.name)),

@@ -71,6 +71,73 @@ fn commands_that_do_what_they_say_get_no_warning() {
     }
 }
 
+/// The warnings of the last step that say that a forward gets around the limits of SSH.
+fn bypasses(setup: &str, steps: &str) -> Vec<String> {
+    let mut session = new_session();
+    let (earlier, last) = steps.rsplit_once(';').unwrap_or(("export", steps));
+    warnings(&mut session, &format!("{setup}; {earlier}"));
+
+    let mut found = warnings(&mut session, last);
+    found.retain(|warning| warning.contains("reach SSH of"));
+    found
+}
+
+#[test]
+fn forward_that_gets_around_the_limits_of_ssh_is_named_whatever_its_target() {
+    let setup = "members web1 db1 bastion; protect --all --ssh-from 10.0.0.0/24";
+    for (steps, server) in [
+        ("port-forward 2200/tcp --to :22", "web1"),
+        ("port-forward 2200/tcp --to 192.0.2.11:22", "web1"),
+        ("port-forward 2200/tcp --to 10.8.0.1:22", "web1"),
+        ("port-forward 2200/tcp --to [2001:db8::11]:22", "web1"),
+        ("port-forward 2200 --to 10.0.0.11:22 --address 192.0.2.11", "web1"),
+        ("port-forward 2200/tcp --to :22 --from 10.0.0.0/8", "web1"),
+        ("port-forward 2200/tcp --to :22 --on wg0", "web1"),
+        ("port-forward 2200/tcp --to :22 --at all", "db1"),
+        ("port-forward 2200/tcp --to 192.0.2.31:2222 --at bastion", "bastion"),
+        ("port-forward 2200/tcp --to 192.0.2.11:22 --confirm 60s", "web1"),
+        ("port-forward 2200/tcp --to :22; port-forward 2200/tcp --to :22", "web1"),
+        ("protect --ssh-from any --ssh-on wg0; port-forward 2200/tcp --to 10.8.0.1:22", "web1"),
+        ("protect --ssh-from any; port-forward 2200/tcp --to :22; protect --ssh-from 10.0.0.0/24", "web1"),
+        ("port-forward 2200/tcp --to :22 --from 10.0.0.0/24; protect --ssh-from 10.0.0.0/25", "web1"),
+        ("deny 2200/tcp; port-forward 2200/tcp --to :22; deny 2200/tcp --remove", "web1"),
+        ("deny 2200/tcp --except 198.51.100.7; port-forward 2200/tcp --to :22", "web1"),
+        ("protect db1 --ssh-from 192.0.2.11; port-forward 2200/tcp --to 192.0.2.21:22 --masquerade", "db1"),
+        ("protect db1 --ssh-from 192.0.2.0/24; port-forward 2200/tcp --to 192.0.2.21:22", "db1"),
+        ("protect bastion --ssh-from 192.0.2.11; port-forward 1500-2300/tcp --to 192.0.2.31", "bastion"),
+        (
+            "port-forward 2201/tcp --to :22 --at db1 --from 192.0.2.11; port-forward 2200/tcp --to 192.0.2.21:2201",
+            "db1",
+        ),
+    ] {
+        let found = bypasses(setup, steps);
+        assert!(
+            matches!(&found[..], [only] if only.contains(&format!("SSH of {server}"))),
+            "{steps}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn forward_that_admits_nobody_new_to_ssh_gets_no_warning() {
+    let setup = "members web1 db1 bastion; protect --all --ssh-from 10.0.0.0/24";
+    for steps in [
+        "port-forward 2200/udp --to :22",
+        "port-forward 2200/tcp --to 10.0.0.5:22",
+        "port-forward 2200/tcp --to :22 --at bastion",
+        "port-forward 2200/tcp --to 192.0.2.11:22 --from 10.0.0.0/25",
+        "port-forward 2200/tcp --to 192.0.2.21:22 --masquerade",
+        "protect --ssh-from any; port-forward 2200/tcp --to 192.0.2.11:22",
+        "protect --ssh-from any --ssh-on wg0; port-forward 2200/tcp --to :22 --on wg0",
+        "allow ssh --from 198.51.100.7; port-forward 2200/tcp --to :22 --from 198.51.100.7",
+        "deny 2200/tcp; port-forward 2200/tcp --to :22",
+        "port-forward 2200/tcp --to :22; allow https",
+        "port-forward 2200/tcp --to :22; port-forward 2200/tcp --remove",
+    ] {
+        assert_eq!(bypasses(setup, steps), [""; 0], "{steps}");
+    }
+}
+
 #[test]
 fn deny_for_other_clients_names_the_allowed_host_that_it_catches() {
     let setup = "members web1 db1 bastion; protect --all; allow 83/tcp --from db1,web1";
