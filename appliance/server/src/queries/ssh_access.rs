@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_analysis::access::{AccessChange, ChangeScope, Unknown};
+use appliance_analysis::effects::narrowed_behind_forwards;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::Tracer;
 use appliance_planner::protect::SshSearch;
@@ -58,14 +59,20 @@ pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> 
     risks
 }
 
-/// Those of the `members` at which the change takes SSH from a client. A host also counts if its comparison reaches a limit.
+/// Those of the `members` at which the change takes SSH from a client, and the hosts whose SSH a client reaches only through a port
+/// forward that it loses. A host also counts if its comparison reaches a limit.
 pub(crate) fn narrowed_hosts(
     before: &Tracer,
     after: &Tracer,
     members: BTreeMap<String, SshSearch>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
-    let mut narrowed = BTreeSet::new();
+    let found = |(host, search): (&String, &SshSearch)| {
+        (host.clone(), search.found.iter().copied().chain(search.session).collect())
+    };
+    let mut narrowed =
+        narrowed_behind_forwards(before, after, &members.iter().map(found).collect(), may_continue);
+
     for (ports, hosts) in hosts_by_ports(before, after, members) {
         let ports = ports.into_iter().map(|port| (TCP, port)).collect();
         let scope = ChangeScope { hosts: Some(hosts), ports: Some(ports), ..ChangeScope::default() };
