@@ -5,6 +5,7 @@ mod forwarding;
 mod ordinary_rule;
 mod other_programs;
 mod running_flows;
+mod ssh;
 mod translation;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};

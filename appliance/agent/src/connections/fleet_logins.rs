@@ -43,6 +43,8 @@ pub(super) struct Loss<'a> {
     /// `None` for SSH.
     tunnel: Option<&'a str>,
     from: Peer,
+    /// Whether `from` only stands in for the operator, whose address a forward hides.
+    is_hidden: bool,
     dialed: SocketAddr,
     cause: Message,
 }
@@ -183,16 +185,22 @@ impl<'a> Fleet<'a> {
             let attempts = self.attempts(self.after, client, server, &way)?;
             let Some((dialed, delivery)) = attempts.first() else { continue };
 
-            let is_known = this_host == ThisHost::Checked
-                && delivery.host == self.this_host
-                && way.rank != Rank::Redirect;
+            // A changed forward can give this host another packet than that of the session, which is all that the caller knows.
+            let packet = &delivery.connection.request.packet;
+            let is_like_session = server.has(*dialed)
+                || (server.has(packet.destination) && packet.source.ip() == client.address);
+            let is_known =
+                this_host == ThisHost::Checked && delivery.host == self.this_host && is_like_session;
+
             if !is_known && !attempts.iter().any(|(_, delivery)| arrives(delivery, server)) {
                 let cause = self.cause(*dialed, delivery, server);
+                let is_hidden = way.rank == Rank::SameLink && way.from != Peer::Address(client.address);
                 self.losses.push(Loss {
                     host: server.host,
                     ends_at: delivery.host,
                     tunnel,
                     from: way.from,
+                    is_hidden,
                     dialed: *dialed,
                     cause,
                 });
@@ -270,9 +278,12 @@ impl<'a> Fleet<'a> {
 impl Loss<'_> {
     /// One sentence with the details of the first loss, and the hosts of all.
     pub(super) fn describe(losses: &[Loss<'_>]) -> Option<Message> {
-        let Loss { tunnel, from, dialed, cause, .. } = losses.first()?;
+        let Loss { tunnel, from, is_hidden, dialed, cause, .. } = losses.first()?;
         let service = tunnel.map_or("SSH".to_owned(), |name| format!("the tunnel {name}"));
         let client = match from {
+            Peer::Address(address) if *is_hidden && *address != any_client(*address) => {
+                format!(" for clients such as {address}")
+            }
             Peer::Address(address) if *address != any_client(*address) => {
                 format!(" for your address {address}")
             }

@@ -292,14 +292,16 @@ impl LoginHost {
     /// The first packet of a login. `None` if the session is on another host.
     fn packet(&self, login: &Login, access: &Access) -> Option<Packet> {
         let client = SocketAddr::new(client_of(login), CLIENT_PORT);
-        let path = Path::In { from: self.arriving(login, self.owner(login.to.ip())?).to_owned() };
-        let mut packet = Packet::new(path, TCP, client, login.to);
-        packet.names = self.dns.of(client.ip(), login.to.ip());
+        let of_server = self.owner(login.to.ip())?;
 
-        if let Some(dialed) = access.dialed.get(login) {
-            packet.destination = *dialed;
-            packet.translated_to = Some(login.to);
-        }
+        // A forward can lead to an address of another interface than the one at which the packet arrives.
+        let dialed = access.dialed.get(login).copied().unwrap_or(login.to);
+        let owner = self.owner(dialed.ip()).unwrap_or(of_server);
+        let path = Path::In { from: self.arriving(&Login { to: dialed, ..*login }, owner).to_owned() };
+
+        let mut packet = Packet::new(path, TCP, client, dialed);
+        packet.names = self.dns.of(client.ip(), login.to.ip());
+        packet.translated_to = (dialed != login.to).then_some(login.to);
         Some(packet)
     }
 
@@ -351,12 +353,15 @@ impl Policy<'_> {
         let mut packet = packet.clone();
 
         // The translation in the packet comes from conntrack, which also knows the NAT rules that the node cannot read.
-        let translated_to = self.translation(&packet);
-        if translated_to != before.translation(&packet) {
-            packet.translated_to = translated_to;
+        let translation = self.translation(&packet);
+        if translation != before.translation(&packet) {
+            packet.translated_to = translation.map(|(to, _)| to);
+
+            // The server may listen only at the address of the session. A redirect that names no address finds such a server too.
             let to = packet.final_destination();
-            if to.port() != server.port() || !self.network.is_own(to.ip()) {
-                return Some(login_cause::of_nat(translated_to));
+            let is_redirect = translation.is_some_and(|(_, named)| named.is_none());
+            if to.port() != server.port() || (to.ip() != server.ip() && !is_redirect) {
+                return Some(login_cause::of_nat(packet.translated_to));
             }
         }
 
@@ -364,8 +369,8 @@ impl Policy<'_> {
         (connection.verdict() == Verdict::Deny).then(|| login_cause::of_denial(self.cluster, &connection))
     }
 
-    /// The new destination of an arriving packet.
-    fn translation(&self, packet: &Packet) -> Option<SocketAddr> {
+    /// The new destination of an arriving packet, and the address that its rule names.
+    fn translation(&self, packet: &Packet) -> Option<(SocketAddr, Option<IpAddr>)> {
         let interface = packet.path.interface(InterfaceSide::Arriving)?;
         let arrival = Arrival {
             interface: Some(interface),
@@ -376,7 +381,7 @@ impl Policy<'_> {
         };
 
         let (_, target) = arrival.translate(&self.network.nat).found?;
-        Some(self.network.translated(target, interface, packet.destination))
+        Some((self.network.translated(target, interface, packet.destination), target.address))
     }
 }
 

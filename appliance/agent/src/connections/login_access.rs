@@ -8,6 +8,7 @@ use appliance_dataplane::connections::Connections;
 use appliance_host::sockets::connections::TcpConnection;
 use appliance_host::sockets::tun::TunPorts;
 use appliance_protocol::queries::login_check::Login;
+use appliance_resources::nat::Nat;
 use appliance_resources::network::HostNetwork;
 
 use super::tunnel::{self, Opening};
@@ -33,8 +34,11 @@ impl Access {
         self.tunnels = tunnel::openings(&self.sessions, tun_ports, network);
 
         // A gateway has many connections, so they are listed only if a rule can have translated a session.
-        let is_target = |port| self.sessions.iter().any(|session| session.local.port() == port);
-        if !network.published().any(|published| is_target(published.target_port)) {
+        let ports = self.sessions.iter().map(|session| session.local.port()).collect();
+        let mut forwards = network.own_nat.iter().filter_map(Nat::forward);
+        if forwards.all(|forward| forward.ports_to(&ports).is_empty())
+            && !network.published().any(|published| ports.contains(&published.target_port))
+        {
             return Ok(());
         }
 

@@ -13,7 +13,8 @@ use appliance_resources::command::{CommandWarning, WarningReason};
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::network::{HostNetwork, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::{Packet, Path, UDP};
-use appliance_resources::{AnyResource, Kind, NodeReportStatus, ReportedAddresses, Unknown};
+use appliance_resources::protection::short_hash;
+use appliance_resources::{AnyResource, Kind, NodeReportStatus, ReportedAddresses, Unknown, patch, yaml};
 use serde_json::{Value, json};
 
 use super::login::LoginHost;
@@ -145,10 +146,12 @@ fn protection(host: &str, ssh_port: &str) -> [AnyResource; 3] {
     ]
 }
 
-/// A rule is like `allow db TCP 22 10.0.0.9/32`, `forward db TCP 2200 10.1.0.5 22` or `redirect db TCP 2200 22`.
+/// A rule is like `allow db TCP 22 10.0.0.9/32`, `forward db TCP 2200 10.1.0.5 22` or `redirect db TCP 2200 22`. NAT can have a
+/// merge patch for its spec after ` with `.
 fn rule(text: &str) -> AnyResource {
+    let name = json!({"name": short_hash(text)});
+    let (text, changes) = text.split_once(" with ").unwrap_or((text, "{}"));
     let words = Vec::from_iter(text.split(' '));
-    let name = json!({"name": text.to_lowercase().replace([' ', '.', ':', '/'], "-")});
     let selector = format!("host == '{}'", words[1]);
     let port = |position: usize| words[position].parse::<u16>().unwrap();
 
@@ -161,7 +164,9 @@ fn rule(text: &str) -> AnyResource {
     if words[0] == "forward" {
         forward["toAddress"] = words[4].into();
     }
-    named("NatPolicy", name, json!({"selector": selector, "portForward": forward}))
+    let mut spec = json!({"selector": selector, "portForward": forward});
+    patch::merge(&mut spec, &yaml::to_value(changes).unwrap());
+    named("NatPolicy", name, spec)
 }
 
 impl Cluster {
@@ -305,6 +310,85 @@ fn session_from_outside_needs_the_forward_of_its_gateway() {
 
     behind_db("198.51.100.9").warns(&removal, "SSH at 203.0.113.2:2200");
     behind_db("10.1.0.9").is_safe(&removal);
+}
+
+#[test]
+fn forward_to_another_address_of_the_host_can_miss_the_server() {
+    let cluster = Cluster::new("eth0=10.0.0.1/24 eth1=10.1.0.1/24", "eth0=10.0.0.2/24", "10.0.0.9");
+    let with = |change| ["allow web TCP 22 0.0.0.0/0", "allow web TCP 80 0.0.0.0/0", change];
+
+    cluster.warns(&with("+forward web TCP 22 10.1.0.1 22"), "leads it to 10.1.0.1:22");
+    cluster.warns(&with("+forward web TCP 22 10.0.0.1 80"), "leads it to 10.0.0.1:80");
+    cluster.warns(&with("+redirect web TCP 22 80"), "leads it to 10.0.0.1:80");
+    cluster.is_safe(&with("+forward web TCP 22 10.0.0.1 22"));
+}
+
+/// `db` is the gateway of `web`, which sees this client.
+fn behind_gateway(client: &str) -> Cluster {
+    let gateway = "eth0=203.0.113.2/24 eth0=203.0.113.3/24 eth1=10.1.0.1/24 eth2=10.2.0.1/24";
+    Cluster::new("eth0=10.1.0.5/24", gateway, client)
+}
+
+#[test]
+fn session_needs_the_forward_of_its_gateway_as_it_is() {
+    let cluster = behind_gateway("198.51.100.9");
+    let replacing = |new| ["allow web TCP 22 0.0.0.0/0", "-forward db TCP 2200 10.1.0.5 22", new];
+
+    for new in [
+        "+forward db TCP 2200 10.1.0.5 80",
+        "+forward db TCP 2200 10.1.0.6 22",
+        "+forward db TCP 2200 10.1.0.5 22 with {from: [192.0.2.0/24]}",
+        "+forward db TCP 2200 10.1.0.5 22 with {portForward: {address: 203.0.113.3}}",
+    ] {
+        cluster.warns(&replacing(new), "SSH at 203.0.113.2:2200");
+    }
+    cluster.is_safe(&replacing("+forward db TCP 2200 10.1.0.5 22 with {from: [198.51.100.0/24]}"));
+
+    let hiding = "+forward db TCP 2200 10.1.0.5 22 with {portForward: {masquerade: true}}";
+    cluster.is_safe(&replacing(hiding));
+    cluster
+        .warns(&["allow web TCP 22 198.51.100.9/32", "-forward db TCP 2200 10.1.0.5 22", hiding], "no rule");
+}
+
+#[test]
+fn forward_of_a_gateway_is_found_at_any_address_and_port() {
+    let cluster = behind_gateway("198.51.100.9");
+    let removing = |forward| ["allow web TCP 22 0.0.0.0/0", forward];
+
+    cluster.warns(
+        &removing("-forward db TCP 2200 10.1.0.5 22 with {portForward: {address: 10.2.0.1}}"),
+        "10.2.0.1:2200",
+    );
+    cluster.warns(
+        &[
+            "allow web TCP 22 0.0.0.0/0",
+            "allow web TCP 2900 0.0.0.0/0",
+            "redirect web TCP 2900 22",
+            "-forward db TCP 2500 10.1.0.5 22 with {portForward: {endPort: 3000, toPort: null}}",
+        ],
+        "203.0.113.2:2900",
+    );
+}
+
+#[test]
+fn operator_whom_a_forward_hides_can_be_any_of_its_clients() {
+    let cluster = behind_gateway("10.1.0.1");
+    let hiding = |sign: char, from: &str| {
+        format!(
+            "{sign}forward db TCP 2200 10.1.0.5 22 with {{from: [{from}], portForward: {{masquerade: true}}}}"
+        )
+    };
+    let allow = "allow web TCP 22 10.1.0.1/32";
+    let old = hiding('-', "192.0.2.0/24, 198.51.100.0/24");
+
+    cluster.warns(&[allow, &old, &hiding('+', "192.0.2.0/24")], "for clients such as 198.51.100.1");
+    cluster.warns(&[allow, &old, &hiding('+', "192.0.2.0/25, 198.51.100.0/24")], "such as 192.0.2.254");
+    cluster.warns(&[allow, &old, "+forward db TCP 2200 10.1.0.5 22"], "no rule allows it");
+    cluster.is_safe(&[allow, &old, &hiding('+', "")]);
+
+    // A gateway with one interface hides its clients without being told to.
+    Cluster::new("eth0=10.1.0.5/24", "eth0=10.1.0.1/24", "10.1.0.1")
+        .warns(&[allow, "-forward db TCP 2200 10.1.0.5 22"], "SSH at 10.1.0.1:2200");
 }
 
 #[test]

@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_analysis::tracer::{Peer, Tracer};
+use appliance_resources::address::Family;
 use appliance_resources::host::sites::Visibility;
 use appliance_resources::is_visible_to_others;
+use appliance_resources::nat::{Nat, PortForward};
 use appliance_resources::network::{HostNetwork, Published, is_public};
 use appliance_resources::rule::domain::AddressNames;
 
@@ -72,6 +74,7 @@ pub(super) struct Ways<'a> {
 struct Gateway<'a> {
     host: &'a str,
     network: &'a HostNetwork,
+    /// The ports that the DNAT rules of other programs publish.
     published: Vec<Published>,
 }
 
@@ -87,7 +90,7 @@ impl<'a> Ways<'a> {
         let gateways = cluster.gateways().map(|(host, network)| Gateway {
             host,
             network,
-            published: network.published().collect(),
+            published: network.with_own_nat(Vec::new(), &[]).published().collect(),
         });
         Ways { cluster, gateways: gateways.collect() }
     }
@@ -114,7 +117,7 @@ impl<'a> Ways<'a> {
         for gateway in &self.gateways {
             ways.extend(gateway.route(client.address, server));
             for source in outside.iter().chain([&client.address]) {
-                ways.extend(gateway.forwards(*source, server));
+                ways.extend(gateway.forwards(*source, server, network));
             }
         }
         if let Some(from) = client.jump_host.clone() {
@@ -166,46 +169,97 @@ impl<'a> Gateway<'a> {
         })
     }
 
-    /// One way for each port that leads to the server.
-    fn forwards(&self, client: IpAddr, server: &Server<'_>) -> Vec<Way<'a>> {
+    /// One way for each address and port that can lead to the server. It is not known which of them the operator dials.
+    fn forwards(&self, client: IpAddr, server: &Server<'_>, of_server: Option<&HostNetwork>) -> Vec<Way<'a>> {
         let is_server = server.host == Some(self.host);
-        let leading_there = self.published.iter().filter(|published| {
-            published.protocol == server.protocol
-                && server.ports.contains(&published.target_port)
-                && published.target.map_or(is_server, |target| server.addresses.contains(&target))
-        });
+        let rank = if is_server { Rank::Redirect } else { Rank::Gateway };
+        let is_target =
+            |target: Option<IpAddr>| target.map_or(is_server, |to| server.addresses.contains(&to));
 
-        let way = |published: &Published| {
-            let (rank, source) = match self.hidden_client(published, client) {
-                Some(hidden) => (Rank::SameLink, hidden),
-                None if is_server => (Rank::Redirect, client),
-                None => (Rank::Gateway, client),
-            };
-            let addresses = match published.at {
-                Some(net) => vec![net.addr()],
-                None => self.network.links().map(|(_, net)| net.addr()).collect(),
-            };
+        let mut ways = Vec::new();
+        for published in self.published.iter().filter(|published| is_target(published.target)) {
+            if published.protocol == server.protocol && server.ports.contains(&published.target_port) {
+                ways.extend(self.ways_at(rank, client, published.at.map(|net| net.addr()), published.port));
+            }
+        }
 
-            let addresses = facing(Some(self.network), &addresses, source);
-            let dialed = addresses.into_iter().map(|address| SocketAddr::new(address, published.port));
-            Way { rank, from: Peer::Address(source), via: Some(self.host), dialed: dialed.collect() }
-        };
-        leading_there.map(way).collect()
+        // The server can redirect the connection once more, from any of its addresses.
+        let redirecting = of_server.filter(|_| !is_server);
+        let redirects = redirecting.iter().flat_map(|network| &network.own_nat).filter_map(Nat::forward);
+        let redirected = BTreeSet::from_iter(redirects.flat_map(|redirect| redirect.ports_to(&server.ports)));
+
+        for nat in &self.network.own_nat {
+            let Some(forward) = nat.forward().filter(|forward| forward.protocols.contains(&server.protocol))
+            else {
+                continue;
+            };
+            let mut ports =
+                if is_target(forward.address) { forward.ports_to(&server.ports) } else { BTreeSet::new() };
+            if redirecting.zip(forward.address).is_some_and(|(network, to)| network.is_own(to)) {
+                ports.extend(forward.ports_to(&redirected));
+            }
+
+            for port in ports {
+                ways.extend(self.ways_at(rank, client, forward.public, port));
+                for hidden in self.hidden_clients(nat, forward, client) {
+                    ways.extend(self.ways_at(Rank::SameLink, hidden, forward.public, port));
+                }
+            }
+        }
+        ways
     }
 
-    /// A client of a forward that masquerades, if the server has `seen` the address of this gateway.
-    fn hidden_client(&self, published: &Published, seen: IpAddr) -> Option<IpAddr> {
-        self.network.interface_with(seen)?;
-        let nat = self.network.own_nat.iter().find(|nat| {
-            nat.forward().is_some_and(|forward| {
-                forward.masquerades && forward.has_port(published.protocol, published.port)
-            })
-        })?;
-        Some(nat.from.first().map_or(any_client(seen), |net| net.addr()))
+    /// The ways to a port at `only` one address, or else at each address that the client would dial.
+    fn ways_at(&self, rank: Rank, client: IpAddr, only: Option<IpAddr>, port: u16) -> Vec<Way<'a>> {
+        let addresses = match only {
+            Some(address) => vec![address],
+            None => self.network.links().map(|(_, net)| net.addr()).collect(),
+        };
+
+        let way = |address| Way {
+            rank,
+            from: Peer::Address(client),
+            via: Some(self.host),
+            dialed: vec![SocketAddr::new(address, port)],
+        };
+        facing(Some(self.network), &addresses, client).into_iter().map(way).collect()
+    }
+
+    /// Stand-ins for the clients that a forward hides, if the server has `seen` the address of this gateway. The operator can be in any
+    /// of its networks, and a narrower network lacks at least one end of the wider one.
+    fn hidden_clients(&self, nat: &Nat, forward: &PortForward, seen: IpAddr) -> BTreeSet<IpAddr> {
+        let Some(leaving) = self.network.interface_with(seen) else { return BTreeSet::new() };
+
+        let mut clients = BTreeSet::new();
+        for net in nat.clients(Family::of_address(seen)) {
+            if net.prefix_len() > 0 {
+                clients.extend(net.hosts().next().into_iter().chain(net.hosts().next_back()));
+            } else {
+                // With `--on`, the clients can be behind another interface than the uplink.
+                clients.insert(any_client(seen));
+                let links = self
+                    .network
+                    .links()
+                    .filter(|(name, own)| !nat.on.is_empty() && nat.has_client(Some(name), own.addr()));
+                clients.extend(links.filter_map(|(_, own)| own.hosts().rfind(|other| *other != own.addr())));
+            }
+        }
+
+        clients.retain(|client| {
+            let arriving = self.network.interface_to(*client);
+            client.is_ipv4() == seen.is_ipv4()
+                && !self.network.is_own(*client)
+                && forward.hides_client(arriving, leaving)
+        });
+        clients
     }
 }
 
 impl Server<'_> {
+    pub(super) fn has(&self, destination: SocketAddr) -> bool {
+        self.addresses.contains(&destination.ip()) && self.ports.contains(&destination.port())
+    }
+
     fn at(&self, addresses: &[IpAddr]) -> Vec<SocketAddr> {
         addresses
             .iter()
