@@ -37,7 +37,7 @@ fn settings_join_a_node_only_if_it_has_nothing_to_lose() {
     cluster.nodes[used].remove_argument("--join");
     cluster.nodes[used].run();
     assert!(ctl(&cluster.nodes[used], "export").success().contains("block 192.0.2.1"));
-    cluster.nodes[used].logged("the token is ignored");
+    let _ = cluster.nodes[used].logged("the token is ignored");
 
     cluster.nodes[unused].run();
     cluster.nodes[unused].kill();
@@ -85,7 +85,7 @@ fn first_host_keeps_its_empty_cluster_with_the_settings_of_the_others() {
     cluster.nodes[0].run();
 
     assert_eq!(cluster.status(0).unwrap()["cluster"], before);
-    cluster.nodes[0].logged("the token is ignored");
+    let _ = cluster.nodes[0].logged("the token is ignored");
 }
 
 #[test]
