@@ -1,23 +1,23 @@
 //! Finds what a host would open if it enforced the policy of another store, for example after a restore or a join.
 //!
-//! The two policies need not have any object in common, and the host can have another name in each. So only verdicts are compared.
+//! The two policies need not have any object in common, so they become a [`Replacement`], and the search of a plan compares their
+//! verdicts. A host decides this while it boots, so the result must not depend on the interfaces, addresses and routes that it has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::blocks::ban::Ban;
 use appliance_resources::expiry::Time;
 use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
-use appliance_resources::network::HostNetwork;
-use appliance_resources::packet::WITH_PORTS;
-use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, PolicyType};
+use appliance_resources::network::{HostNetwork, Interface};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ProtocolName, parse_net};
 
-use crate::evaluator::{Area, Budget, ChangedVerdict, Changes, Dimension, Evaluator, changed_verdicts};
-use crate::impact::{numbers, protocols};
+pub use crate::access::Way;
+use crate::access::{Gains, Ports};
 pub use crate::replacement::PolicyOfHost;
-use crate::stand_ins::StandIns;
+use crate::replacement::Replacement;
 use crate::tracer::Tracer;
 
 /// If the new policy lacks more end times of rules and blocks than this, the result is unknown.
@@ -47,17 +47,6 @@ pub enum Opening {
     Unknown,
 }
 
-/// The way of a connection through a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
-    /// To the host.
-    Incoming,
-    /// From the host.
-    Outgoing,
-    /// Through the host.
-    Forwarded,
-}
-
 /// What `after` opens, now or when a timed rule ends. The result is empty if it closes at least as much as `before`.
 pub fn openings(
     before: PolicyOfHost<'_>,
@@ -65,8 +54,11 @@ pub fn openings(
     network: &HostNetwork,
     now: Time,
 ) -> BTreeSet<Opening> {
-    let names = StandIns::of(before.tracer, after.tracer);
-    let mut budget = Budget::new(&|| true);
+    // A replacement has the bans of one moment, but they are needed for several.
+    let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
+    let renamed = after.tracer.with_changes(Replacement::new(earlier, later, now).before);
+    let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
+    let network = with_expected_addresses(network, [before, after]);
 
     // An opening lasts until something ends in the earlier policy. So the seconds around those ends stand for all other times.
     let earlier_ends = future_ends(before, now);
@@ -76,17 +68,40 @@ pub fn openings(
     let last_end = earlier_ends.last().max(later_ends.last()).copied();
 
     for time in [now].into_iter().chain(last_end).chain(around_ends) {
-        let earlier = State::new(before, names.as_ref(), network, time);
-        let later = State::new(after, names.as_ref(), network, time);
+        let tracers = [before, after].map(|policy| policy.tracer.at(time));
+        let [earlier, later] = [(before, &tracers[0]), (after, &tracers[1])].map(|(policy, tracer)| {
+            State::new(tracer.as_ref().unwrap_or(policy.tracer), policy.bans, policy.node, time)
+        });
 
-        let found = BTreeSet::from_iter(compare(earlier, later, &mut budget));
+        let found = compare(&earlier, &later, after.node, &network);
         if !found.is_empty() {
-            return found.iter().filter(|opening| !opening.is_implied_by(&found)).cloned().collect();
+            return found;
         }
     }
 
-    let is_complete = budget.incomplete.is_empty() && lost_ends.len() <= END_TIMES_MAX;
-    if is_complete { BTreeSet::new() } else { [Opening::Unknown].into() }
+    if lost_ends.len() <= END_TIMES_MAX { BTreeSet::new() } else { [Opening::Unknown].into() }
+}
+
+/// Adds an interface for each endpoint that names only addresses, if the host has none of them yet.
+fn with_expected_addresses(present: &HostNetwork, policies: [PolicyOfHost<'_>; 2]) -> HostNetwork {
+    let mut network = present.clone();
+    for HostEndpoint { spec, .. } in policies.iter().flat_map(|policy| endpoints(policy.tracer, policy.node))
+    {
+        let addresses = Vec::from_iter(spec.expected_ips.iter().filter_map(|text| parse_net(text)));
+        let is_missing = addresses.iter().all(|net| network.interface_with(net.addr()).is_none());
+
+        if let Some(first) = addresses.first().filter(|_| spec.interface_name.is_empty() && is_missing) {
+            network.interfaces.insert(first.to_string(), Interface { addresses, ..Interface::default() });
+        }
+    }
+    network
+}
+
+fn endpoints<'a>(tracer: &'a Tracer, node: &'a str) -> impl Iterator<Item = &'a HostEndpoint> {
+    tracer.of_kind(Kind::HostEndpoint).filter_map(move |object| match object {
+        AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node => Some(endpoint),
+        _ => None,
+    })
 }
 
 fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
@@ -95,111 +110,96 @@ fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
 }
 
 /// What a host enforces at one time.
-struct State {
-    /// It has no blocks. They apply without an endpoint, and a comparison of their addresses is much faster than one of verdicts.
-    evaluator: Evaluator,
+///
+/// Blocks, the clients of the cluster's ports and NAT are compared directly. They apply without an endpoint, and they count even if
+/// no cell shows them yet, as when a rule denies a blocked address too, or when no route leads to the target of a forward.
+struct State<'a> {
+    tracer: &'a Tracer,
     blocked: [Ranges; 2],
     cluster_clients: [Ranges; 2],
     nat: Vec<Nat>,
     is_protected: bool,
 }
 
-impl State {
-    fn new(policy: PolicyOfHost<'_>, names: Option<&StandIns>, network: &HostNetwork, time: Time) -> State {
-        let tracer = match names {
-            Some(names) => names.replace_in(policy.tracer),
-            None => policy.tracer.with_changes(Changes::new()),
-        };
-        let tracer = tracer.at(time).unwrap_or(tracer);
-        let evaluator = tracer.evaluator_in(policy.node, network).with_all_forwarding();
-
+impl<'a> State<'a> {
+    fn new(tracer: &'a Tracer, bans: &[Ban], node: &str, time: Time) -> State<'a> {
+        let evaluator = tracer.evaluator_of(node);
         let blocked = Family::ALL.map(|family| {
-            let bans = policy.bans.iter().filter(|ban| ban.end.is_none_or(|end| time < end));
+            let bans = bans.iter().filter(|ban| ban.end.is_none_or(|end| time < end));
             Ranges::new(evaluator.blocked(family).chain(bans.filter_map(|ban| family.range(&ban.net))))
-        });
-        let is_protected = tracer.of_kind(Kind::HostEndpoint).any(|object| {
-            matches!(object, AnyResource::HostEndpoint(own) if own.spec.node == policy.node && !own.is_observed())
         });
         let effect = |nat| Nat { name: String::new(), end: None, ..nat };
 
         State {
+            tracer,
             blocked,
             cluster_clients: Family::ALL.map(|family| evaluator.cluster_clients(family)),
-            nat: tracer.own_nat_of(policy.node).into_iter().map(effect).collect(),
-            is_protected,
-            evaluator: evaluator.without_blocks(),
+            nat: tracer.own_nat_of(node).into_iter().map(effect).collect(),
+            is_protected: endpoints(tracer, node).any(|endpoint| !endpoint.is_observed()),
         }
     }
 }
 
-fn compare(before: State, after: State, budget: &mut Budget<'_>) -> Vec<Opening> {
+fn compare(before: &State<'_>, after: &State<'_>, node: &str, network: &HostNetwork) -> BTreeSet<Opening> {
     let covers =
         |all: &[Ranges; 2], part: &[Ranges; 2]| all.iter().zip(part).all(|(all, part)| all.covers(part));
 
-    let mut found = Vec::new();
+    let mut found = BTreeSet::new();
     if !covers(&after.blocked, &before.blocked) {
-        found.push(Opening::Blocks);
+        found.insert(Opening::Blocks);
     }
     if !covers(&before.cluster_clients, &after.cluster_clients) {
-        found.push(Opening::ClusterPorts);
+        found.insert(Opening::ClusterPorts);
     }
     let is_known = |nat: &Nat| {
         before.nat.contains(nat) || before.nat.contains(&Nat { past_docker: true, ..nat.clone() })
     };
     if !after.nat.iter().all(is_known) {
-        found.push(Opening::Nat);
+        found.insert(Opening::Nat);
     }
     if before.is_protected && !after.is_protected {
-        found.push(Opening::Protection);
+        found.insert(Opening::Protection);
         return found;
     }
 
-    let connections = allowed(&before.evaluator, &after.evaluator, budget);
-    let over_limits = allowed(&before.evaluator.over_limits(), &after.evaluator.over_limits(), budget);
-    if connections.is_empty() && !over_limits.is_empty() {
-        found.push(Opening::RateLimit);
+    let gains = Gains::new([before.tracer, after.tracer], node, network);
+    let connections = gains.ports().map(|(way, ports)| Opening::connections(way, &ports));
+    let connections = Vec::from_iter(connections.flatten());
+    if connections.is_empty() && gains.lifts_limit {
+        found.insert(Opening::RateLimit);
     }
     found.extend(connections);
+
+    if found.is_empty() && gains.is_incomplete {
+        found.insert(Opening::Unknown);
+    }
     found
 }
 
-/// The connections that only `after` allows.
-fn allowed(before: &Evaluator, after: &Evaluator, budget: &mut Budget<'_>) -> Vec<Opening> {
-    let changes = changed_verdicts(before, after, budget);
-    changes.iter().filter(|changed| changed.verdict == Verdict::Allow).map(Opening::of).collect()
-}
-
 impl Opening {
-    fn of(changed: &ChangedVerdict) -> Opening {
-        let way = match changed.direction {
-            _ if changed.is_forwarded => Way::Forwarded,
-            PolicyType::Ingress => Way::Incoming,
-            PolicyType::Egress => Way::Outgoing,
-        };
-        Opening::Connections { way, ports: few_ports(&changed.packets()) }
-    }
-
-    /// Whether a more general entry says the same.
-    fn is_implied_by(&self, all: &BTreeSet<Opening>) -> bool {
-        match *self {
-            Opening::Connections { way, ports: Some(_) } => {
-                all.contains(&Opening::Connections { way, ports: None })
-            }
-            _ => false,
+    /// One entry such as `80,443/tcp` for each protocol, or a single one without ports if a list would be long.
+    fn connections(way: Way, ports: &[Ports]) -> Vec<Opening> {
+        let mut by_protocol: BTreeMap<u8, Vec<String>> = BTreeMap::new();
+        for ports in ports {
+            let (protocol, text) = match *ports {
+                Ports::Range { protocol, first, last } if first == last => (protocol, first.to_string()),
+                Ports::Range { protocol, first, last } if (first, last) != (1, u16::MAX) => {
+                    (protocol, format!("{first}-{last}"))
+                }
+                _ => return vec![Opening::Connections { way, ports: None }],
+            };
+            by_protocol.entry(protocol).or_default().push(text);
         }
-    }
-}
+        if by_protocol.values().any(|ranges| ranges.len() > NAMED_MAX) {
+            return vec![Opening::Connections { way, ports: None }];
+        }
 
-/// `80,443/tcp`, if the packets have one protocol and few ports.
-fn few_ports(packets: &Area) -> Option<String> {
-    let &[(protocol, last)] = packets.ranges(Dimension::Protocol)? else { return None };
-    let ports = packets.ranges(Dimension::Port)?;
-    if protocol != last || !WITH_PORTS.map(u128::from).contains(&protocol) || ports.len() > NAMED_MAX {
-        return None;
+        let lists = by_protocol.into_iter().map(|(protocol, ranges)| {
+            let name = ProtocolName::ALL.iter().find(|name| name.number() == protocol)?;
+            Some(format!("{}/{}", ranges.join(","), name.as_str().to_lowercase()))
+        });
+        lists.map(|ports| Opening::Connections { way, ports }).collect()
     }
-
-    let ports = Vec::from_iter(ports.iter().map(|(first, last)| numbers(*first, *last)));
-    Some(format!("{}/{}", ports.join(","), protocols(protocol, protocol)))
 }
 
 /// The text is an item of a list that follows "would open".
@@ -230,7 +230,6 @@ impl fmt::Display for Opening {
 #[cfg(test)]
 mod tests {
     use appliance_resources::ReportedAddresses;
-    use appliance_resources::blocks::ban::Ban;
 
     use super::*;
     use crate::evaluator::tests::objects;
@@ -239,7 +238,11 @@ mod tests {
 
     fn tracer(node: &str, text: &str) -> Tracer {
         let endpoint = format!("HostEndpoint | name: {node} | node: {node}, interfaceName: '*'");
-        Tracer::new(objects(&text.replace("PROTECT", &endpoint)), &ReportedAddresses::default(), Vec::new())
+        Tracer::new(
+            objects(&text.replace("PROTECT", &endpoint).replace("HOST", node)),
+            &ReportedAddresses::default(),
+            Vec::new(),
+        )
     }
 
     /// The host has another name in each policy.
@@ -283,6 +286,88 @@ mod tests {
         check(&annotated("appliance/expires: '2027-02-01T00:00:00Z'"), &web(""), more_clients);
         check(&annotated("appliance/limit: 6/minute"), &web(""), "access beyond a rate limit");
         check("PROTECT", &allow("egress", "destination: {domains: [example.org]}"), "more outgoing traffic");
+    }
+
+    #[test]
+    fn what_the_host_lacks_while_it_boots_counts_too() {
+        let web = |fields: &str| allow("ingress", &format!("protocol: TCP, {fields}"));
+        let more_clients = "more incoming traffic to 80/tcp";
+
+        check("PROTECT", &web("source: {interfaces: ['wg*']}, destination: {ports: [80]}"), more_clients);
+        check("PROTECT", &web("destination: {ports: [80], nets: [198.51.100.7/32]}"), more_clients);
+        check("PROTECT", &web("destination: {ports: [80]}, source: {nets: ['fe80::/10']}"), more_clients);
+
+        let by_address = "HostEndpoint | name: floating | node: HOST, expectedIPs: [198.51.100.7]";
+        let on_card = "HostEndpoint | name: card | node: HOST, interfaceName: eth0";
+        check(&format!("{on_card}\n{by_address}"), on_card, "more incoming traffic, more outgoing traffic");
+
+        let protected = |label: &str| {
+            format!(
+                "HostEndpoint | name: p, labels: {{appliance/protected: 'true', {label}}} | node: HOST, interfaceName: '*'"
+            )
+        };
+        check(&protected("appliance/guests: filtered"), &protected(""), "more forwarded traffic");
+    }
+
+    #[test]
+    fn port_opens_if_it_is_no_longer_forwarded_to_a_closed_one() {
+        let open = allow("ingress", "protocol: TCP, destination: {ports: [80]}");
+        let forward = "NatPolicy | name: web | selector: all(), portForward: {port: 80, toPort: 81}";
+
+        assert_eq!(opened(&format!("{open}\n{forward}"), &open, [&[]; 2]), "more incoming traffic to 80/tcp");
+    }
+
+    #[test]
+    fn untracked_rule_opens_the_host_for_packets_without_a_reply() {
+        let untracked = |ingress: &str, egress: &str| {
+            format!(
+                "PROTECT\nGlobalNetworkPolicy | name: u | doNotTrack: true, applyOnForward: true, ingress: [{ingress}], egress: [{egress}]"
+            )
+            .replace("PROTECT", "HostEndpoint | name: e | node: HOST, interfaceName: eth0")
+        };
+        let syslog = "{action: Allow, protocol: UDP, destination: {ports: [514]}}";
+        let replies = "{action: Allow, protocol: UDP, source: {ports: [514]}, destination: {ports: [999]}}";
+        let redirects = "{action: Allow, protocol: ICMP, icmp: {type: 5}}";
+
+        check(&untracked("", ""), &untracked(syslog, ""), "more incoming traffic to 514/udp");
+        check(&untracked("", ""), &untracked(redirects, ""), "more incoming traffic");
+        assert!(
+            opened(&untracked(syslog, ""), &untracked(syslog, replies), [&[]; 2])
+                .contains("incoming traffic to 514/udp")
+        );
+    }
+
+    #[test]
+    fn large_policy_that_closes_more_opens_nothing() {
+        let policy = |name: String, rule: String| {
+            format!("GlobalNetworkPolicy | name: {name} | ingress: [{{{rule}}}]\n")
+        };
+        let client = |at: u16| format!("source: {{nets: [10.{}.{}.1/32]}}", at / 256, at % 256);
+        let allow = |at: u16| {
+            policy(
+                format!("p{at}"),
+                format!(
+                    "action: Allow, protocol: TCP, {}, destination: {{ports: [{}]}}",
+                    client(at),
+                    1_000 + 2 * at
+                ),
+            )
+        };
+        let deny = |at: u16| policy(format!("d{at}"), format!("action: Deny, {}", client(at)));
+        let list =
+            Vec::from_iter((0..20_000).map(|at| format!("11.{}.{}.0/25", at / 256, at % 256))).join(", ");
+
+        let open = format!(
+            "PROTECT\nGlobalNetworkSet | name: list, labels: {{listed: 'true'}} | nets: [{list}]\n{}{}",
+            policy("q".to_owned(), "action: Allow, source: {selector: has(listed)}".to_owned()),
+            String::from_iter((0..1_000).map(allow)),
+        );
+        let closed = open.clone() + &String::from_iter((0..1_000).map(deny));
+        assert_eq!(opened(&open, &closed, [&[]; 2]), "");
+
+        // With other settings, each packet can have another verdict.
+        let closed = closed + "FelixConfiguration | name: default | failsafeInboundHostPorts: []";
+        assert_eq!(opened(&open, &closed, [&[]; 2]), "");
     }
 
     #[test]

@@ -194,7 +194,7 @@ impl Content {
             before: search.access(cells, places, 0),
             after: search.access(cells, places, 1),
             lost: namer.peers(places, |[before, after]| before.is_lost_by(after)),
-            gained: namer.peers(places, |[before, after]| !before.passes() && after.passes()),
+            gained: namer.peers(places, |[before, after]| before.is_gained_by(after)),
         })
     }
 }

@@ -157,6 +157,11 @@ impl Decision {
         self.passes() && !(later.passes() && keeps_nat && keeps_replies)
     }
 
+    /// Whether connections that fail with this decision pass with a later one.
+    pub(super) fn is_gained_by(&self, later: &Decision) -> bool {
+        !self.passes() && later.passes()
+    }
+
     /// Whether a client notices no difference between two decisions.
     pub fn has_effect_of(&self, other: &Decision) -> bool {
         self.outcome == other.outcome

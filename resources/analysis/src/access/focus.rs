@@ -49,6 +49,27 @@ impl Focus {
         let stated = states.last()?.evaluator.all_rules().filter(|placed| is_stated(placed.policy));
         let rules =
             Vec::from_iter(changed.into_iter().flatten().flatten().chain(stated.map(|placed| placed.rule)));
+        Focus::on_rules(rules, before, after)
+    }
+
+    /// The part of a change that can let more pass. A new Deny and the removal of an Allow cannot, however many there are.
+    pub(super) fn on_opening([before, after]: &[State<'_>; 2]) -> Option<Focus> {
+        let Some(changed) = Difference::of_host(&before.evaluator, &after.evaluator).rules else {
+            return Some(Focus::everything());
+        };
+
+        // Without an untracked Allow, a later rule can admit the connection together with its replies.
+        let filters_replies = before.evaluator.filters_replies();
+        let mut rules = Vec::new();
+        for [old, new] in changed {
+            rules.extend(old.filter(|rule| filters_replies || !rule.allows_without_limit()));
+            rules.extend(new.filter(|rule| !rule.denies()));
+        }
+        Focus::on_rules(rules, before, after)
+    }
+
+    /// The packets of these rules, and those of our NAT that differs.
+    fn on_rules(rules: Vec<&Rule>, before: &State<'_>, after: &State<'_>) -> Option<Focus> {
         let nat = without_same_ends(&before.network.own_nat, &after.network.own_nat, Nat::eq).concat();
 
         (!rules.is_empty() || !nat.is_empty()).then(|| Focus {

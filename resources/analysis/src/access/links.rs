@@ -10,13 +10,15 @@ use ipnet::IpNet;
 
 use super::inventory::Inventory;
 use super::sets::{Samples, Sets};
-use super::sides::{LINK_LOCAL, Side, client_ranges};
+use super::sides::{LINK_LOCAL, Side, client_ranges, stranger};
 use super::state::State;
 
 /// The addresses of one host, and its interfaces.
 pub(super) struct Links {
     pub(super) own: ByFamily<Samples>,
     pub(super) all: Vec<Link>,
+    /// Whether the routes and the NAT of the host choose the path of a packet. Otherwise a packet can take each path.
+    pub(super) follows_routes: bool,
 }
 
 /// An interface, or a pattern that stands for interfaces.
@@ -68,7 +70,39 @@ impl Links {
             (Family::V6, true) => sets.samples(&[range_of(&family.address(LINK_LOCAL.0).into())], family),
             _ => sets.samples(own.get(family), family),
         });
-        Links { own, all }
+        Links { own, all, follows_routes: true }
+    }
+
+    /// Any address can belong to the host, or be behind any of these interfaces.
+    pub(super) fn without_routes(interfaces: &BTreeSet<&str>, states: &[State<'_>], sets: &Sets) -> Links {
+        let any = ByFamily::from_fn(|family| sets.samples(family.addresses().as_slice(), family));
+
+        let link = |name: &&str| {
+            let workload = workload_name(name, states);
+            // A workload cannot send from most addresses. One of them is enough to show that a state lacks this check.
+            let samples = |family| {
+                if workload.is_none() {
+                    return any.get(family).clone();
+                }
+                let others = Ranges::of([0, stranger(family), family.select(0, LINK_LOCAL.0)]);
+                sets.samples(
+                    Ranges::union([&workload_addresses(name, states, family), &others]).as_slice(),
+                    family,
+                )
+            };
+
+            Link {
+                name: (*name).to_owned(),
+                peers: ByFamily::from_fn(samples),
+                routed: ByFamily::from_fn(samples),
+                is_expected: true,
+                has_strangers: false,
+                workload,
+            }
+        };
+
+        let all = interfaces.iter().map(link).collect();
+        Links { own: any, all, follows_routes: false }
     }
 
     /// Whether the same classes of addresses can occur at the same links.
@@ -115,9 +149,7 @@ impl Link {
         let workload = workload_name(name, states);
         let samples = |family| {
             if workload.is_some() {
-                let workloads = states.iter().filter_map(|state| state.evaluator.workload_at(name));
-                let addresses = Ranges::new(workloads.flat_map(|(_, addresses)| addresses.ranges(family)));
-                sets.samples(addresses.as_slice(), family)
+                sets.samples(workload_addresses(name, states, family).as_slice(), family)
             } else if sides.iter().any(|side| side.family == family) {
                 sets.samples(&client_ranges(&states[0].network, family), family)
             } else {
@@ -134,6 +166,11 @@ impl Link {
             workload,
         }
     }
+}
+
+fn workload_addresses(interface: &str, states: &[State<'_>], family: Family) -> Ranges {
+    let workloads = states.iter().filter_map(|state| state.evaluator.workload_at(interface));
+    Ranges::new(workloads.flat_map(|(_, addresses)| addresses.ranges(family)))
 }
 
 fn workload_name(interface: &str, states: &[State<'_>]) -> Option<String> {

@@ -13,8 +13,12 @@
 //! `walk` goes through the cells of one port, for `search` and for `excerpt`. An excerpt sums up the cells of one socket or one forwarded
 //! path, which is the form that the released formats of `exposure` need.
 //!
+//! `any_network` lets the search visit the cells that cannot occur at present too. `gains` uses it to find out whether a change opens
+//! anything at a host.
+//!
 //! `row`, `ports`, `peers` and `decision` have the types of the API, each with its words for people.
 
+mod any_network;
 mod cells;
 mod change;
 mod conditions;
@@ -23,6 +27,7 @@ mod dns_names;
 mod excerpt;
 mod findings;
 mod focus;
+mod gains;
 mod hosts;
 mod inventory;
 mod layout;
@@ -53,8 +58,10 @@ pub use self::row::{
 };
 pub use self::table::AccessTable;
 pub(crate) use self::{
+    any_network::AnyNetwork,
     excerpt::{Excerpts, PortExcerpts, Summary},
     findings::{Found, search_hosts},
+    gains::Gains,
     inventory::{SERVICES_MAX, assumed_network},
     search::HostSearch,
     sides::{LINK_LOCAL, Side, stranger},

@@ -152,6 +152,14 @@ pub(super) fn all_port_numbers() -> Ranges {
     Ranges::new(ranges.into_iter().chain(requests.map(|number| (number, number))))
 }
 
+/// The port numbers of the ICMP responses and errors. They pass only where nothing drops invalid packets, as with untracked policy.
+pub(super) fn icmp_responses() -> Ranges {
+    let types = [ICMP, ICMP_V6]
+        .map(|protocol| (0..=u8::MAX).map(move |message| port_number(protocol, message.into())));
+
+    Ranges::of(types.into_iter().flatten()).without(&all_port_numbers())
+}
+
 /// Whether a set has the protocols that no rule names.
 pub(super) fn has_most_protocols(numbers: &Ranges) -> bool {
     numbers.iter().filter(|(first, _)| split(*first).1 == 0).count() > usize::from(u8::MAX / 2)

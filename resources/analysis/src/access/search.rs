@@ -1,11 +1,12 @@
 //! Sends one packet of each cell through a host, in each state of the policy.
 //!
 //! A cell is visited only if it can occur: at an address of the host, from a peer behind the interface. The exceptions are peers and
-//! multicast groups that a rule names, such as an IPv6 network on a host without IPv6. Their author expects a row for them.
+//! multicast groups that a rule names, such as an IPv6 network on a host without IPv6. Their author expects a row for them. In
+//! [`super::any_network`], each cell can occur.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::address::{Family, Ranges};
@@ -20,7 +21,7 @@ use super::focus::Focus;
 use super::inventory::Inventory;
 use super::links::Links;
 use super::peers::{Group, Peers};
-use super::ports::message;
+use super::ports::{all_port_numbers, icmp_responses, message};
 use super::row::Way;
 use super::space::{Part, Space};
 use super::state::{PortNat, State};
@@ -85,6 +86,21 @@ impl<'a> HostSearch<'a> {
         HostSearch { host, inventory, states, space, links, described: RefCell::default() }
     }
 
+    /// The same without routes and NAT: any packet can arrive and leave at each of these interfaces.
+    pub(super) fn at_interfaces(
+        host: &'a str,
+        inventory: &'a Inventory,
+        states: &'a [State<'a>],
+        interfaces: &BTreeSet<&str>,
+        focus: &Focus,
+        may_continue: &'a dyn Fn() -> bool,
+    ) -> HostSearch<'a> {
+        let space = Space::new(states, &inventory.followed, focus, may_continue);
+        let links = Links::without_routes(interfaces, states, &space.sets);
+
+        HostSearch { host, inventory, states, space, links, described: RefCell::default() }
+    }
+
     pub(crate) fn host(&self) -> &'a str {
         self.host
     }
@@ -130,8 +146,13 @@ impl<'a> HostSearch<'a> {
         let mut families = Family::ALL.to_vec();
         families.retain(|family| way != Way::Forwarded || self.forwards(*family));
 
+        let mut parts = self.space.by_port(way, &all_port_numbers());
+        if !self.links.follows_routes {
+            parts.extend(self.space.by_port(way, &icmp_responses()));
+        }
+
         let mut found = Vec::new();
-        for (ports, conditions) in self.space.by_port(way) {
+        for (ports, conditions) in parts {
             let mut places = Vec::new();
             for &family in &families {
                 let first = ports.iter().find_map(|(number, _)| Some((number, message(number, 0, family)?)));
@@ -169,6 +190,10 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
     type Result = T;
 
     fn places(&self, part: &Part<'_>) -> Vec<End> {
+        if self.skips(part) {
+            return Vec::new();
+        }
+
         let links = &self.host.links;
         let own = links.own.get(self.walk.family).among(&part.0);
         let is_group = |address: &IpAddr| self.host.network(0).is_group(*address);
@@ -186,6 +211,10 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
 
     /// One peer for each link that has some in this part.
     fn peers(&self, part: &Part<'_>) -> Vec<(IpAddr, usize)> {
+        if self.skips(part) {
+            return Vec::new();
+        }
+
         let links = || self.host.links.all.iter().zip(0..);
         let possible = links().filter_map(|(link, position)| {
             Some((link.peers.get(self.walk.family).among(&part.0)?, position))
@@ -228,6 +257,11 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
 }
 
 impl<T> PortSearch<'_, T> {
+    /// A row needs all cells of its ports. A search without routes makes no rows, and has many more cells.
+    fn skips(&self, (_, conditions): &Part<'_>) -> bool {
+        !self.host.links.follows_routes && !conditions.iter().any(|condition| condition.is_in_focus)
+    }
+
     fn named_by_rule(&self, (classes, conditions): &Part<'_>, end: usize) -> Option<IpAddr> {
         let is_named =
             conditions.iter().any(|condition| condition.is_of_rule && condition.ends[end].is_some());
@@ -247,6 +281,11 @@ impl<T> PortSearch<'_, T> {
         if self.walk.way == Way::Outgoing {
             let path = Path::between(None, Some(interface));
             return Some(with_names(message.first_packet(path, at, (peer, message.port).into())));
+        }
+
+        if !self.host.links.follows_routes {
+            let path = Path::between(Some(interface), out_on.map(|position| links[position].name.as_str()));
+            return Some(with_names(message.first_packet(path, peer, (at, message.port).into())));
         }
 
         let mut ways = self.host.states[state].receive(&self.nat[state], interface, message, peer, at);

@@ -185,7 +185,7 @@ impl Set {
 }
 
 /// Some addresses, at most one of each class.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Samples(BTreeMap<u128, IpAddr>);
 
 impl Samples {

@@ -11,7 +11,7 @@ use super::conditions::{Collector, Condition, SimilarRules};
 use super::dns_names::DnsNames;
 use super::focus::Focus;
 use super::peers::Group;
-use super::ports::{all_port_numbers, message, split};
+use super::ports::{message, split};
 use super::row::Way;
 use super::sets::{SetList, Sets};
 use super::state::State;
@@ -70,11 +70,11 @@ impl<'a> Space<'a> {
         Space { sets: sets.with_classes(), names, similar, conditions, work: Cell::new(0), may_continue }
     }
 
-    /// Divides the port numbers in the focus.
-    pub(super) fn by_port(&self, way: Way) -> Vec<Part<'_>> {
+    /// Divides those of these port numbers that are in the focus.
+    pub(super) fn by_port(&self, way: Way, numbers: &Ranges) -> Vec<Part<'_>> {
         let conditions = Vec::from_iter(&self.conditions[&way]);
         let in_focus = conditions.iter().filter(|condition| condition.is_in_focus);
-        let ports = Ranges::union(in_focus.map(|condition| &condition.ports)).and(&all_port_numbers());
+        let ports = Ranges::union(in_focus.map(|condition| &condition.ports)).and(numbers);
 
         self.divide(&ports, &conditions, |condition| Some(condition.ports.as_slice()))
     }

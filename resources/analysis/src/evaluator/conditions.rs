@@ -79,6 +79,11 @@ impl Evaluator {
         names.into_iter().map(String::as_str).collect()
     }
 
+    /// The built-in checks treat two interfaces alike if this value is equal for them, unless an endpoint or a rule names them.
+    pub(crate) fn role_of(&self, interface: &str) -> impl Ord + use<> {
+        (self.bridge(interface), self.is_named_bridge(interface), self.settings.is_workload(interface))
+    }
+
     /// The rules of all stages. A rule can occur several times.
     pub(crate) fn all_rules(&self) -> impl Iterator<Item = PlacedRule<'_>> {
         // These stages repeat the policies of others.

@@ -39,12 +39,6 @@ impl Evaluator {
         self
     }
 
-    /// The same host as if its administrator had switched all forwarding on.
-    pub(crate) fn with_all_forwarding(mut self) -> Evaluator {
-        self.host.forwarding = None;
-        self
-    }
-
     /// What our NAT does with the connection that begins with this packet. The packet must have its translation.
     pub fn own_translation(&self, first: &Packet) -> Option<OwnTranslation> {
         let arriving = first.path.interface(InterfaceSide::Arriving);

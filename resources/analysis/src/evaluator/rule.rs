@@ -312,6 +312,14 @@ impl Rule {
         effect(self) == effect(other)
     }
 
+    pub(crate) fn allows_without_limit(&self) -> bool {
+        self.action == Action::Allow && self.options.limit.is_none()
+    }
+
+    pub(crate) fn denies(&self) -> bool {
+        self.action == Action::Deny
+    }
+
     /// For the source and for the destination: the members of `selector` and of `notSelector`.
     pub(crate) fn selected_sets(&self) -> [[Option<&Addresses>; 2]; 2] {
         [&self.source, &self.destination].map(|end| [end.selected.as_deref(), end.not_selected.as_deref()])

@@ -1,0 +1,91 @@
+//! A network in which any packet can take any path through a host.
+//!
+//! A plan has only the cells that can occur at present. Some results must also hold after the host has got further interfaces,
+//! addresses and routes, as it does while it boots. Their search has the same conditions and decisions, but skips no cell.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::network::{HostNetwork, Routing};
+use appliance_resources::packet::LOOPBACK;
+use appliance_resources::rule::interface;
+
+use super::focus::Focus;
+use super::inventory::Inventory;
+use super::search::HostSearch;
+use super::state::State;
+use crate::tracer::Tracer;
+
+/// A bridge for containers and one for virtual machines. Their programs can start later than the node.
+const FUTURE_BRIDGES: [&str; 2] = ["docker0", "virbr0"];
+
+/// One host without its routes and without NAT. It forwards everything.
+pub(crate) struct AnyNetwork<'a> {
+    host: &'a str,
+    inventory: Inventory,
+}
+
+impl<'a> AnyNetwork<'a> {
+    /// The `present` network says which interfaces have an endpoint, and which lead to guests.
+    pub(crate) fn new(host: &'a str, present: &HostNetwork) -> AnyNetwork<'a> {
+        let network = HostNetwork { routing: Routing::default(), nat: Vec::new(), ..forwarding_all(present) };
+
+        AnyNetwork { host, inventory: Inventory { network, ..Inventory::default() } }
+    }
+
+    /// The host with this policy, for clients that are not blocked.
+    pub(crate) fn state<'s>(&'s self, tracer: &'s Tracer) -> State<'s> {
+        State::new(tracer, self.host, &self.inventory.network).without_own_nat().without_blocks()
+    }
+
+    pub(super) fn search<'s>(&'s self, states: &'s [State<'s>], focus: &Focus) -> HostSearch<'s> {
+        HostSearch::at_interfaces(
+            self.host,
+            &self.inventory,
+            states,
+            &self.interfaces(states),
+            focus,
+            &|| true,
+        )
+    }
+
+    /// The interfaces and patterns that stand for all that the host can have.
+    fn interfaces<'s>(&'s self, states: &'s [State<'_>]) -> BTreeSet<&'s str> {
+        let evaluators = || states.iter().map(|state| &state.evaluator);
+        let mut names = BTreeSet::from([ANY_INTERFACE]);
+        for evaluator in evaluators() {
+            names.extend(evaluator.named_interfaces());
+            names.extend(evaluator.scope().into_iter().flat_map(|scope| &scope.declared).map(String::as_str));
+        }
+
+        // A host can have hundreds of interfaces that the policy does not tell apart.
+        let kind_of = |name: &str| {
+            let patterns = names.iter().copied().filter(|pattern| interface::matches(pattern, name));
+            let roles = evaluators().map(|evaluator| evaluator.role_of(name));
+            (Vec::from_iter(patterns), Vec::from_iter(roles))
+        };
+        let present = self.inventory.network.interfaces.keys().map(String::as_str);
+        let mut by_kind: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+        for name in
+            names.iter().copied().chain(present.filter(|name| *name != LOOPBACK)).chain(FUTURE_BRIDGES)
+        {
+            // A packet between two bridges can get another verdict than a packet within one.
+            let needed = if evaluators().any(|evaluator| evaluator.leads_to_guests(name)) { 2 } else { 1 };
+            let alike = by_kind.entry(kind_of(name)).or_default();
+            if alike.len() < needed {
+                alike.insert(name);
+            }
+        }
+        by_kind.into_values().flatten().collect()
+    }
+}
+
+/// The same network after its administrator has switched all forwarding on.
+pub(super) fn forwarding_all(network: &HostNetwork) -> HostNetwork {
+    HostNetwork {
+        forwards_ipv4: true,
+        forwards_ipv4_only_at: BTreeSet::new(),
+        forwards_ipv6: true,
+        ..network.clone()
+    }
+}

@@ -1,0 +1,96 @@
+//! What a change lets through at one host, in its present network or in any later one.
+//!
+//! The cells and their decisions are those of an [`AccessChange`](super::AccessChange). They are not arranged as rows, so the limit for
+//! rows cannot make the result unknown for a change that closes many ports.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::address::Ranges;
+use appliance_resources::network::HostNetwork;
+
+use super::any_network::{AnyNetwork, forwarding_all};
+use super::cells::results;
+use super::decision::Decision;
+use super::focus::Focus;
+use super::inventory::{Inventory, assumed_network};
+use super::ports::Ports;
+use super::row::Way;
+use super::search::HostSearch;
+use super::state::State;
+use crate::tracer::Tracer;
+
+/// What clients that are not blocked can do only after a change.
+#[derive(Default)]
+pub(crate) struct Gains {
+    /// The port numbers of the connections that begin to pass, or to get replies.
+    numbers: BTreeMap<Way, Ranges>,
+    /// Whether a connection passes in both states, and has a rate limit only in the first.
+    pub(crate) lifts_limit: bool,
+    /// Whether a search has reached a limit, so that gains can be missing.
+    pub(crate) is_incomplete: bool,
+}
+
+impl Gains {
+    pub(crate) fn new(tracers: [&Tracer; 2], host: &str, present: &HostNetwork) -> Gains {
+        let mut gains = Gains::default();
+
+        let anywhere = AnyNetwork::new(host, present);
+        let states = tracers.map(|tracer| anywhere.state(tracer));
+        if let Some(focus) = Focus::on_opening(&states) {
+            gains.add(&anywhere.search(&states, &focus), &Way::ALL);
+        }
+
+        // The path of a translated packet depends on the addresses and routes. Our own NAT is known before the host has any.
+        gains.add_translated(tracers, host, present);
+        let interfaces = states.iter().flat_map(|state| state.evaluator.policed_interfaces());
+        gains.add_translated(tracers, host, &assumed_network(interfaces.collect()));
+
+        gains
+    }
+
+    /// The ports at which some client gains access, for each way that has such ports.
+    pub(crate) fn ports(&self) -> impl Iterator<Item = (Way, Vec<Ports>)> {
+        self.numbers.iter().map(|(way, numbers)| (*way, Ports::list(numbers)))
+    }
+
+    fn add_translated(&mut self, tracers: [&Tracer; 2], host: &str, network: &HostNetwork) {
+        let inventory = Inventory { network: forwarding_all(network), ..Inventory::default() };
+        let states = tracers.map(|tracer| State::new(tracer, host, &inventory.network).without_blocks());
+
+        if states.iter().any(|state| !state.network.nat.is_empty())
+            && let Some(focus) = Focus::on_opening(&states)
+        {
+            self.add(&HostSearch::new(host, &inventory, &states, &focus, &|| true), &[Way::Incoming]);
+        }
+    }
+
+    fn add(&mut self, search: &HostSearch<'_>, ways: &[Way]) {
+        for way in ways {
+            let mut gained = Vec::new();
+            for cells in search.decisions::<2>(*way) {
+                let pairs = results(&cells.places);
+                self.lifts_limit |= pairs.iter().any(|[before, after]| lifts_limit(before, after));
+                if pairs
+                    .iter()
+                    .any(|[before, after]| before.is_gained_by(after) || gets_replies(before, after))
+                {
+                    gained.push(cells.ports);
+                }
+            }
+
+            if !gained.is_empty() {
+                gained.extend(self.numbers.remove(way));
+                self.numbers.insert(*way, Ranges::union(&gained));
+            }
+        }
+        self.is_incomplete |= !search.space.is_complete();
+    }
+}
+
+fn lifts_limit(before: &Decision, after: &Decision) -> bool {
+    before.limit.is_some() && after.passes() && after.limit.is_none()
+}
+
+fn gets_replies(before: &Decision, after: &Decision) -> bool {
+    before.is_one_way && after.passes() && !after.is_one_way
+}
