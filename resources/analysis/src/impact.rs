@@ -3,6 +3,9 @@
 //! The evaluator finds them for each endpoint and IP version. This file writes them as networks and ports, and joins equal ones.
 //! What a host forwards only for its NAT depends on its network, so those changes come from the cells of [`crate::access`].
 
+#[cfg(test)]
+mod agreement;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -300,17 +303,17 @@ fn texts(area: &Area, dimension: Dimension, write: impl Fn(u128, u128) -> String
     listed.chain((ranges.len() > RANGES_MAX).then(|| format!("{} more", ranges.len() - RANGES_MAX))).collect()
 }
 
-pub(crate) fn numbers(first: u128, last: u128) -> String {
+fn numbers(first: u128, last: u128) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-pub(crate) fn protocols(first: u128, last: u128) -> String {
+fn protocols(first: u128, last: u128) -> String {
     let known = ProtocolName::ALL.iter().find(|known| first == last && u128::from(known.number()) == first);
     known.map_or_else(|| numbers(first, last), |known| known.as_str().to_lowercase())
 }
 
 /// An address, a network, or a range. `distance` is the difference of the two addresses.
-pub(crate) fn networks(first: IpAddr, last: IpAddr, distance: u128) -> String {
+fn networks(first: IpAddr, last: IpAddr, distance: u128) -> String {
     let host_bits = u8::try_from(distance.count_ones()).unwrap_or(u8::MAX);
     match IpNet::new(first, IpNet::from(first).max_prefix_len().saturating_sub(host_bits)) {
         _ if first == last => first.to_string(),

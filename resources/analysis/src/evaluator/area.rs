@@ -22,7 +22,7 @@ pub(crate) enum Dimension {
 
 impl Dimension {
     /// The protocol is the first, because it decides what the ports mean.
-    pub(super) const ALL: [Dimension; 5] = [
+    pub(crate) const ALL: [Dimension; 5] = [
         Dimension::Protocol,
         Dimension::Port,
         Dimension::SourcePort,
@@ -88,7 +88,7 @@ impl Area {
     }
 
     /// The lowest and the highest value that a field can have, with the first protocol of this area.
-    pub(super) fn limits(&self, dimension: Dimension) -> Range {
+    pub(crate) fn limits(&self, dimension: Dimension) -> Range {
         let protocol: u8 = self.first(Dimension::Protocol);
         match dimension {
             Dimension::Protocol => (1, u8::MAX.into()),
@@ -100,7 +100,7 @@ impl Area {
     }
 
     /// The packet with the first value of each field, as the first one of a connection.
-    pub(super) fn first_packet(&self, path: &Path) -> Packet {
+    pub(crate) fn first_packet(&self, path: &Path) -> Packet {
         let protocol = self.first(Dimension::Protocol);
         let message =
             IcmpMessage { r#type: self.first(Dimension::Port), code: self.first(Dimension::SourcePort) };

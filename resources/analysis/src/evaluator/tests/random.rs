@@ -136,11 +136,11 @@ impl RandomPolicy {
         self.pick(&["10.0.0.0/30", "10.0.0.2/31", "10.0.0.4/31", "10.0.0.1/32", "10.0.0.4/32"])
     }
 
-    fn pick(&mut self, choices: &[&'static str]) -> &'static str {
+    pub(crate) fn pick(&mut self, choices: &[&'static str]) -> &'static str {
         choices[self.below(choices.len())]
     }
 
-    fn below(&mut self, limit: usize) -> usize {
+    pub(crate) fn below(&mut self, limit: usize) -> usize {
         self.0.next_u32() as usize % limit
     }
 }
