@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::network::{HostNetwork, Routing};
-use appliance_resources::packet::LOOPBACK;
+use appliance_resources::packet::{LOOPBACK, Packet, UNPOLICED};
 use appliance_resources::rule::interface;
 
+use super::cells::results;
 use super::focus::Focus;
 use super::inventory::Inventory;
+use super::row::Way;
 use super::search::HostSearch;
 use super::state::State;
 use crate::tracer::Tracer;
@@ -36,6 +38,29 @@ impl<'a> AnyNetwork<'a> {
     /// The host with this policy, for clients that are not blocked.
     pub(crate) fn state<'s>(&'s self, tracer: &'s Tracer) -> State<'s> {
         State::new(tracer, self.host, &self.inventory.network).without_own_nat().without_blocks()
+    }
+
+    /// The results of a judge for one packet of each cell in which the states can differ. `None` if the search has reached a limit.
+    ///
+    /// The judge also sees each half of a forwarded path alone, so a closed endpoint hides nothing at another one.
+    pub(crate) fn judge_changes<T: Clone + Ord>(
+        &self,
+        states: &[State<'_>],
+        may_continue: &dyn Fn() -> bool,
+        judge: impl Fn(&Packet) -> Option<T>,
+    ) -> Option<BTreeSet<T>> {
+        let Some(focus) = Focus::on_change(states, &|_| false) else { return Some(BTreeSet::new()) };
+        let mut interfaces = self.interfaces(states);
+        interfaces.insert(UNPOLICED);
+        let search =
+            HostSearch::at_interfaces(self.host, &self.inventory, states, &interfaces, &focus, may_continue);
+
+        let mut found = BTreeSet::new();
+        for cells in Way::ALL.into_iter().flat_map(|way| search.cells(way, &|packets, _| judge(&packets[0])))
+        {
+            found.extend(results(&cells.places).into_iter().flatten().cloned());
+        }
+        search.space.is_complete().then_some(found)
     }
 
     pub(super) fn search<'s>(&'s self, states: &'s [State<'s>], focus: &Focus) -> HostSearch<'s> {

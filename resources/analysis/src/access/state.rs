@@ -60,6 +60,11 @@ impl<'a> State<'a> {
         State { evaluator: self.evaluator.without_enforcement(), is_enforced: false, ..self }
     }
 
+    /// The same if the observed endpoints enforced their rules.
+    pub(crate) fn with_enforcement(self) -> State<'a> {
+        State { evaluator: self.evaluator.with_enforcement(), ..self }
+    }
+
     /// The same while the kernel does not have our NAT.
     pub(crate) fn without_own_nat(self) -> State<'a> {
         let network = Cow::Owned(self.network.with_own_nat(Vec::new(), &[]));

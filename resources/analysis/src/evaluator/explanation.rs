@@ -76,6 +76,14 @@ impl Evaluator {
         Explanation::new(first, &connection, &connection.request)
     }
 
+    /// The endpoint that denies a connection. A check without an endpoint, such as the ClusterAccess, counts for the last one before it.
+    pub(crate) fn denying_endpoint(&self, first: &Packet) -> Option<&ResourceKey> {
+        let connection = self.connection(first, Steps::OnlyMatches);
+        let evaluation = connection.denied_reply().unwrap_or(&connection.request);
+
+        evaluation.stages.iter().rev().find_map(|stage| stage.endpoint)
+    }
+
     /// One rule for each wanted policy or profile that matches this packet on its path.
     pub(crate) fn matching_rules(
         &self,

@@ -3,14 +3,17 @@
 //! A few packets show for most rules that they have an effect. For each of the others, the host is compared with itself: the rule
 //! has no effect if no verdict depends on whether it allows or denies.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Action, AnyResource, PolicyType, ResourceKey, Rule};
 
-use crate::evaluator::{Budget, Evaluator, OpenPorts, changed_verdicts};
+use crate::access::{AnyNetwork, State};
+use crate::evaluator::OpenPorts;
 use crate::tracer::Tracer;
 
 /// Upper limit for the rules of an endpoint and a direction that are tried. The time grows with the square of their number.
@@ -21,6 +24,9 @@ const COMPARED_RULES_MAX: usize = 250;
 
 /// Upper limit for the comparisons. One is enough unless the samples of some rule were misleading.
 const COMPARISONS_MAX: usize = 16;
+
+/// Upper limit for the steps of all comparisons together. Most steps evaluate one packet.
+const STEPS_MAX: usize = 500_000;
 
 /// A policy or profile, one of its lists, and a position in that list.
 type RuleId<'a> = (&'a ResourceKey, PolicyType, usize);
@@ -64,15 +70,15 @@ impl Search<'_> {
     /// The endpoints must enforce their rules.
     pub(super) fn run<'e>(&self, endpoints: &[OpenPorts<'e>]) -> IneffectiveRules<'e> {
         let suspects = suspects(endpoints);
-        let may_continue = || true;
-        let mut budget = Budget::new(&may_continue);
+        let steps = Cell::new(0);
+        let may_continue = || steps.replace(steps.get() + 1) < STEPS_MAX;
 
         let mut found = IneffectiveRules::default();
         let rules: Vec<RuleId<'e>> = suspects.keys().copied().collect();
         let mut groups = vec![rules.as_slice()];
         for _ in 0..COMPARISONS_MAX {
             let Some(group) = groups.pop().filter(|group| !group.is_empty()) else { break };
-            let affected = self.affected_endpoints(group, &mut budget);
+            let Some(affected) = self.affected_endpoints(group, &may_continue) else { break };
 
             for rule in group {
                 for suspect in suspects[rule].iter().filter(|suspect| !suspect.is_among(&affected)) {
@@ -89,19 +95,30 @@ impl Search<'_> {
         found
     }
 
-    /// The endpoints at which a verdict depends on the action of one of these rules, or whose search has reached a limit.
-    fn affected_endpoints(&self, rules: &[RuleId<'_>], budget: &mut Budget<'_>) -> BTreeSet<ResourceKey> {
-        let allowing = self.with_action(rules, Action::Allow);
-        let denying = self.with_action(rules, Action::Deny);
-        let changed = changed_verdicts(&allowing, &denying, budget);
+    /// The endpoints at which a verdict depends on the action of one of these rules. `None` if the search has reached a limit.
+    fn affected_endpoints(
+        &self,
+        rules: &[RuleId<'_>],
+        may_continue: &dyn Fn() -> bool,
+    ) -> Option<BTreeSet<ResourceKey>> {
+        // A rule for a network that the host does not have at present is not ineffective.
+        let network = AnyNetwork::new(self.node, self.network);
+        let tracers = [Action::Allow, Action::Deny].map(|action| self.with_action(rules, action));
+        let states = tracers.each_ref().map(|tracer| network.state(tracer)).map(State::with_enforcement);
 
-        let mut affected = std::mem::take(&mut budget.incomplete);
-        affected.extend(changed.into_iter().map(|change| change.endpoint));
-        affected
+        let affected = network.judge_changes(&states, may_continue, |packet| {
+            let [allowing, denying] = states.each_ref().map(|state| &state.evaluator);
+            match (allowing.verdict(packet), denying.verdict(packet)) {
+                (Verdict::Allow, Verdict::Deny) => denying.denying_endpoint(packet),
+                (Verdict::Deny, Verdict::Allow) => allowing.denying_endpoint(packet),
+                _ => None,
+            }
+        })?;
+        Some(affected.into_iter().cloned().collect())
     }
 
-    /// The policy of the host if all of these rules had this action.
-    fn with_action(&self, rules: &[RuleId<'_>], action: Action) -> Evaluator {
+    /// The policy if all of these rules had this action.
+    fn with_action(&self, rules: &[RuleId<'_>], action: Action) -> Tracer {
         let mut changed: BTreeMap<ResourceKey, AnyResource> = BTreeMap::new();
         for &(policy, direction, index) in rules {
             let Some(stored) = self.tracer.objects().get(policy) else { continue };
@@ -116,8 +133,7 @@ impl Search<'_> {
         }
 
         let changes = changed.into_iter().map(|(key, object)| (key, Some(object))).collect();
-        let tracer = self.tracer.with_changes(changes);
-        tracer.evaluator_in(self.node, self.network).without_blocks().with_enforcement()
+        self.tracer.with_changes(changes)
     }
 }
 
