@@ -25,7 +25,6 @@ pub mod policy_tests;
 pub mod prepared_source;
 pub mod remedy;
 pub mod replacement;
-mod stand_ins;
 pub mod tracer;
 pub mod traffic;
 pub mod words;

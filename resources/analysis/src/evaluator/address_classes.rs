@@ -74,7 +74,7 @@ impl AddressClasses {
     }
 
     /// The number of ranges in all classes.
-    pub(super) fn range_count(&self) -> usize {
+    pub(crate) fn range_count(&self) -> usize {
         self.starts.len()
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Area {
 }
 
 impl Area {
-    pub(super) fn all(family: Family) -> Area {
+    pub(crate) fn all(family: Family) -> Area {
         Area { family, ranges: Default::default() }
     }
 
@@ -59,12 +59,12 @@ impl Area {
     }
 
     /// Replaces the values of one field by one value, if there is one.
-    pub(super) fn with_value<N: Copy + Into<u128>>(self, dimension: Dimension, value: Option<N>) -> Area {
+    pub(crate) fn with_value<N: Copy + Into<u128>>(self, dimension: Dimension, value: Option<N>) -> Area {
         value.into_iter().fold(self, |area, value| area.with(dimension, [(value, value)]))
     }
 
     /// Areas with the packets whose answers are in this one.
-    pub(super) fn requests(&self) -> [Area; 2] {
+    pub(crate) fn requests(&self) -> [Area; 2] {
         let [protocol, port, source_port, source, destination] = self.ranges.clone();
         // An ICMP answer has another type and the same code.
         let icmp = [protocol.clone(), None, source_port.clone(), destination.clone(), source.clone()];
@@ -132,7 +132,7 @@ impl Area {
         self.first::<u8>(Dimension::Protocol) == self.family.select(ICMP, ICMP_V6)
     }
 
-    pub(super) fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
+    pub(crate) fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
         let range = self.ranges(dimension).and_then(|ranges| ranges.first());
         range.and_then(|(first, _)| N::try_from(*first).ok()).unwrap_or_default()
     }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_resources::address::{Family, Ranges};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::always_open::DHCP;
-use appliance_resources::packet::stage::{HookPoint, Stage};
+use appliance_resources::packet::stage::{HookPoint, InterfaceSide, Stage};
 use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, TCP, UDP, WITH_PORTS};
 use appliance_resources::protection::{BRIDGE_SERVICES, DHCP_SERVER_PORTS, DNS_PORT};
 use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
@@ -15,6 +16,7 @@ use super::Evaluator;
 use super::address_set::{AddressSet, Addresses};
 use super::area::{Area, Dimension};
 use super::endpoint::Endpoint;
+use super::policies::Profile;
 use super::region::Region;
 use super::rule::Rule;
 
@@ -118,6 +120,26 @@ impl Evaluator {
         (&self.blocks.each, &self.blocks.all)
     }
 
+    /// The conditions of the rules at an interface that can match one of these ports.
+    pub(crate) fn rule_regions(&self, interface: &str, family: Family, ports: &Ranges) -> Vec<Region> {
+        let mut regions = Vec::new();
+        for endpoint in self.endpoints_at(interface).into_iter().flatten() {
+            let policies =
+                endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
+            let profiles = endpoint.profiles.iter().filter_map(|profile| match profile {
+                Profile::Found(rules) => Some(rules),
+                Profile::Missing(_) => None,
+            });
+            let distinct: BTreeMap<_, _> =
+                policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
+            let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
+            let rules = rules.filter(|rule| ports.within(rule.port_span()).next().is_some());
+            regions.extend(rules.flat_map(|rule| rule.regions(family)));
+            regions.extend(endpoint.source_regions(family));
+        }
+        regions
+    }
+
     /// The conditions for the source addresses of all workloads.
     pub(crate) fn workload_regions(&self, family: Family) -> impl Iterator<Item = Region> {
         self.endpoints.values().flat_map(move |endpoint| endpoint.source_regions(family))
@@ -214,6 +236,46 @@ impl Endpoint {
         };
         [&self.sources, &unassigned].into_iter().flat_map(at_both_ends).collect()
     }
+}
+
+/// The interfaces on one side that the endpoints at `interface` treat differently from others. A pattern matches itself, so it
+/// can stand for its interfaces.
+pub(crate) fn interfaces_at_side<'a>(
+    states: [&'a Evaluator; 2],
+    interface: &str,
+    direction: PolicyType,
+    side: InterfaceSide,
+) -> BTreeSet<&'a str> {
+    let mut names = BTreeSet::new();
+    let stages = Stage::ALL.into_iter().filter(|stage| stage.info().direction() == direction);
+    for host in states {
+        for endpoint in host.endpoints_at(interface).into_iter().flatten() {
+            for rule in
+                stages.clone().flat_map(|stage| endpoint.rules(stage)).flat_map(|rules| rules.of(direction))
+            {
+                let [arriving, leaving] = rule.interfaces();
+                let patterns = if side == InterfaceSide::Arriving { arriving } else { leaving };
+                names.extend(patterns.iter().map(String::as_str));
+            }
+        }
+        let failsafes = if side == InterfaceSide::Arriving {
+            &host.settings.inbound_groups
+        } else {
+            &host.settings.outbound_groups
+        };
+        names.extend(failsafes.iter().filter_map(|open| open.interface.as_deref()));
+    }
+    // A host can have hundreds of guest bridges, so one stands for all of its kind.
+    let mut bridges = BTreeMap::new();
+    for name in states.iter().flat_map(|host| host.host.interfaces.keys()) {
+        bridges
+            .entry(states.map(|host| (host.bridge(name), host.is_named_bridge(name))))
+            .or_insert(name.as_str());
+    }
+    bridges.remove(&[(None, false); 2]);
+    names.extend(bridges.into_values());
+    names.remove(ANY_INTERFACE);
+    names
 }
 
 fn protocol_region(family: Family, protocol: u8) -> Region {

@@ -11,7 +11,7 @@ use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::stage::{AtTheEnd, Stage};
 use appliance_resources::packet::{ConnectionState, Packet};
 use appliance_resources::protection::is_tier_of_commands;
-use appliance_resources::{PolicyType, TierAction};
+use appliance_resources::{PolicyType, ResourceKey, TierAction};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
@@ -24,7 +24,7 @@ pub(crate) struct Difference<'a> {
     /// example a tier or a setting: then each packet can have another verdict.
     pub(crate) rules: Option<Vec<RulePair<'a>>>,
     /// With untracked policy, rules also decide about the answer of the server.
-    pub(super) concerns_replies: bool,
+    pub(crate) concerns_replies: bool,
 }
 
 type RulePair<'a> = [Option<&'a Rule>; 2];
@@ -33,10 +33,10 @@ type StageTier<'a> = (Stage, &'a Tier);
 
 impl<'a> Difference<'a> {
     pub(crate) fn of_host(before: &'a Evaluator, after: &'a Evaluator) -> Difference<'a> {
-        Difference::at(before, after, interfaces(before, after))
+        Difference::at(before, after, compared_interfaces(before, after))
     }
 
-    pub(super) fn at<'n>(
+    pub(crate) fn at<'n>(
         before: &'a Evaluator,
         after: &'a Evaluator,
         interfaces: impl IntoIterator<Item = &'n str>,
@@ -115,10 +115,20 @@ impl Evaluator {
     pub(super) fn endpoints_at(&self, interface: &str) -> [Option<&Endpoint>; 2] {
         [self.interfaces.own.get(interface), self.interfaces.any.as_ref()].map(|key| self.endpoints.get(key?))
     }
+
+    /// The keys of the same endpoints.
+    pub(crate) fn endpoint_keys_at(&self, interface: &str) -> [Option<&ResourceKey>; 2] {
+        self.endpoints_at(interface).map(|endpoint| Some(&endpoint?.key))
+    }
+
+    /// The endpoints that belong to single interfaces, by the names of these.
+    pub(crate) fn own_endpoints(&self) -> &BTreeMap<String, ResourceKey> {
+        &self.interfaces.own
+    }
 }
 
 /// The interfaces that have an endpoint in one of the states, and `*` for all others.
-pub(super) fn interfaces<'a>(before: &'a Evaluator, after: &'a Evaluator) -> BTreeSet<&'a str> {
+pub(crate) fn compared_interfaces<'a>(before: &'a Evaluator, after: &'a Evaluator) -> BTreeSet<&'a str> {
     let named = before.interfaces.own.keys().chain(after.interfaces.own.keys());
     named.map(String::as_str).chain([ANY_INTERFACE]).collect()
 }

@@ -9,10 +9,9 @@
 //! [`Evaluator::new`] prepares the objects once: it parses selectors, sorts tiers and policies, and finds the members of
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::packet::stage`].
 //!
-//! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
-//! another verdict. `explanation` names the rules that decide about a packet or match it. `open_ports` evaluates sample packets of
-//! each rule. For a search, `conditions` lists what can decide about a packet, `division` divides the packets by that, and `outline`
-//! finds the hosts with the same policy.
+//! `difference` finds the rules that differ between two evaluators of a host. `explanation` names the rules that decide about a packet
+//! or match it. `open_ports` evaluates sample packets of each rule. For a search, `conditions` lists what can decide about a packet,
+//! `division` divides the packets by that, and `outline` finds the hosts with the same policy.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
@@ -21,7 +20,6 @@ mod address_classes;
 mod address_set;
 mod area;
 mod blocks;
-mod changed_verdicts;
 mod cluster_policy;
 mod conditions;
 mod difference;
@@ -38,7 +36,6 @@ mod named_connections;
 mod objects;
 mod open_ports;
 mod outline;
-mod paths;
 mod policies;
 mod protected_host;
 mod region;
@@ -67,16 +64,15 @@ pub(crate) use self::{
     address_classes::AddressClasses,
     address_set::Addresses,
     area::{Area, Dimension},
-    changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
-    conditions::PlacedRule,
-    difference::{Difference, without_same_ends},
+    conditions::{PlacedRule, interfaces_at_side},
+    difference::{Difference, compared_interfaces, without_same_ends},
     division::divide,
     explanation::{Explanation, MatchingRule, Passage},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
     outline::PolicyOutline,
-    region::Region,
+    region::{Region, SetsInUse},
     rule::{Rule, only_family},
     trace::Steps,
 };

@@ -17,8 +17,8 @@ use ipnet::IpNet;
 
 use super::Evaluator;
 use super::area::{Area, Dimension};
+use super::conditions::interfaces_at_side;
 use super::endpoint::Endpoint;
-use super::paths::named;
 use super::region::Pick;
 use super::rule::{Rule, Seen};
 use super::trace::{Evaluation, Reason, Steps};
@@ -114,7 +114,9 @@ impl Evaluator {
         if self.interfaces.any.is_some() || interfaces.is_empty() {
             interfaces
                 .insert(ANY_INTERFACE.to_owned(), self.host.interfaces.values().flatten().copied().collect());
-            for pattern in named([self, self], ANY_INTERFACE, PolicyType::Ingress, InterfaceSide::Arriving) {
+            for pattern in
+                interfaces_at_side([self, self], ANY_INTERFACE, PolicyType::Ingress, InterfaceSide::Arriving)
+            {
                 if self.bridge(pattern).is_none() {
                     interfaces.entry(pattern.to_owned()).or_default();
                 }

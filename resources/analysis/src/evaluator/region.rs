@@ -76,13 +76,13 @@ impl Region {
 
 /// The different address sets of some regions.
 #[derive(Default)]
-pub(super) struct SetsInUse {
-    pub(super) sets: Vec<Arc<AddressSet>>,
+pub(crate) struct SetsInUse {
+    pub(crate) sets: Vec<Arc<AddressSet>>,
     positions: BTreeMap<*const AddressSet, usize>,
 }
 
 impl SetsInUse {
-    pub(super) fn of<'a>(regions: impl Iterator<Item = &'a Region>) -> SetsInUse {
+    pub(crate) fn of<'a>(regions: impl Iterator<Item = &'a Region>) -> SetsInUse {
         let mut used = SetsInUse::default();
         for set in regions.flat_map(|region| region.ends.iter().flatten()).flat_map(|end| end.0.iter()) {
             used.positions.entry(Arc::as_ptr(set)).or_insert_with(|| {
@@ -94,7 +94,7 @@ impl SetsInUse {
     }
 
     /// One of the regions as an area that has the numbers of classes instead of addresses. `classes` are those of the sets.
-    pub(super) fn area(&self, region: &Region, classes: &AddressClasses) -> Area {
+    pub(crate) fn area(&self, region: &Region, classes: &AddressClasses) -> Area {
         let mut area = region.area.clone();
         for (dimension, addresses) in Dimension::ADDRESSES.into_iter().zip(&region.ends) {
             let Some(addresses) = addresses else { continue };

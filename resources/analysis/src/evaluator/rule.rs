@@ -330,7 +330,7 @@ impl Rule {
     }
 
     /// A region with all packets of one IP version that the rule matches. It can have others, too.
-    pub(super) fn outer_region(&self, family: Family) -> Option<Region> {
+    pub(crate) fn outer_region(&self, family: Family) -> Option<Region> {
         if self.family.is_some_and(|own| own != family) {
             return None;
         }

@@ -14,15 +14,14 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, PolicyType, ReportedAddresses, Unknown};
 use serde_json::json;
 
+use super::changed_verdicts::{Budget, ChangedVerdict, changed_verdicts};
+use super::stand_ins::StandIns;
 use crate::access::{AccessChange, ChangeScope, ChangedRow, Connection, Way};
 use crate::evaluator::tests::objects;
 use crate::evaluator::tests::random::RandomPolicy;
-use crate::evaluator::{
-    Area, Budget, ChangedVerdict, Changes, Dimension, Evaluator, Passage, changed_verdicts,
-};
+use crate::evaluator::{Area, Changes, Dimension, Evaluator, Passage};
 use crate::openings::{Opening, openings};
 use crate::replacement::{PolicyOfHost, Replacement};
-use crate::stand_ins::StandIns;
 use crate::tracer::{Member, Tracer};
 
 /// Each seed takes about half a second. After a change of a search, try some hundreds.

@@ -11,7 +11,7 @@ use appliance_resources::packet::Packet;
 use appliance_resources::packet::always_open::AlwaysOpen;
 
 use super::Tracer;
-use crate::evaluator::{self, Budget, ChangedVerdict, Difference, PolicyOutline};
+use crate::evaluator::{Difference, PolicyOutline};
 
 /// Two states of a cluster.
 pub(crate) struct Comparison<'t> {
@@ -103,16 +103,6 @@ impl<'t> Comparison<'t> {
             Some(self.hosts.get(node)?.get_or_init(|| Rc::new(compare())).clone())
         };
         AtAddress::Hosts(nodes().filter_map(difference).filter(|found| !found.is_empty()).collect())
-    }
-
-    /// All connections that an endpoint of any host treats differently.
-    pub(crate) fn changed_verdicts(&self, budget: &mut Budget<'_>) -> impl Iterator<Item = ChangedVerdict> {
-        let may_continue = budget.may_continue;
-        self.hosts.keys().take_while(move |_| may_continue()).flat_map(|node| {
-            // A host can be unknown in one of the states.
-            let [before, after] = [self.before, self.after].map(|state| state.evaluator_of(node));
-            evaluator::changed_verdicts(&before, &after, budget)
-        })
     }
 }
 

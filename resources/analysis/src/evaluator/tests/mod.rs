@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use super::*;
 
-mod changes;
 mod closed;
 mod connections;
 mod exposure;
@@ -19,6 +18,7 @@ mod many_rules;
 mod named_connections;
 mod protected_host;
 pub(crate) mod random;
+mod revisions;
 mod rules;
 mod workloads;
 
@@ -44,7 +44,7 @@ pub(crate) fn objects(text: &str) -> Vec<AnyResource> {
     text.lines().filter(|line| !line.trim().is_empty()).map(object).collect()
 }
 
-fn host() -> Host {
+pub(crate) fn host() -> Host {
     let addresses = |text: &str| text.split(' ').map(|address| address.parse().unwrap()).collect();
     Host {
         name: "h1".to_owned(),
@@ -57,7 +57,7 @@ fn host() -> Host {
     }
 }
 
-fn evaluator(text: &str) -> Evaluator {
+pub(crate) fn evaluator(text: &str) -> Evaluator {
     Evaluator::new(host(), &objects(text))
 }
 

@@ -1,10 +1,19 @@
 //! The verdicts that a change of policy changes, in the form that the API and the command line show.
 //!
-//! The evaluator finds them for each endpoint and IP version. This file writes them as networks and ports, and joins equal ones.
+//! This format is released, and compares endpoints without the facts about their hosts. So it has a search of its own, which must
+//! stay private: all other code uses [`crate::access`], and thus agrees with the plans that people see.
+//!
+//! `changed_verdicts` finds the changes for each endpoint and IP version, on the `paths` through it, and `stand_ins` gives addresses to
+//! DNS names. This file writes the changes as networks and ports, and joins equal ones.
 //! What a host forwards only for its NAT depends on its network, so those changes come from the cells of [`crate::access`].
 
 #[cfg(test)]
 mod agreement;
+mod changed_verdicts;
+mod paths;
+#[cfg(test)]
+mod search_tests;
+mod stand_ins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,9 +26,10 @@ use appliance_resources::{Kind, PolicyType, ProtocolName, ResourceKey};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use self::changed_verdicts::{Budget, ChangedVerdict, in_cluster};
+use self::stand_ins::StandIns;
 use crate::access::{Addresses, Found, Group, HostSearch, Ports, Way, search_hosts};
-use crate::evaluator::{Area, Budget, ChangedVerdict, Dimension, Reason};
-use crate::stand_ins::StandIns;
+use crate::evaluator::{Area, Dimension, Reason};
 use crate::tracer::{Comparison, Tracer};
 
 /// Maximum number of changes in an answer.
@@ -98,17 +108,13 @@ impl RuleImpact {
             let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
             *known = known.filter(|_| *known == version);
         };
-        for changed in
-            Comparison::new(before, after).changed_verdicts(&mut budget).take_while(|_| may_continue())
-        {
+        for changed in in_cluster(before, after, &mut budget).take_while(|_| may_continue()) {
             let packets = changed.packets();
             add(&changed, &packets, VerdictChange::new(&changed, &packets));
         }
         if let Some(names) = StandIns::of(before, after) {
             let (before, after) = (names.replace_in(before), names.replace_in(after));
-            for changed in
-                Comparison::new(&before, &after).changed_verdicts(&mut budget).take_while(|_| may_continue())
-            {
+            for changed in in_cluster(&before, &after, &mut budget).take_while(|_| may_continue()) {
                 let packets = changed.packets();
                 if let Some(change) = VerdictChange::by_name(&changed, &packets, &names) {
                     add(&changed, &packets, change);

@@ -1,13 +1,13 @@
 //! The paths through a host that the search for changed verdicts must tell apart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::packet::stage::{InterfaceSide, Stage};
+use appliance_resources::packet::stage::InterfaceSide;
 use appliance_resources::packet::{Path, UNPOLICED};
 use appliance_resources::{Kind, PolicyType};
 
-use super::Evaluator;
+use crate::evaluator::{Evaluator, interfaces_at_side};
 
 /// The paths that use an interface. What arrives at the host from a workload is the egress of the workload.
 pub(super) fn paths(interface: &str, endpoint: Kind) -> [(Path, PolicyType); 4] {
@@ -40,12 +40,12 @@ impl<'a> Variant<'a> {
     ) -> Vec<Variant<'a>> {
         let choices = |side: InterfaceSide| {
             let mut names = match path.interface(side) {
-                Some(ANY_INTERFACE | UNPOLICED) => named(states, interface, direction, side),
+                Some(ANY_INTERFACE | UNPOLICED) => interfaces_at_side(states, interface, direction, side),
                 _ => BTreeSet::new(),
             };
             if path.interface(side) == Some(ANY_INTERFACE) {
                 // An interface with an endpoint has paths of its own.
-                names.retain(|name| states.iter().all(|host| !host.interfaces.own.contains_key(*name)));
+                names.retain(|name| states.iter().all(|host| !host.own_endpoints().contains_key(*name)));
             }
             Vec::from_iter(std::iter::once(None).chain(names.into_iter().map(Some)))
         };
@@ -80,44 +80,4 @@ impl<'a> Variant<'a> {
             (None, to) => to.map(|to| format!("to {to}")),
         }
     }
-}
-
-/// The interfaces on one side that the endpoints at `interface` treat differently from others. A pattern matches itself, so it
-/// can stand for its interfaces.
-pub(super) fn named<'a>(
-    states: [&'a Evaluator; 2],
-    interface: &str,
-    direction: PolicyType,
-    side: InterfaceSide,
-) -> BTreeSet<&'a str> {
-    let mut names = BTreeSet::new();
-    let stages = Stage::ALL.into_iter().filter(|stage| stage.info().direction() == direction);
-    for host in states {
-        for endpoint in host.endpoints_at(interface).into_iter().flatten() {
-            for rule in
-                stages.clone().flat_map(|stage| endpoint.rules(stage)).flat_map(|rules| rules.of(direction))
-            {
-                let [arriving, leaving] = rule.interfaces();
-                let patterns = if side == InterfaceSide::Arriving { arriving } else { leaving };
-                names.extend(patterns.iter().map(String::as_str));
-            }
-        }
-        let failsafes = if side == InterfaceSide::Arriving {
-            &host.settings.inbound_groups
-        } else {
-            &host.settings.outbound_groups
-        };
-        names.extend(failsafes.iter().filter_map(|open| open.interface.as_deref()));
-    }
-    // A host can have hundreds of guest bridges, so one stands for all of its kind.
-    let mut bridges = BTreeMap::new();
-    for name in states.iter().flat_map(|host| host.host.interfaces.keys()) {
-        bridges
-            .entry(states.map(|host| (host.bridge(name), host.is_named_bridge(name))))
-            .or_insert(name.as_str());
-    }
-    bridges.remove(&[(None, false); 2]);
-    names.extend(bridges.into_values());
-    names.remove(ANY_INTERFACE);
-    names
 }

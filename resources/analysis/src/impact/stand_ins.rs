@@ -19,18 +19,18 @@ const UNNAMED_V4: u32 = Ipv4Addr::new(240, 0, 0, 1).to_bits();
 const UNNAMED_V6: u128 = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).to_bits();
 
 /// The names and patterns of both policies, sorted. A pattern stands for those of its names that no other rule has.
-pub(crate) struct StandIns(Vec<String>);
+pub(super) struct StandIns(Vec<String>);
 
 impl StandIns {
     /// `None` if no rule has a name.
-    pub(crate) fn of(before: &Tracer, after: &Tracer) -> Option<StandIns> {
+    pub(super) fn of(before: &Tracer, after: &Tracer) -> Option<StandIns> {
         let written = with_names(before).chain(with_names(after)).flat_map(AnyResource::domains);
         let patterns: BTreeSet<String> = written.map(|pattern| domain::canonical(pattern)).collect();
         (!patterns.is_empty()).then(|| StandIns(Vec::from_iter(patterns)))
     }
 
     /// The same policy with addresses instead of names.
-    pub(crate) fn replace_in(&self, tracer: &Tracer) -> Tracer {
+    pub(super) fn replace_in(&self, tracer: &Tracer) -> Tracer {
         let mut changes = Changes::new();
         for stored in with_names(tracer) {
             let AnyResource::GlobalNetworkPolicy(mut policy) = stored.clone() else { continue };
@@ -47,7 +47,7 @@ impl StandIns {
     }
 
     /// The names at one end of these packets. There are none if that end also has addresses without a name.
-    pub(crate) fn names_in(&self, packets: &Area, end: Dimension) -> Vec<String> {
+    pub(super) fn names_in(&self, packets: &Area, end: Dimension) -> Vec<String> {
         let unnamed = unnamed(packets.family);
         if packets.contains(end, unnamed) {
             return Vec::new();

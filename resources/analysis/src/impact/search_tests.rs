@@ -1,14 +1,14 @@
 //! The search for changed verdicts, compared with the evaluation of all packets.
 
+use appliance_resources::Kind;
 use appliance_resources::address::{Family, number};
 use appliance_resources::packet::Path;
-use appliance_resources::{AnyResource, Kind};
 
-use super::random::RandomPolicy;
-use super::{evaluator, host};
-use crate::evaluator::changed_verdicts::changed_verdicts;
-use crate::evaluator::paths::paths;
-use crate::evaluator::{Area, Budget, ClusterPolicy, Difference, Dimension, Evaluator};
+use super::changed_verdicts::{Budget, changed_verdicts};
+use super::paths::paths;
+use crate::evaluator::tests::random::RandomPolicy;
+use crate::evaluator::tests::{evaluator, host};
+use crate::evaluator::{Area, ClusterPolicy, Difference, Dimension, Evaluator};
 
 const SEEDS: u32 = 24;
 
@@ -51,7 +51,7 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
         let found: Vec<_> = found.iter().map(|change| (change, change.packets())).collect();
         let (interface, kind) =
             if seed % 4 == 0 { ("cali1", Kind::WorkloadEndpoint) } else { ("eth0", Kind::HostEndpoint) };
-        let endpoint = after.interfaces.own.get(interface).or(before.interfaces.own.get(interface));
+        let endpoint = after.own_endpoints().get(interface).or(before.own_endpoints().get(interface));
         let Some(endpoint) = endpoint.filter(|_| budget.incomplete.is_empty()) else { continue };
         let difference = Difference::of_host(&before, &after);
         seeds_with_changes += u32::from(found.iter().any(|(change, _)| change.endpoint == *endpoint));
@@ -83,26 +83,6 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
         }
     }
     assert!(seeds_with_changes > SEEDS / 4, "only {seeds_with_changes} seeds change a verdict");
-}
-
-#[test]
-fn policy_after_many_changes_equals_one_that_is_prepared_at_once() {
-    let prepare = |objects: Vec<AnyResource>| {
-        ClusterPolicy::default()
-            .with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect())
-    };
-    let objects =
-        |cluster: &ClusterPolicy| Vec::from_iter(cluster.objects.all().map(|(_, object)| object.clone()));
-    for seed in 0..SEEDS {
-        let mut random = RandomPolicy::new(seed);
-        let mut cluster = prepare(random.cluster());
-        for round in 0..40 {
-            cluster = cluster.with_changes(random.changes(&objects(&cluster)));
-            let [changed, new] =
-                [&cluster, &prepare(objects(&cluster))].map(|state| Evaluator::in_cluster(host(), state));
-            assert!(Difference::of_host(&changed, &new).is_empty(), "seed {seed}, round {round}");
-        }
-    }
 }
 
 #[test]

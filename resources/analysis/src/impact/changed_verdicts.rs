@@ -14,15 +14,12 @@ use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{PolicyType, ResourceKey};
 
-use super::Evaluator;
-use super::address_classes::AddressClasses;
-use super::address_set::AddressSet;
-use super::area::{Area, Dimension};
-use super::difference::{self, Difference};
-use super::division::divide;
 use super::paths::{Variant, paths};
-use super::policies::Profile;
-use super::region::{Region, SetsInUse};
+use crate::evaluator::{
+    AddressClasses, AddressSet, Area, Difference, Dimension, Evaluator, Region, SetsInUse,
+    compared_interfaces, divide,
+};
+use crate::tracer::{Comparison, Tracer};
 
 /// Upper limit for the work on one change, in comparisons of a packet with an area. It is reached after some seconds.
 const COMPARISONS_MAX: usize = 200_000_000;
@@ -35,17 +32,17 @@ const OVERHEAD: usize = 20;
 
 /// Connections that an endpoint treats differently after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ChangedVerdict {
+pub(super) struct ChangedVerdict {
     /// The endpoint.
-    pub(crate) endpoint: ResourceKey,
+    pub(super) endpoint: ResourceKey,
     /// Its interface, if the change moves the endpoint from one to another or concerns only some interfaces.
-    pub(crate) interface: Option<String>,
+    pub(super) interface: Option<String>,
     /// The direction, seen from the endpoint.
-    pub(crate) direction: PolicyType,
+    pub(super) direction: PolicyType,
     /// Whether the host forwards the packets. Otherwise a process of the host is one end.
-    pub(crate) is_forwarded: bool,
+    pub(super) is_forwarded: bool,
     /// The verdict after the change.
-    pub(crate) verdict: Verdict,
+    pub(super) verdict: Verdict,
     /// The first packets of the connections, with the numbers of `classes`.
     cell: Area,
     classes: Arc<AddressClasses>,
@@ -53,7 +50,7 @@ pub(crate) struct ChangedVerdict {
 
 impl ChangedVerdict {
     /// The first packets of the connections. They can have as many ranges as the network sets.
-    pub(crate) fn packets(&self) -> Area {
+    pub(super) fn packets(&self) -> Area {
         let restricted = Dimension::ADDRESSES.into_iter().filter(|end| self.cell.ranges(*end).is_some());
         restricted.fold(self.cell.clone(), |area, end| {
             area.with(end, self.classes.ranges(|class| self.cell.contains(end, class as u128)))
@@ -62,18 +59,18 @@ impl ChangedVerdict {
 }
 
 /// The work that the searches for one change have done.
-pub(crate) struct Budget<'a> {
+pub(super) struct Budget<'a> {
     comparisons: usize,
-    pub(crate) may_continue: &'a dyn Fn() -> bool,
+    pub(super) may_continue: &'a dyn Fn() -> bool,
     /// The last classes of each IP version, with their sets. Most endpoints have the same.
     classes: BTreeMap<Family, (Vec<Arc<AddressSet>>, Arc<AddressClasses>)>,
     /// The endpoints whose search has reached a limit.
-    pub(crate) incomplete: BTreeSet<ResourceKey>,
+    pub(super) incomplete: BTreeSet<ResourceKey>,
 }
 
 impl<'a> Budget<'a> {
     /// The budget is used up as soon as `may_continue` returns false.
-    pub(crate) fn new(may_continue: &'a dyn Fn() -> bool) -> Budget<'a> {
+    pub(super) fn new(may_continue: &'a dyn Fn() -> bool) -> Budget<'a> {
         Budget { comparisons: 0, may_continue, classes: BTreeMap::new(), incomplete: BTreeSet::new() }
     }
 
@@ -109,8 +106,24 @@ struct Search<'a, 'b> {
 /// An area, and whether verdicts can change in it.
 type Condition = (Area, bool);
 
+/// All connections that an endpoint of any host treats differently.
+pub(super) fn in_cluster<'a>(
+    before: &'a Tracer,
+    after: &'a Tracer,
+    budget: &mut Budget<'_>,
+) -> impl Iterator<Item = ChangedVerdict> {
+    let may_continue = budget.may_continue;
+    let hosts = Vec::from_iter(Comparison::new(before, after).hosts());
+
+    hosts.into_iter().take_while(move |_| may_continue()).flat_map(move |node| {
+        // A host can be unknown in one of the states.
+        let [before, after] = [before, after].map(|state| state.evaluator_of(node));
+        changed_verdicts(&before, &after, budget)
+    })
+}
+
 /// Compares two states of the policy of one host.
-pub(crate) fn changed_verdicts(
+pub(super) fn changed_verdicts(
     before: &Evaluator,
     after: &Evaluator,
     budget: &mut Budget<'_>,
@@ -118,13 +131,13 @@ pub(crate) fn changed_verdicts(
     let states = [before, after];
 
     let mut changed = Vec::new();
-    for interface in difference::interfaces(before, after) {
+    for interface in compared_interfaces(before, after) {
         let ([own, any], [earlier_own, earlier_any]) =
-            (after.endpoints_at(interface), before.endpoints_at(interface));
-        let Some(endpoint) = own.or(earlier_own).or(any).or(earlier_any).map(|found| &found.key) else {
+            (after.endpoint_keys_at(interface), before.endpoint_keys_at(interface));
+        let Some(endpoint) = own.or(earlier_own).or(any).or(earlier_any) else {
             continue;
         };
-        let mut named = before.interfaces.own.iter().chain(&after.interfaces.own);
+        let mut named = before.own_endpoints().iter().chain(after.own_endpoints());
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let difference = Difference::at(before, after, [interface]);
 
@@ -270,7 +283,7 @@ fn conditions(
         _ => Ranges::all(),
     };
     let all = states.into_iter().flat_map(|host| {
-        [host.built_in_regions(family), host.member_regions(), rule_regions(host, interface, family, &ports)]
+        [host.built_in_regions(family), host.member_regions(), host.rule_regions(interface, family, &ports)]
     });
     let all: Vec<Region> = all.flatten().filter(|region| region.area.family == family).collect();
     let used = SetsInUse::of(all.iter().chain(&changed));
@@ -284,22 +297,4 @@ fn conditions(
         }
     }
     (conditions.into_iter().collect(), classes)
-}
-
-fn rule_regions(host: &Evaluator, interface: &str, family: Family, ports: &Ranges) -> Vec<Region> {
-    let mut regions = Vec::new();
-    for endpoint in host.endpoints_at(interface).into_iter().flatten() {
-        let policies =
-            endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
-        let profiles = endpoint.profiles.iter().filter_map(|profile| match profile {
-            Profile::Found(rules) => Some(rules),
-            Profile::Missing(_) => None,
-        });
-        let distinct: BTreeMap<_, _> = policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
-        let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
-        let rules = rules.filter(|rule| ports.within(rule.port_span()).next().is_some());
-        regions.extend(rules.flat_map(|rule| rule.regions(family)));
-        regions.extend(endpoint.source_regions(family));
-    }
-    regions
 }
