@@ -311,7 +311,11 @@ mod tests {
 
     #[test]
     fn port_opens_if_it_is_no_longer_forwarded_to_a_closed_one() {
-        let open = allow("ingress", "protocol: TCP, destination: {ports: [80]}");
+        let open = allow("ingress", "protocol: TCP, destination: {ports: [80], nets: [10.0.0.1/32]}")
+            .replace(
+                "PROTECT",
+                "HostEndpoint | name: e | node: HOST, interfaceName: eth0, expectedIPs: [10.0.0.1]",
+            );
         let forward = "NatPolicy | name: web | selector: all(), portForward: {port: 80, toPort: 81}";
 
         assert_eq!(opened(&format!("{open}\n{forward}"), &open, [&[]; 2]), "more incoming traffic to 80/tcp");

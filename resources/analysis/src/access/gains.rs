@@ -40,9 +40,10 @@ impl Gains {
             gains.add(&anywhere.search(&states, &focus), &Way::ALL);
         }
 
-        // The path of a translated packet depends on the addresses and routes. Our own NAT is known before the host has any.
+        // The path of a translated packet depends on the addresses and routes. While the host lacks these, our own NAT
+        // and the addresses of the endpoints are already known.
         gains.add_translated(tracers, host, present);
-        let interfaces = states.iter().flat_map(|state| state.evaluator.policed_interfaces());
+        let interfaces = tracers.iter().flat_map(|tracer| tracer.evaluator_of(host).policed_interfaces());
         gains.add_translated(tracers, host, &assumed_network(interfaces.collect()));
 
         gains
