@@ -36,6 +36,10 @@ impl Gateway {
         let file =
             Vec::from_iter(exported.lines().filter(|line| !line.starts_with("port-forward"))).join("\n");
 
+        // Only a direct loss of SSH is refused. Without --yes, any other change ends at the question.
+        let unconfirmed = self.node.ctl_with(&["sync", "-f", "-"], &file);
+        assert!(!unconfirmed.err.contains("this narrows SSH"), "{unconfirmed:?}");
+
         self.node.ctl_with(&["sync", "-f", "-", "--dry-run"], &file).err
     }
 }

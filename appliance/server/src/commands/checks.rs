@@ -1,5 +1,7 @@
 //! The node's own warnings about a planned command. They need its clock, its state or the evaluator, which the planner lacks.
 
+use std::collections::BTreeSet;
+
 use appliance_analysis::effects::Change;
 use appliance_analysis::evaluator::Changes;
 use appliance_planner::plan::Plan;
@@ -96,34 +98,41 @@ async fn of_narrowed_ssh(
     api: &Api,
     command: &Command<'_>,
     plan: &Plan,
-) -> Result<Option<CommandWarning>, ApiError> {
+) -> Result<Vec<CommandWarning>, ApiError> {
     let changes = Change::of_plan(plan).into_objects();
     if changes.is_empty() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
 
     let change = api.registry.expand(changes)?;
     let members = command.facts.hosts.clone();
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {
-        let narrowed_by = |change: &ExpandedChange| {
-            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
-            ssh_access::narrowed_hosts(&before, &after, members.clone(), may_continue)
-        };
-
         // An open trial can be kept or can revert, so both results count.
-        let mut hosts = narrowed_by(&change);
-        if !change.on_trial.is_empty() {
-            hosts.extend(narrowed_by(&ExpandedChange { on_trial: Changes::new(), ..change }));
-        }
-        hosts
-    });
+        let reverted = (!change.on_trial.is_empty())
+            .then(|| ExpandedChange { on_trial: Changes::new(), ..change.clone() });
 
-    let hosts = first_names(hosts.await?, NARROWED_HOSTS_MAX);
-    let message = format!("fewer clients can reach SSH on {hosts} after this change");
-    let warning =
-        CommandWarning { is_in_plan: true, ..CommandWarning::new(WarningReason::NarrowsSsh, message) };
-    Ok((!hosts.is_empty()).then_some(warning))
+        let mut direct = BTreeSet::new();
+        let mut forwarded = BTreeSet::new();
+        for change in [change].into_iter().chain(reverted) {
+            let States { before, after } = change.states_with(&stored.tracer, Changes::new());
+            forwarded.extend(ssh_access::hosts_losing_forwards(&before, &after, &members, may_continue));
+            direct.extend(ssh_access::narrowed_hosts(&before, &after, members.clone(), may_continue));
+        }
+        (&forwarded - &direct, direct)
+    });
+    let (forwarded, direct) = hosts.await?;
+
+    // `sync` refuses a change with the first reason. Scripts rely on it to remove a forward, so that only gets a warning.
+    let found = [(WarningReason::NarrowsSsh, direct), (WarningReason::ClosesMore, forwarded)];
+    let warning = |(reason, hosts)| {
+        let message = format!(
+            "fewer clients can reach SSH on {} after this change",
+            first_names(hosts, NARROWED_HOSTS_MAX)
+        );
+        CommandWarning { is_in_plan: true, ..CommandWarning::new(reason, message) }
+    };
+    Ok(found.into_iter().filter(|(_, hosts)| !hosts.is_empty()).map(warning).collect())
 }
 
 fn with_reason(reason: WarningReason, messages: Vec<impl Into<Message>>) -> Vec<CommandWarning> {

@@ -114,6 +114,8 @@ pub(crate) async fn check_logins(
 
 #[cfg(test)]
 mod tests {
+    use appliance_protocol::queries::login_check::Risk;
+
     use std::future::{pending, ready};
 
     use appliance_registry::error::unavailable;

@@ -52,27 +52,38 @@ pub(super) fn risks(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> 
         }
     }
 
-    let hosts = first_names(narrowed_hosts(before, after, members, may_continue), NAMED_MAX);
+    let mut hosts = hosts_losing_forwards(before, after, &members, may_continue);
+    hosts.extend(narrowed_hosts(before, after, members, may_continue));
+
+    let hosts = first_names(hosts, NAMED_MAX);
     if !hosts.is_empty() {
         risks.push(format!("fewer clients can reach SSH on {hosts} afterwards"));
     }
     risks
 }
 
-/// Those of the `members` at which the change takes SSH from a client, and the hosts whose SSH a client reaches only through a port
-/// forward that it loses. A host also counts if its comparison reaches a limit.
+/// The hosts whose SSH a client reaches only through a port forward that the change takes away.
+pub(crate) fn hosts_losing_forwards(
+    before: &Tracer,
+    after: &Tracer,
+    members: &BTreeMap<String, SshSearch>,
+    may_continue: &dyn Fn() -> bool,
+) -> BTreeSet<String> {
+    let found = |(host, search): (&String, &SshSearch)| {
+        (host.clone(), search.found.iter().copied().chain(search.session).collect())
+    };
+
+    narrowed_behind_forwards(before, after, &members.iter().map(found).collect(), may_continue)
+}
+
+/// Those of the `members` at which the change takes SSH from a client. A host also counts if its comparison reaches a limit.
 pub(crate) fn narrowed_hosts(
     before: &Tracer,
     after: &Tracer,
     members: BTreeMap<String, SshSearch>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
-    let found = |(host, search): (&String, &SshSearch)| {
-        (host.clone(), search.found.iter().copied().chain(search.session).collect())
-    };
-    let mut narrowed =
-        narrowed_behind_forwards(before, after, &members.iter().map(found).collect(), may_continue);
-
+    let mut narrowed = BTreeSet::new();
     for (ports, hosts) in hosts_by_ports(before, after, members) {
         let ports = ports.into_iter().map(|port| (TCP, port)).collect();
         let scope = ChangeScope { hosts: Some(hosts), ports: Some(ports), ..ChangeScope::default() };
