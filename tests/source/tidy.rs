@@ -62,6 +62,25 @@ fn printers_share_facts_and_do_not_import_each_other() {
     }
 }
 
+/// The compiler refuses a change without a permit, but it would accept a new kind of permit.
+#[test]
+fn only_the_gate_permits_a_change() {
+    let mut permits = Vec::new();
+    for path in
+        tree::files().iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs"))
+    {
+        let text = fs::read_to_string(path).expect("read a source file");
+        let types = text
+            .lines()
+            .filter(|line| line.starts_with("impl"))
+            .filter_map(|line| line.split_once("Permit for "));
+        permits.extend(types.map(|(_, rest)| rest.trim_end_matches([' ', '{']).to_owned()));
+    }
+
+    permits.sort();
+    assert_eq!(permits, ["Checked", "DryRunOnly"]);
+}
+
 #[test]
 fn every_crate_of_the_product_has_a_layer() {
     for manifest in tree::files().iter().filter(|path| path.ends_with("Cargo.toml")) {

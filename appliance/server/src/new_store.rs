@@ -50,7 +50,7 @@ const NO_COPY: &str =
     "it is not known what opens and closes on this host, because it has no readable copy of its last rules";
 
 const HELD: &str = "the new rules would open something, so this host may keep its last ones at first. \
-                    The plan shows the rules that it has once it follows the cluster";
+                    What opens and closes then waits until it follows the cluster";
 
 /// The store that a host will follow.
 pub struct NewStore {

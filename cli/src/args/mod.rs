@@ -305,7 +305,8 @@ pub(crate) enum Command {
         appliance undo\n  \
         appliance undo 4711 --dry-run\n  \
         appliance undo --now --wait\n\n\
-        Like a rollback, it is a trial of one minute unless you add --now.")]
+        At a terminal, it takes effect at once unless it could lock anybody out. Otherwise it is a trial of one minute, unless you\n\
+        add --now.")]
     Undo(Undo),
     /// Show, confirm or revert a change that is on trial
     #[command(subcommand)]

@@ -135,6 +135,7 @@ fn cause(faults: Vec<InvalidField>) -> Refusal {
 #[cfg(test)]
 mod tests {
     use appliance_resources::Kind;
+    use appliance_resources::ResourceKey;
 
     use super::*;
 

@@ -3,6 +3,7 @@
 mod advice;
 mod cluster;
 mod first_hour;
+mod gate;
 mod guesses;
 mod long_views;
 pub(crate) mod screen;

@@ -30,7 +30,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
     };
     let live = r#"{"spec": {"from": "192.0.2.1", "to": "192.0.2.2:80", "live": true, "for": "0s"}}"#;
     vec![
-        ("use the [health probes](../cluster/monitoring.md#health-probes); join with a token", all("GET /livez; POST /cluster/join")),
+        ("use the [health probes](../cluster/monitoring.md#health-probes); join with a token", all("GET /livez; POST /cluster/join; POST /cluster/join-preview")),
         (
             "read the version, the metrics and the description of the API",
             all("GET /version; GET /metrics; GET /api; GET /api/v1; GET /apis; GET /apis/appliance; GET /apis/appliance/v1;
@@ -68,13 +68,13 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
         ("write a Disarm through the API", all("PUT /apis/appliance/v1/disarms/n2; DELETE /apis/appliance/v1/disarms/n2")),
         (
             "manage members, tokens, credentials and the CA; download a snapshot; `recover`",
-            all("GET /cluster/tokens; POST /cluster/tokens; DELETE /cluster/tokens/x; DELETE /cluster/members/x;
+            all(r#"GET /cluster/tokens; POST /cluster/tokens; DELETE /cluster/tokens/x; DELETE /cluster/members/x;
                  POST /cluster/members/x/promote; POST /cluster/members/x/demote; POST /cluster/members/x/restrict;
                  POST /cluster/members/x/unrestrict; POST /cluster/members/x/stolen; POST /cluster/leader;
                  POST /cluster/members/x/replace; POST /cluster/removals;
                  POST /cluster/feature-level; GET /cluster/snapshot; GET /cluster/ca; POST /cluster/ca/rotate;
                  GET /cluster/credentials; POST /cluster/credentials; DELETE /cluster/credentials/x; POST /cluster/revocations;
-                 POST /cluster/recover; POST /cluster/resume"),
+                 POST /cluster/recover; POST /cluster/resume; POST /cluster/plans {"command":"recover"}"#),
         ),
         ("replace the data of the host that answers", all("POST /cluster/reseed")),
         ("move the host that answers to another cluster, or open it after its removal", all("POST /cluster/switch; POST /cluster/open")),

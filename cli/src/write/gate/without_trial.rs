@@ -63,10 +63,7 @@ impl Untried {
         let session = Session::of(env, client);
 
         // A script gets the warnings about the ports of a new member after its join.
-        let wants_rows = session.is_terminal || !matches!(change, AdminChange::Join(_));
-        if !wants_rows && !client.knows_ssh() {
-            return Untried { risk: Risk::None, takes_access: false, session, is_complete: false };
-        }
+        let reports_later = env.console.screen().is_none() && matches!(change, AdminChange::Join(_));
 
         let activity = client.progress().begin("asking the hosts whom the change affects");
         let request = json!(change);
@@ -81,7 +78,10 @@ impl Untried {
             Err(error) => unknown(why_unknown(error), client.knows_ssh()),
         };
         plan::add_programs(client, &mut answer.plan);
-        Untried::shown(env, session, answer, wants_rows)
+        if reports_later && !answer.plan.takes_access() {
+            answer.plan = AccessPlan::default();
+        }
+        Untried::shown(env, session, answer)
     }
 
     /// Examines a change of this host while its node is stopped.
@@ -90,17 +90,12 @@ impl Untried {
         let session = Session::without_node(env, !logins.sessions.is_empty());
         let knows_ssh = !logins.sessions.is_empty() || !logins.ssh_ports.is_empty();
 
-        let wants_rows = session.is_terminal || !matches!(change, StoppedChange::Join { .. });
-        if !wants_rows && !knows_ssh {
-            return Untried { risk: Risk::None, takes_access: false, session, is_complete: false };
-        }
-
         let calculate = env.offline.plan;
         let result = tokio::task::spawn_blocking(move || calculate(change, logins)).await;
         let result = result.unwrap_or_else(|error| Err(error.to_string()));
 
         let plan = result.unwrap_or_else(|why| unknown(why.into(), knows_ssh));
-        Untried::shown(env, session, plan, wants_rows)
+        Untried::shown(env, session, plan)
     }
 
     /// Examines a transaction with objects that a trial cannot contain.
@@ -126,14 +121,12 @@ impl Untried {
         Ok(Untried { risk, takes_access, session, is_complete })
     }
 
-    fn shown(env: &mut Environment, session: Session, answer: AdminPlan, wants_rows: bool) -> Untried {
+    fn shown(env: &mut Environment, session: Session, answer: AdminPlan) -> Untried {
         let AdminPlan { plan, logins, warnings, is_complete } = answer;
         let takes_access = plan.takes_access() || !plan.has_all_rows();
 
-        if wants_rows {
-            show(env, plan);
-            env.console.warn_of(&warnings);
-        }
+        show(env, plan);
+        env.console.warn_of(&warnings);
         let risk = login_check::print(env, logins);
         Untried { risk, takes_access, session, is_complete }
     }
