@@ -146,6 +146,7 @@ fn check(prepare: fn(&mut Site, Situation) -> Step, situation: Situation) {
         assert_has(&shown, &[&port, if situation == LockOut { "can lock you out" } else { "" }]);
         eventually_true("the connection after the refusal", || site.connects(connection));
 
+        let _client = site.open(connection).expect("the port is still open");
         let script = site.script(step.on, &format!("{} {}", step.line, step.script_flags));
         assert_eq!(script.code, 0, "{situation:?}: {script:?}");
         let warning =
@@ -514,13 +515,17 @@ impl Site {
         let _ = self.script(on, &format!("appliance {line}")).success();
     }
 
-    fn connects(&self, Connection { client, server, port }: Connection) -> bool {
+    fn connects(&self, connection: Connection) -> bool {
+        self.open(connection).is_some()
+    }
+
+    fn open(&self, Connection { client, server, port }: Connection) -> Option<TcpStream> {
         let client = match client {
             Client::Operator => &self.operator,
             Client::Peer => &self.peer,
             Client::Member(number) => &self.cluster.hosts[number],
         };
-        packets::open(&client.namespace, self.address(server).into(), port).is_ok()
+        packets::open(&client.namespace, self.address(server).into(), port).ok()
     }
 
     fn address(&self, host: usize) -> Ipv4Addr {
@@ -588,8 +593,8 @@ impl Site {
 
     fn join_as_replica(&mut self) {
         self.cluster.nodes[H2].set_environment("APPLIANCE_REPLICA_ONLY", "true");
-        self.cluster.nodes[H2].run();
-        let _ = self.script(H2, &self.join_line("")).success();
+        self.cluster.begin_join(H2, H1);
+        self.cluster.wait_role(H2, "replica");
         eventually_true("the Node of h2", || self.script(H1, "appliance get node h2").code == 0);
     }
 }

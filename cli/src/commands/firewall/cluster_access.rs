@@ -1,4 +1,4 @@
-//! `cluster-access`. At a terminal, it shows the plan and asks.
+//! `cluster-access`. At a terminal, it shows the plan and asks. A script gets a warning about the clients that lose access.
 
 use appliance_resources::command::{ClusterPortsSpec, CommandSpec};
 
@@ -22,6 +22,8 @@ pub(crate) async fn run(args: &ClusterAccess, env: &mut Environment) -> Result<E
         && let Some(plan) = command.plan(env, args.change.is_wide()).await
     {
         plan.show_as_paragraph(env, PlanView::default());
+    } else if is_change && !args.change.impact {
+        command.warn_of_lost_access(env).await;
     }
     if is_change && env.interactive && !args.yes && !args.change.is_dry_run() {
         (env.discard_typed)();

@@ -18,6 +18,7 @@ use crate::enforcement::{tick, wait};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::consequences;
 use crate::facts::lagging::Intent;
 use crate::views::change::Made;
 use crate::write::change::{self, Change};
@@ -144,6 +145,17 @@ impl Command {
         let planned = self.plan_request(changes, is_wide).for_terminal(env, &self.client).await;
         self.has_plan = planned.is_some();
         planned
+    }
+
+    /// Stands in for the plan where no table can be printed. An error of the dry run is left to the write.
+    pub(super) async fn warn_of_lost_access(&mut self, env: &mut Environment) {
+        let Ok(changes) = self.changes().await else { return };
+
+        if let Ok(Some(planned)) = PlanRequest::of(changes).fetch(&self.client).await
+            && planned.plan.takes_access()
+        {
+            env.console.warn_of(&consequences::warnings(&planned.plan));
+        }
     }
 
     fn plan_request(&self, changes: Vec<Change>, is_wide: bool) -> PlanRequest {
