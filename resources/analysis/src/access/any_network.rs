@@ -10,7 +10,6 @@ use appliance_resources::network::{HostNetwork, Routing};
 use appliance_resources::packet::{LOOPBACK, Packet, UNPOLICED};
 use appliance_resources::rule::interface;
 
-use super::cells::results;
 use super::focus::Focus;
 use super::inventory::Inventory;
 use super::row::Way;
@@ -40,42 +39,48 @@ impl<'a> AnyNetwork<'a> {
         State::new(tracer, self.host, &self.inventory.network).without_own_nat().without_blocks()
     }
 
-    /// The results of a judge for one packet of each cell in which the states can differ. `None` if the search has reached a limit.
+    /// Calls `visit` with one packet of each cell in which the states can differ. Returns whether the search has reached no limit.
     ///
-    /// The judge also sees each half of a forwarded path alone, so a closed endpoint hides nothing at another one.
-    pub(crate) fn judge_changes<T: Clone + Ord>(
+    /// It visits each half of a forwarded path alone, so a closed endpoint hides nothing at another one.
+    pub(crate) fn visit_changes(
         &self,
         states: &[State<'_>],
         may_continue: &dyn Fn() -> bool,
-        judge: impl Fn(&Packet) -> Option<T>,
-    ) -> Option<BTreeSet<T>> {
-        let Some(focus) = Focus::on_change(states, &|_| false) else { return Some(BTreeSet::new()) };
-        let mut interfaces = self.interfaces(states);
-        interfaces.insert(UNPOLICED);
-        let search =
-            HostSearch::at_interfaces(self.host, &self.inventory, states, &interfaces, &focus, may_continue);
+        visit: impl Fn(&Packet),
+    ) -> bool {
+        let Some(focus) = Focus::on_change(states, &|_| false) else { return true };
 
-        let mut found = BTreeSet::new();
-        for cells in Way::ALL.into_iter().flat_map(|way| search.cells(way, &|packets, _| judge(&packets[0])))
-        {
-            found.extend(results(&cells.places).into_iter().flatten().cloned());
+        let rules = states.iter().flat_map(|state| state.evaluator.all_rules());
+        let named = BTreeSet::from_iter(rules.flat_map(|placed| placed.rule.interfaces()).flatten());
+        let matters_to_other_half = |name: &str| {
+            named.iter().any(|pattern| *pattern != ANY_INTERFACE && interface::matches(pattern, name))
+                || states.iter().any(|state| state.evaluator.leads_to_guests(name))
+        };
+
+        let mut interfaces = self.interfaces(states, &[]);
+        let separate = Vec::from_iter(interfaces.iter().copied().filter(|name| !matters_to_other_half(name)));
+        interfaces.insert(UNPOLICED);
+
+        let mut search =
+            HostSearch::at_interfaces(self.host, &self.inventory, states, &interfaces, &focus, may_continue);
+        for link in &mut search.links.all {
+            link.is_separate = separate.contains(&link.name.as_str());
         }
-        search.space.is_complete().then_some(found)
+        for way in Way::ALL {
+            search.cells(way, &|packets, _| visit(&packets[0]));
+        }
+        search.space.is_complete()
     }
 
+    /// A search of all whole paths.
     pub(super) fn search<'s>(&'s self, states: &'s [State<'s>], focus: &Focus) -> HostSearch<'s> {
-        HostSearch::at_interfaces(
-            self.host,
-            &self.inventory,
-            states,
-            &self.interfaces(states),
-            focus,
-            &|| true,
-        )
+        let interfaces = self.interfaces(states, &FUTURE_BRIDGES);
+
+        HostSearch::at_interfaces(self.host, &self.inventory, states, &interfaces, focus, &|| true)
     }
 
     /// The interfaces and patterns that stand for all that the host can have.
-    fn interfaces<'s>(&'s self, states: &'s [State<'_>]) -> BTreeSet<&'s str> {
+    fn interfaces<'s>(&'s self, states: &'s [State<'_>], further: &[&'s str]) -> BTreeSet<&'s str> {
         let evaluators = || states.iter().map(|state| &state.evaluator);
         let mut names = BTreeSet::from([ANY_INTERFACE]);
         for evaluator in evaluators() {
@@ -91,8 +96,11 @@ impl<'a> AnyNetwork<'a> {
         };
         let present = self.inventory.network.interfaces.keys().map(String::as_str);
         let mut by_kind: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-        for name in
-            names.iter().copied().chain(present.filter(|name| *name != LOOPBACK)).chain(FUTURE_BRIDGES)
+        for name in names
+            .iter()
+            .copied()
+            .chain(present.filter(|name| *name != LOOPBACK))
+            .chain(further.iter().copied())
         {
             // A packet between two bridges can get another verdict than a packet within one.
             let needed = if evaluators().any(|evaluator| evaluator.leads_to_guests(name)) { 2 } else { 1 };

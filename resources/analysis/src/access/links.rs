@@ -33,6 +33,8 @@ pub(super) struct Link {
     /// Whether machines in the internet can be among the peers.
     pub(super) has_strangers: bool,
     pub(super) workload: Option<String>,
+    /// Whether the search omits the forwarded paths between this link and others of this kind, because it visits their halves.
+    pub(super) is_separate: bool,
 }
 
 impl Links {
@@ -98,6 +100,7 @@ impl Links {
                 is_expected: true,
                 has_strangers: false,
                 workload,
+                is_separate: false,
             }
         };
 
@@ -141,6 +144,7 @@ impl Link {
             is_expected: false,
             has_strangers: sides.iter().any(Side::has_strangers),
             workload: workload_name(name, states),
+            is_separate: false,
         }
     }
 
@@ -164,6 +168,7 @@ impl Link {
             is_expected: true,
             has_strangers: false,
             workload,
+            is_separate: false,
         }
     }
 }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use appliance_resources::address::{Family, Ranges};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::stage::InterfaceSide;
-use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::packet::{Message, Packet, Path, UNPOLICED};
 
 use super::cells::PortCells;
 use super::conditions::{Condition, DESTINATION};
@@ -230,6 +230,16 @@ impl<T: Clone + Ord> Visitor for PortSearch<'_, T> {
             .filter(|(link, _)| link.workload.is_none())
             .filter_map(|(_, position)| Some((named?, position)))
             .collect()
+    }
+
+    fn connects(&self, link: usize, (_, out_on): End) -> bool {
+        let links = &self.host.links.all;
+        let (from, to) = (&links[link], out_on.map(|position| &links[position]));
+
+        match to.filter(|to| to.name != UNPOLICED) {
+            Some(to) => !(from.is_separate && to.is_separate),
+            None => from.name != UNPOLICED,
+        }
     }
 
     fn result(&self, conditions: &[&Condition], example: Example) -> Option<T> {

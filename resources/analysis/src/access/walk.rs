@@ -41,6 +41,11 @@ pub(super) trait Visitor {
     /// The peers that stand for a part, each with its link.
     fn peers(&self, part: &Part<'_>) -> Vec<(IpAddr, usize)>;
 
+    /// Whether the peers at a link have cells with this place.
+    fn connects(&self, _link: usize, _place: End) -> bool {
+        true
+    }
+
     /// The result for a cell in which these conditions are true. `None` if the cell has no packet.
     fn result(&self, conditions: &[&Condition], example: Example) -> Option<Self::Result>;
 }
@@ -78,7 +83,9 @@ impl<'a> Walk<'a> {
         let mut cells = Vec::new();
         for (message, (source_ports, conditions)) in by_source_port {
             for part in self.space.by_address(self.peer_end(), self.family, &conditions) {
-                for (peer, link) in visitor.peers(&part) {
+                for (peer, link) in
+                    visitor.peers(&part).into_iter().filter(|(_, link)| visitor.connects(*link, place))
+                {
                     if !self.space.spend(PACKET_WORK) {
                         return Vec::new();
                     }

@@ -3,7 +3,7 @@
 //! A few packets show for most rules that they have an effect. For each of the others, the host is compared with itself: the rule
 //! has no effect if no verdict depends on whether it allows or denies.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -26,7 +26,7 @@ const COMPARED_RULES_MAX: usize = 250;
 const COMPARISONS_MAX: usize = 16;
 
 /// Upper limit for the steps of all comparisons together. Most steps evaluate one packet.
-const STEPS_MAX: usize = 500_000;
+const STEPS_MAX: usize = 1_000_000;
 
 /// A policy or profile, one of its lists, and a position in that list.
 type RuleId<'a> = (&'a ResourceKey, PolicyType, usize);
@@ -78,7 +78,10 @@ impl Search<'_> {
         let mut groups = vec![rules.as_slice()];
         for _ in 0..COMPARISONS_MAX {
             let Some(group) = groups.pop().filter(|group| !group.is_empty()) else { break };
-            let Some(affected) = self.affected_endpoints(group, &may_continue) else { break };
+            let is_settled = |affected: &BTreeSet<ResourceKey>| {
+                group.iter().flat_map(|rule| &suspects[rule]).all(|suspect| suspect.is_among(affected))
+            };
+            let Some(affected) = self.affected_endpoints(group, &is_settled, &may_continue) else { break };
 
             for rule in group {
                 for suspect in suspects[rule].iter().filter(|suspect| !suspect.is_among(&affected)) {
@@ -96,9 +99,12 @@ impl Search<'_> {
     }
 
     /// The endpoints at which a verdict depends on the action of one of these rules. `None` if the search has reached a limit.
+    ///
+    /// The search ends as soon as `is_settled` says that further endpoints make no difference.
     fn affected_endpoints(
         &self,
         rules: &[RuleId<'_>],
+        is_settled: &dyn Fn(&BTreeSet<ResourceKey>) -> bool,
         may_continue: &dyn Fn() -> bool,
     ) -> Option<BTreeSet<ResourceKey>> {
         // A rule for a network that the host does not have at present is not ineffective.
@@ -106,15 +112,21 @@ impl Search<'_> {
         let tracers = [Action::Allow, Action::Deny].map(|action| self.with_action(rules, action));
         let states = tracers.each_ref().map(|tracer| network.state(tracer)).map(State::with_enforcement);
 
-        let affected = network.judge_changes(&states, may_continue, |packet| {
+        let affected = RefCell::new(BTreeSet::new());
+        let has_ended = Cell::new(false);
+        let is_complete = network.visit_changes(&states, &|| !has_ended.get() && may_continue(), |packet| {
             let [allowing, denying] = states.each_ref().map(|state| &state.evaluator);
-            match (allowing.verdict(packet), denying.verdict(packet)) {
+            let endpoint = match (allowing.verdict(packet), denying.verdict(packet)) {
                 (Verdict::Allow, Verdict::Deny) => denying.denying_endpoint(packet),
                 (Verdict::Deny, Verdict::Allow) => allowing.denying_endpoint(packet),
                 _ => None,
+            };
+
+            if endpoint.is_some_and(|endpoint| affected.borrow_mut().insert(endpoint.clone())) {
+                has_ended.set(is_settled(&affected.borrow()));
             }
-        })?;
-        Some(affected.into_iter().cloned().collect())
+        });
+        (is_complete || has_ended.get()).then(|| affected.into_inner())
     }
 
     /// The policy if all of these rules had this action.

@@ -154,6 +154,17 @@ fn released_fields_say_what_the_rows_say() {
     assert_eq!(compared.len(), 4, "some connections open, some close, and some stay open or closed");
 }
 
+#[test]
+fn search_for_hidden_rules_ends_within_its_limit_with_untracked_policy() {
+    let [policy, _] = states(27);
+    let network = policy.network("h1").unwrap().with_own_nat(Vec::new(), &[]);
+
+    let exposure = Exposure::of_change(None, &policy, "h1", &inventory(network), Detail::WithRules);
+    let rules =
+        exposure.endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
+    assert_eq!(rules.filter(|rule| rule.is_hidden).count(), 9);
+}
+
 fn states(seed: u32) -> [Tracer; 2] {
     let route = |to, interface| json!({"table": 254, "to": to, "interfaces": [interface]});
     let network = json!({
