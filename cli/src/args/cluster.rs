@@ -269,7 +269,14 @@ pub(crate) enum Member {
         yes: bool,
     },
     /// Trust a restricted member with the whole cluster
-    Unrestrict(MemberNamed),
+    Unrestrict {
+        /// Name or id of the member
+        #[arg(value_name = "NAME|ID")]
+        member: String,
+        /// Do not ask, even if the change can lock you out or takes access away
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
     /// Remove members from the cluster permanently
     #[command(after_help = "Examples:\n  \
         # A host that is retired or lost\n  appliance member remove node2 --yes\n  \

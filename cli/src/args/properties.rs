@@ -76,14 +76,14 @@ impl Command {
 
     /// Whether the command changes the rules of a host without a write of objects.
     pub(crate) fn replaces_rules(&self) -> bool {
-        use cluster::Member::{Remove, Replace, Restrict};
+        use cluster::Member::{Remove, Replace, Restrict, Unrestrict};
 
         matches!(
             self,
             Command::Join(_)
                 | Command::Recover(_)
                 | Command::Cluster(cluster::Cluster::Resume { .. })
-                | Command::Member(Remove(_) | Replace { .. } | Restrict { .. })
+                | Command::Member(Remove(_) | Replace { .. } | Restrict { .. } | Unrestrict { .. })
                 | Command::Snapshot(cluster::Snapshot::Restore(_))
         )
     }

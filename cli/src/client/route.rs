@@ -30,6 +30,7 @@ pub(crate) enum Query {
     Exposures,
     Impacts,
     RuleUsages,
+    /// Ends open connections that the rules deny already, so it changes no rule.
     Severs,
     Suggestions,
     TestRuns,
@@ -54,8 +55,6 @@ pub(crate) enum Admin<'a> {
     RevokeToken(&'a str),
     RotateAuthority,
     TransferLeadership,
-    /// The host reports its other addresses only afterwards, so nobody can calculate their effect in advance.
-    Unrestrict(&'a str),
 }
 
 impl Query {
@@ -95,7 +94,6 @@ impl Admin<'_> {
             Admin::RevokeToken(id) => (Method::DELETE, cluster_path(path::TOKENS, id, "")),
             Admin::RotateAuthority => post(path::CA_ROTATE),
             Admin::TransferLeadership => post(path::LEADER),
-            Admin::Unrestrict(member) => post(&cluster_path(path::MEMBERS, member, "unrestrict")),
         }
     }
 }

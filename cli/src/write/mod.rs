@@ -1,4 +1,4 @@
-//! The one way on which a command changes the rules of a host.
+//! Every command changes the rules of a host through this module.
 //!
 //! ```text
 //!   command ──► gate ──► a direct write, a trial, a question or a refusal

@@ -25,6 +25,11 @@ pub enum AdminChange {
         /// Whether their own objects are deleted too.
         purge: bool,
     },
+    /// A stolen member is removed, and the hosts that it has admitted are restricted.
+    RemoveStolen {
+        /// Its name or id.
+        host: String,
+    },
     /// A member is removed, so that another host can get its name.
     Replace {
         /// That name.
@@ -34,6 +39,11 @@ pub enum AdminChange {
     },
     /// A member is restricted, so only the address from which it connects counts as its own.
     Restrict {
+        /// Its name or id.
+        host: String,
+    },
+    /// A member is trusted again, so all its addresses count as its own.
+    Unrestrict {
         /// Its name or id.
         host: String,
     },

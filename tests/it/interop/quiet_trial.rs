@@ -1,4 +1,4 @@
-//! Version 0.6.0 does not look for connected clients, so `--keep-if-quiet` keeps no change that concerns such a host.
+//! Version 0.6.0 does not look for connected clients, so `--keep-if-quiet` decides by the drops of such a host, and says so.
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::prerequisites::{appliance, release_0_6};
@@ -6,7 +6,7 @@ use appliance_tests::rng::seed;
 
 /// Ignore this test in CI once 0.6.0 is an older release.
 #[test]
-fn result_is_unknown_at_a_host_that_does_not_check_its_open_connections() {
+fn change_is_kept_with_a_warning_if_a_host_does_not_check_its_open_connections() {
     let options = Options { seed: seed(), enforce: true, binary: Some(release_0_6()), ..Options::default() };
     let mut cluster = Cluster::form_with(2, options);
     cluster.nodes[0].stop();
@@ -20,12 +20,11 @@ fn result_is_unknown_at_a_host_that_does_not_check_its_open_connections() {
         let _ = run(at, "protect --ssh-port 22 --yes --now --wait").success();
     }
 
-    for (at, host, code, text) in [
-        (0, "h2", 3, "its effect is unknown: h2 needs an upgrade"),
-        (1, "h1", 3, "its effect is unknown: the node needs an upgrade"),
-        (0, "h1", 0, ""),
-    ] {
+    for (at, host) in [(0, "h2"), (1, "h1")] {
         let output = run(at, &format!("allow 8055/tcp --to {host} --confirm 15s --keep-if-quiet"));
-        assert!(output.code == code && output.err.contains(text), "{output:?}");
+        assert!(
+            output.code == 0 && output.err.contains("whether open connections are cut off"),
+            "{output:?}"
+        );
     }
 }

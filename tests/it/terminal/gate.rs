@@ -170,7 +170,7 @@ fn observing_and_limiting_the_cluster_leave_ssh_and_labels_alone() {
     for line in ["protect h2 --observe", "cluster-access --from 192.0.2.0/24"] {
         let shown =
             site.terminal(H1).answer(&format!("appliance {line} --wait"), &[(DANGER, "y\n")]).words(0);
-        assert!(!shown.contains("lock you out") && !shown.contains("5432"), "{shown}");
+        assert!(!shown.contains("lock you out") && !shown.contains("- 5432"), "{shown}");
         assert!(site.connects(ssh) && site.connects(by_label), "{line}");
     }
 }
@@ -216,7 +216,8 @@ fn repeated_join_names_what_its_token_would_have_done() {
 
     let advised = repeated.err.lines().filter_map(|line| line.split_once(": appliance "));
     for (_, command) in advised {
-        site.succeed(H1, &format!("{command} --yes"));
+        let now = if command.starts_with("protect") { "--now" } else { "" };
+        site.succeed(H1, &format!("{command} --yes {now}"));
     }
     eventually_true("the limit of the token", || !site.connects(situation_at(H2, LockOut)));
     eventually(

@@ -51,6 +51,7 @@ pub struct JoinService<P> {
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
     refusal_log: LogLimit,
+    preview_log: LogLimit,
     refused_hosts: RefusedHosts,
 }
 
@@ -63,6 +64,7 @@ impl<P: Protector> JoinService<P> {
             running,
             writing,
             refusal_log: LogLimit::default(),
+            preview_log: LogLimit::default(),
             refused_hosts: RefusedHosts::default(),
         }
     }
@@ -111,7 +113,7 @@ impl<P: Protector> JoinService<P> {
         attempt.check_permission().await?;
         records.catch_up().await?;
         let token = attempt.usable_token()?;
-        if self.refusal_log.allows() {
+        if self.preview_log.allows() {
             let (name, address) = (&request.name, &caller.address);
             tracing::info!(
                 "node {name} at {address} reads the rules before it joins with token {}",

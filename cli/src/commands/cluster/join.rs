@@ -87,16 +87,19 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     // A person who has not chosen a flag is offered to bring the rules along.
     let mut consent = Consent::if_dangerous(yes);
     if env.interactive
+        && !yes
         && !discard
         && !keep_rules
         && let Some(summary) = handover_summary(&client, &request).await?
     {
         request.keep_rules = true;
         env.console.err(summary.then("\n"));
-        consent = Consent::always(yes, "The host joins with these rules.");
+        consent = Consent::Always("The host joins with these rules.".into());
     }
     let untried = Untried::of_cluster(env, &client, AdminChange::Join(request.clone())).await;
-    (env.discard_typed)();
+    if matches!(consent, Consent::Always(_)) {
+        (env.discard_typed)();
+    }
     let checked = untried.pass(env, consent)?;
     let has_shown_plan = untried.is_complete && env.console.screen().is_some();
 

@@ -48,11 +48,7 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
             change_vote(&member, Admin::Demote(&member), json!(Demotion { replica }), result, env).await
         }
         Member::Restrict { member, dry_run, yes } => restrict(&member, dry_run, yes, env).await,
-        Member::Unrestrict(MemberNamed { member }) => {
-            let answer = administer(&env.client()?, Admin::Unrestrict(&member), &json!({})).await?;
-            print_message(env, &answer, format!("{member} is not restricted."));
-            Ok(ExitStatus::Success)
-        }
+        Member::Unrestrict { member, yes } => unrestrict(&member, yes, env).await,
         Member::Remove(args) => removal::run(&args, env).await,
         Member::Replace { name, fingerprint, yes } => replace(&name, fingerprint, yes, env).await,
     }
@@ -91,6 +87,17 @@ async fn restrict(
     let answer =
         post(&client, permit, &cluster_path(path::MEMBERS, member, "restrict"), &Preview::default()).await?;
     print_message(env, &answer, format!("{member} is restricted."));
+    Ok(ExitStatus::Success)
+}
+
+async fn unrestrict(member: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let change = AdminChange::Unrestrict { host: member.to_owned() };
+    let checked = Untried::of_cluster(env, &client, change).await.pass(env, Consent::if_dangerous(yes))?;
+
+    let path = cluster_path(path::MEMBERS, member, "unrestrict");
+    let answer = post(&client, &checked, &path, &json!({})).await?;
+    print_message(env, &answer, format!("{member} is not restricted."));
     Ok(ExitStatus::Success)
 }
 

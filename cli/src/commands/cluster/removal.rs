@@ -170,7 +170,7 @@ async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<E
         let preview: MemberChanged = decode(&post(&client, &DryRunOnly, &path, &Preview::default()).await?)?;
         consent = Consent::Always(preview.done.text());
     }
-    let change = AdminChange::Remove { hosts: vec![name.to_owned()], purge: false };
+    let change = AdminChange::RemoveStolen { host: name.to_owned() };
     let checked = Untried::of_cluster(env, &client, change).await.pass(env, consent)?;
 
     print_message(

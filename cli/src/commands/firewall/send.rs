@@ -191,7 +191,7 @@ impl Command {
     ) -> Result<Passage, CommandError> {
         match gate::certain_trial(env, &self.client, kind, choice)? {
             Some(cause) => Ok(Passage::Trial(cause)),
-            None => self.examine(env).await?.pass(kind, choice),
+            None => self.examine(env).await?.pass(env, kind, choice),
         }
     }
 

@@ -275,6 +275,7 @@ async fn report(
             env.console.err(format!(
                 "No member answers. Each host reverts the change by itself within {seconds}s.\n"
             ));
+            env.console.err("The rules from before the trial are then in force again.\n");
             if may_be_confirmed {
                 let name = trial.name();
                 env.console.err(format!(

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use appliance_resources::Message;
+use appliance_resources::command::WarningReason;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::quiet_rules::{Moment, Premises};
@@ -82,6 +83,12 @@ async fn observe(
     // A slow host can have had its earlier rules during the first probes.
     probe::connect(probes).await.map_err(failed_probe)?;
 
+    // A script that keeps its change with version 0.6.0 must also keep it during the upgrade.
+    if observation.as_ref().is_ok_and(|stopped| !stopped.includes_connected) {
+        let warning =
+            "it is not known whether open connections are cut off at the hosts that run version 0.6.0";
+        env.console.warn_with_reason(WarningReason::NotChecked, warning);
+    }
     if observation.is_ok_and(|stopped| stopped.count() > 0) {
         watch::print(
             env,

@@ -76,9 +76,6 @@ impl Premises<'_> {
             }
             // A host reports all drops since the start, so a later response makes up for a missing one.
             Moment::Start | Moment::Meanwhile(_) => Ok(()),
-            Moment::ShortlyBeforeEnd(Ok(stopped)) if !stopped.includes_connected => {
-                Err(unknown.then("the node needs an upgrade to check the open connections"))
-            }
             Moment::ShortlyBeforeEnd(Ok(stopped)) if stopped.unknown.is_empty() => Ok(()),
             Moment::ShortlyBeforeEnd(Ok(stopped)) => Err(unknown.then(unknown_hosts(&stopped.unknown))),
             Moment::ShortlyBeforeEnd(Err(why)) => Err(unknown.then(why)),
@@ -133,7 +130,7 @@ mod tests {
             (Denials, Ok(StoppedWorking { more_flows: 9, ..stopped(&[]) }), "reverts at once"),
             (Denials, Ok(StoppedWorking { unknown: silent(), ..stopped(&[]) }), "reverts at the end"),
             (Denials, Ok(StoppedWorking { unknown: silent(), ..stopped(&[SideEffect]) }), "reverts at once"),
-            (Denials, Ok(StoppedWorking { includes_connected: false, ..stopped(&[]) }), "reverts at the end"),
+            (Denials, Ok(StoppedWorking { includes_connected: false, ..stopped(&[]) }), "kept"),
             (Denials, Err("no quorum".into()), "reverts at the end"),
         ] {
             for has_probe_succeeded in [false, true] {

@@ -109,7 +109,7 @@ pub(crate) fn certain_trial(
     choice: Choice,
 ) -> Result<Option<TrialCause>, CommandError> {
     match write_mode(&Risk::None, kind, Session::of(env, client), choice) {
-        WriteMode::Direct => Ok(None),
+        WriteMode::Direct | WriteMode::Ask => Ok(None),
         WriteMode::Trial(cause) => Ok(Some(cause)),
         WriteMode::Refuse => Err(NARROWS_SSH.into()),
     }
@@ -128,10 +128,19 @@ impl Permit for Checked {
 }
 
 impl Examined {
-    pub(crate) fn pass(&self, kind: WriteKind, choice: Choice) -> Result<Passage, CommandError> {
+    pub(crate) fn pass(
+        &self,
+        env: &mut Environment,
+        kind: WriteKind,
+        choice: Choice,
+    ) -> Result<Passage, CommandError> {
         match write_mode(&self.risk, kind, self.session, choice) {
             WriteMode::Direct => Ok(Passage::Direct(Checked { is_dry_run: choice.is_dry_run })),
             WriteMode::Trial(cause) => Ok(Passage::Trial(cause)),
+            WriteMode::Ask => {
+                without_trial::ask(env, &without_trial::lock_out(&self.risk))?;
+                Ok(Passage::Direct(Checked { is_dry_run: false }))
+            }
             WriteMode::Refuse => Err(NARROWS_SSH.into()),
         }
     }

@@ -1,4 +1,4 @@
-//! Decides whether a write is made at once, becomes a trial, or is refused.
+//! Decides whether a write is made at once, becomes a trial, needs an answer, or is refused.
 //!
 //! The warning about a risk does not depend on this decision: the check that finds the risk prints it.
 
@@ -56,6 +56,8 @@ pub(crate) struct Choice {
 pub(super) enum WriteMode {
     Direct,
     Trial(TrialCause),
+    /// No trial is possible, so the operator must agree.
+    Ask,
     Refuse,
 }
 
@@ -85,6 +87,7 @@ pub(super) fn write_mode(risk: &Risk, kind: WriteKind, session: Session, choice:
         }
         (WriteKind::Protect { .. }, _) if session.is_ssh_on_host => WriteMode::Trial(TrialCause::Usual),
         (WriteKind::Sync { narrows_ssh: true }, _) => WriteMode::Refuse,
+        (WriteKind::Local, _) if session.is_terminal && session.is_endangered_by(risk) => WriteMode::Ask,
         (WriteKind::Local, _) | (_, Risk::None) => WriteMode::Direct,
         (WriteKind::HarmlessUndo, _) => WriteMode::Trial(TrialCause::Usual),
         (WriteKind::Page, _) => WriteMode::Trial(TrialCause::Risk),
@@ -136,7 +139,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::WriteKind::{HarmlessUndo, Local, Ordinary, Page, Protect, Restore, Sync};
-    use super::WriteMode::{Direct, Refuse};
+    use super::WriteMode::{Ask, Direct, Refuse};
     use super::*;
 
     const REQUESTED: WriteMode = WriteMode::Trial(TrialCause::Requested);
@@ -155,7 +158,8 @@ mod tests {
     const TABLE: &[(WriteKind, &[Session], [WriteMode; 4])] = &[
         (Ordinary, &[NO_SSH, CONSOLE, SCRIPT], [Direct; 4]),
         (Ordinary, &[TERMINAL, BASTION], [Direct, FOR_RISK, Direct, FOR_RISK]),
-        (Local, ALL, [Direct; 4]),
+        (Local, &[NO_SSH, CONSOLE, SCRIPT], [Direct; 4]),
+        (Local, &[TERMINAL, BASTION], [Direct, Ask, Direct, Ask]),
         (Protect { narrows_ssh: true }, ALL, [USUAL; 4]),
         (Protect { narrows_ssh: false }, &[NO_SSH, CONSOLE], [Direct; 4]),
         (Protect { narrows_ssh: false }, &[SCRIPT, TERMINAL], [USUAL; 4]),

@@ -26,7 +26,7 @@ use crate::write::plan::{self, PlanRequest, Planned};
 /// Longer than the node needs to ask the hosts and another cluster, and to calculate.
 const TIME_LIMIT: Duration = Duration::from_secs(if cfg!(debug_assertions) { 90 } else { 45 });
 
-const TAKES_ACCESS: &str = "takes access away from other machines";
+const TAKES_ACCESS: &str = "This change takes access away from other machines.";
 
 /// A change whose plan and warnings are printed.
 pub(crate) struct Untried {
@@ -106,24 +106,32 @@ impl Untried {
     ) -> Result<Untried, ClientError> {
         let risk = login_check::of_transaction(env, client, changes).await?;
         let session = Session::of(env, client);
+        let untried = Untried { risk, takes_access: false, session, is_complete: true };
 
-        // The check has printed the warnings that a script needs. An invalid object has no plan, and the write reports it.
-        let mut planned = None;
-        if session.is_terminal && changes.iter().any(Change::is_about_packets) {
-            planned = PlanRequest::of(changes.to_vec()).fetch(client).await.ok().flatten();
+        // The check has printed the warnings that a script needs.
+        if !session.is_terminal || !changes.iter().any(Change::is_about_packets) {
+            return Ok(untried);
         }
 
-        let takes_access = planned.as_ref().is_some_and(|planned| planned.plan.takes_access());
-        let is_complete = planned.is_some();
-        if let Some(planned) = planned {
-            show(env, planned.plan);
+        match PlanRequest::of(changes.to_vec()).fetch(client).await {
+            Ok(Some(planned)) => {
+                let takes_access = can_take_access(&planned.plan);
+                show(env, planned.plan);
+                Ok(Untried { takes_access, ..untried })
+            }
+            // An invalid object has no plan, and the write reports it.
+            Err(ClientError::Api(api)) if api.code == 422 => Ok(untried),
+            Ok(None) => Ok(Untried { is_complete: false, ..untried }),
+            Err(error) => {
+                env.console.warn(plan::unknown_effect(why_unknown(error)));
+                Ok(Untried { is_complete: false, ..untried })
+            }
         }
-        Ok(Untried { risk, takes_access, session, is_complete })
     }
 
     fn shown(env: &mut Environment, session: Session, answer: AdminPlan) -> Untried {
         let AdminPlan { plan, logins, warnings, is_complete } = answer;
-        let takes_access = plan.takes_access() || !plan.has_all_rows();
+        let takes_access = can_take_access(&plan);
 
         show(env, plan);
         env.console.warn_of(&warnings);
@@ -144,10 +152,15 @@ impl Untried {
 
     /// The sentence that a person must read before the change.
     fn danger(&self) -> Option<String> {
-        if self.session.is_endangered_by(&self.risk) {
-            return Some(format!("This change {}, and no trial can take it back.", danger(&self.risk)));
+        if !self.session.is_terminal {
+            None
+        } else if self.session.is_endangered_by(&self.risk) {
+            Some(lock_out(&self.risk))
+        } else if self.takes_access {
+            Some(TAKES_ACCESS.to_owned())
+        } else {
+            (!self.is_complete).then(|| "It is not known what this change closes.".to_owned())
         }
-        (self.takes_access && self.session.is_terminal).then(|| format!("This change {TAKES_ACCESS}."))
     }
 }
 
@@ -157,14 +170,23 @@ pub(crate) fn ask_if_access_is_lost(
     client: &Client,
     plan: &AccessPlan,
 ) -> Result<(), CommandError> {
-    if plan.takes_access() && Session::of(env, client).is_terminal {
-        ask(env, &format!("This change {TAKES_ACCESS}."))?;
+    if can_take_access(plan) && Session::of(env, client).is_terminal {
+        ask(env, TAKES_ACCESS)?;
     }
     Ok(())
 }
 
-fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandError> {
-    if env.agrees(&format!("{danger} Continue?"))? { Ok(()) } else { Err("nothing was changed".into()) }
+/// A row that the plan omits can take access away too.
+fn can_take_access(plan: &AccessPlan) -> bool {
+    plan.takes_access() || !plan.has_all_rows()
+}
+
+pub(super) fn lock_out(risk: &Risk) -> String {
+    format!("This change {}, and no trial can take it back.", danger(risk))
+}
+
+pub(super) fn ask(env: &mut Environment, danger: &str) -> Result<(), CommandError> {
+    if env.agrees(&format!("{danger}\nContinue?"))? { Ok(()) } else { Err("nothing was changed".into()) }
 }
 
 /// Prints the tables on a screen, and otherwise one warning for each of the first rows.

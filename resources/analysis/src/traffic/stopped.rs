@@ -21,7 +21,7 @@ pub struct StoppedWorking {
     pub more_flows: usize,
     /// The hosts at which more can have stopped, each with the reason.
     pub unknown: BTreeMap<String, String>,
-    /// Whether the flows include the connected clients that could not connect again. Version 0.6.0 never looks for them.
+    /// Whether each host that has answered has looked for connected clients that could not connect again. Version 0.6.0 does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub includes_connected: bool,
 }
@@ -62,9 +62,8 @@ impl StoppedWorking {
         self.flows.extend(reply.flows);
         self.more_flows = self.more_flows.saturating_add(reply.more_flows);
 
-        let is_older = self.includes_connected && !reply.includes_connected;
-        let older = is_older.then(|| "needs an upgrade to check its open connections".to_owned());
-        if let Some(reason) = reply.unknown.into_values().next().or(older) {
+        self.includes_connected &= reply.includes_connected;
+        if let Some(reason) = reply.unknown.into_values().next() {
             self.unknown.insert(host.to_owned(), reason);
         }
     }
@@ -168,14 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn host_that_has_not_looked_for_connected_clients_is_unknown() {
+    fn one_host_that_has_not_looked_for_connected_clients_is_noted() {
         let with_connected = || StoppedWorking { includes_connected: true, ..StoppedWorking::default() };
 
         let mut all = with_connected();
         all.add("current", with_connected());
-        all.add("older", reply(StopCause::AddedDenial));
+        assert!(all.includes_connected);
 
-        assert_eq!(Vec::from_iter(all.unknown.keys()), ["older"]);
+        all.add("older", reply(StopCause::AddedDenial));
+        assert!(!all.includes_connected && all.unknown.is_empty());
         assert_eq!(all.flows.len(), 1);
     }
 }

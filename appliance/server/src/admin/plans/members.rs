@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::KINDS;
 use appliance_cluster::join::replacement;
-use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord};
+use appliance_cluster::members::theft::Theft;
+use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord, host_network};
 use appliance_registry::error::ApiError;
 use appliance_registry::expanded_change::ExpandedChange;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use super::{Step, members_except};
@@ -28,6 +30,20 @@ pub(super) async fn remove(api: &Api, named: &[String], purges: bool) -> Result<
         deleted.extend(api.registry.objects_of_host(host)?);
     }
     without(api, &hosts, deleted)
+}
+
+pub(super) async fn remove_stolen(api: &Api, host: &str) -> Result<Step, ApiError> {
+    let Ok(theft) = Theft::examine(api.cluster(), host).await else { return Ok(Step::default()) };
+    let stored = api.registry.policy().await?;
+    let stolen = BTreeSet::from([theft.host.name]);
+
+    let mut changes =
+        Changes::from_iter(with_reported_addresses(&stored, &stolen).map(|(key, _)| (key, None)));
+    for admitted in theft.admitted.iter().filter(|_| !theft.spares_admitted) {
+        let member = find(api, &admitted.name)?.filter(|member| !member.restricted);
+        changes.extend(member.iter().flat_map(|member| with_seen_addresses(&stored, member)));
+    }
+    for_other_hosts(api, &stolen, changes)
 }
 
 pub(super) async fn replace(api: &Api, host: &str, fingerprint: &str) -> Result<Step, ApiError> {
@@ -70,19 +86,48 @@ pub(super) async fn restrict(api: &Api, host: &str) -> Result<Step, ApiError> {
     let member = find(api, host)?.filter(|member| !member.restricted && member.id != api.cluster().member);
     let Some(member) = member else { return Ok(Step::default()) };
     let stored = api.registry.policy().await?;
-    let hosts = BTreeSet::from([member.name.clone()]);
+
+    for_other_hosts(api, &BTreeSet::from([member.name.clone()]), with_seen_addresses(&stored, &member))
+}
+
+/// A trusted host reports all addresses of the interfaces that its endpoints name. The cluster knows them from its description of its network.
+pub(super) async fn unrestrict(api: &Api, host: &str) -> Result<Step, ApiError> {
+    let Some(member) = find(api, host)?.filter(|member| member.restricted) else {
+        return Ok(Step::default());
+    };
+    let stored = api.registry.policy().await?;
+    let network = host_network::record(api.registry.reader(), &member.name)?.into_network();
+    let hosts = BTreeSet::from([member.name]);
 
     let mut changes = Changes::new();
     for (key, mut endpoint) in with_reported_addresses(&stored, &hosts) {
+        let named = endpoint.spec.interface_name.clone();
+        let interfaces =
+            network.interfaces.iter().filter(|(name, _)| named == ANY_INTERFACE || **name == named);
+        let addresses = interfaces.flat_map(|(_, interface)| &interface.addresses).map(|net| net.addr());
+
+        endpoint.spec.expected_ips =
+            addresses.filter(|address| !address.is_loopback()).map(|address| address.to_string()).collect();
+        if !endpoint.spec.expected_ips.is_empty() {
+            changes.insert(key, Some(endpoint.into()));
+        }
+    }
+    for_other_hosts(api, &hosts, changes)
+}
+
+/// The endpoints of a member with only those reported addresses from which it connects.
+fn with_seen_addresses(stored: &Prepared, member: &MemberRecord) -> Changes {
+    let hosts = BTreeSet::from([member.name.clone()]);
+
+    let mut changes = Changes::new();
+    for (key, mut endpoint) in with_reported_addresses(stored, &hosts) {
         let Some(AnyResource::HostEndpoint(completed)) = stored.tracer.object(&key) else { continue };
         let is_seen = |text: &&String| text.parse().is_ok_and(|address| member.seen.contains(&address));
 
         endpoint.spec.expected_ips = completed.spec.expected_ips.iter().filter(is_seen).cloned().collect();
         changes.insert(key, (!endpoint.spec.expected_ips.is_empty()).then(|| endpoint.into()));
     }
-
-    let shared = ExpandedChange { hosts: members_except(api, &hosts)?, ..api.registry.expand(changes)? };
-    Ok(Step { shared, separate: Vec::new() })
+    changes
 }
 
 /// A recovery keeps all objects and addresses of this member, but ends the open trial.
@@ -103,9 +148,14 @@ pub(super) async fn recover(api: &Api) -> Result<Step, ApiError> {
 /// The step in which all other hosts see these objects of some hosts disappear.
 fn without(api: &Api, hosts: &BTreeSet<String>, mut deleted: Vec<ResourceKey>) -> Result<Step, ApiError> {
     deleted.retain(|key| KINDS.contains(&key.kind));
-    let change = api.registry.expand(deleted.into_iter().map(|key| (key, None)).collect())?;
 
-    Ok(Step { shared: ExpandedChange { hosts: members_except(api, hosts)?, ..change }, separate: Vec::new() })
+    for_other_hosts(api, hosts, deleted.into_iter().map(|key| (key, None)).collect())
+}
+
+fn for_other_hosts(api: &Api, hosts: &BTreeSet<String>, changes: Changes) -> Result<Step, ApiError> {
+    let shared = ExpandedChange { hosts: members_except(api, hosts)?, ..api.registry.expand(changes)? };
+
+    Ok(Step { shared, separate: Vec::new() })
 }
 
 /// The endpoints of these hosts that have no addresses of their own.

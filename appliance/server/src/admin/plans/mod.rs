@@ -56,10 +56,14 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         AdminChange::Remove { hosts, purge } => {
             members::remove(api, &hosts, purge).await?.plan(api, call).await?
         }
+        AdminChange::RemoveStolen { host } => {
+            members::remove_stolen(api, &host).await?.plan(api, call).await?
+        }
         AdminChange::Replace { host, fingerprint } => {
             members::replace(api, &host, &fingerprint).await?.plan(api, call).await?
         }
         AdminChange::Restrict { host } => members::restrict(api, &host).await?.plan(api, call).await?,
+        AdminChange::Unrestrict { host } => members::unrestrict(api, &host).await?.plan(api, call).await?,
         AdminChange::Recover => members::recover(api).await?.plan(api, call).await?,
     };
     Ok(response::json(StatusCode::OK, &plan))
