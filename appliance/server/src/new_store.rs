@@ -52,6 +52,9 @@ const NO_COPY: &str =
 const HELD: &str = "the new rules would open something, so this host may keep its last ones at first. \
                     What opens and closes then waits until it follows the cluster";
 
+const RESTRICTED: &str = "a restricted host may not write its rules into the cluster, so it keeps its last ones at first. \
+                          What opens and closes waits until you apply its rules on an unrestricted member";
+
 /// The store that a host will follow.
 pub struct NewStore {
     /// With the members and their networks, and with the name of this host in that cluster.
@@ -178,6 +181,10 @@ impl NewStore {
         let mut written = self.of_token.clone();
         if self.brought_along.is_empty() {
             return Ok(written);
+        }
+
+        if self.member.as_ref().is_some_and(|member| member.restricted) {
+            warnings.push(CommandWarning::new(WarningReason::Kept, RESTRICTED));
         }
 
         let joined = cluster.with_changes(self.of_token.clone());

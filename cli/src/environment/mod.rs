@@ -11,6 +11,7 @@ pub(crate) mod terminal;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 use std::time::Duration;
@@ -28,6 +29,9 @@ use crate::console::Console;
 use crate::environment::offline::{Logins, Offline};
 use crate::environment::session::ssh_connection;
 use crate::exit::CommandError;
+
+/// The controlling terminal of this process.
+const TERMINAL: &str = "/dev/tty";
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
@@ -178,6 +182,19 @@ impl Environment {
         let read = (&mut self.stdin).take(LINE_BYTES_MAX).read_line(&mut line);
         read.map_err(|error| format!("cannot read standard input: {error}"))?;
         Ok(line.trim().to_string())
+    }
+
+    /// Lets a person at a terminal answer questions, after a pipe has delivered the input of the command.
+    pub(crate) fn read_answers_from_terminal(&mut self) {
+        if self.interactive || !self.console.terminal || self.console.collects_output() {
+            return;
+        }
+        let Ok(terminal) = File::open(TERMINAL) else { return };
+
+        self.stdin = Box::new(BufReader::new(terminal));
+        self.interactive = true;
+        self.discard_typed =
+            || _ = File::open(TERMINAL).map(|terminal| tcflush(terminal, QueueSelector::IFlush));
     }
 
     /// Asks a question whose default is no. What the user has typed before it does not count.

@@ -12,6 +12,8 @@ use appliance_resources::expiry::Time;
 use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{HostNetwork, Interface};
+use appliance_resources::packet::TCP;
+use appliance_resources::protection::{SSH_PORT, Ssh, configuration_key};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ProtocolName, parse_net};
 
 pub use crate::access::Way;
@@ -80,6 +82,29 @@ pub fn openings(
     }
 
     if lost_ends.len() <= END_TIMES_MAX { BTreeSet::new() } else { [Opening::Unknown].into() }
+}
+
+/// Whether `after` takes SSH from a client that is not blocked. That is what the opposite step would open at the SSH ports.
+pub fn narrows_ssh(
+    before: PolicyOfHost<'_>,
+    after: PolicyOfHost<'_>,
+    network: &HostNetwork,
+    now: Time,
+) -> bool {
+    let mut ssh_ports = match before.tracer.object(&configuration_key(before.node)) {
+        Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own).ports,
+        _ => BTreeSet::new(),
+    };
+    if ssh_ports.is_empty() {
+        ssh_ports.insert(SSH_PORT);
+    }
+
+    let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
+    let renamed = after.tracer.with_changes(Replacement::new(earlier, later, now).before);
+    let losses = Gains::new([after.tracer, &renamed], after.node, network);
+
+    let mut incoming = losses.ports().filter(|(way, _)| *way == Way::Incoming).flat_map(|(_, ports)| ports);
+    incoming.any(|ports| ssh_ports.iter().any(|port| ports.contains(TCP, *port)))
 }
 
 /// Adds an interface for each endpoint that names only addresses, if the host has none of them yet.

@@ -28,6 +28,17 @@ impl Done {
     }
 }
 
+/// The request of `cluster resume`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Resume {
+    /// Only list the hosts.
+    pub dry_run: bool,
+    /// The hosts to which the operator has agreed. Without a list, all hosts resume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<Vec<String>>,
+}
+
 /// The response to a dry run of `cluster resume`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -37,12 +48,14 @@ pub struct ResumePreview {
     hosts: String,
     /// What the rules of the cluster would open, by host. Hosts with 0.5.0 do not report that.
     pub opens: BTreeMap<String, String>,
+    /// Whether the node knows [`Resume::only`]. Version 0.6.0 refuses it.
+    pub can_select: bool,
 }
 
 impl ResumePreview {
     /// A response for clients of all versions.
     pub fn new(hosts: &[&str], opens: BTreeMap<String, String>) -> ResumePreview {
-        ResumePreview { hosts: hosts.join("\n"), opens }
+        ResumePreview { hosts: hosts.join("\n"), opens, can_select: true }
     }
 
     /// The names of the hosts that keep their last rules.

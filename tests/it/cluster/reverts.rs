@@ -100,6 +100,37 @@ fn device_that_joined_after_the_image_of_its_server_stays_closed() {
 }
 
 #[test]
+fn device_keeps_ssh_open_that_the_image_of_its_server_would_close() {
+    let mut cluster = Cluster::form_with(1, Options { enforce: true, ..Options::default() });
+    let image = tempfile::tempdir().expect("a directory");
+    let device = add_restricted(&mut cluster);
+    let operator = cluster.network.host(99);
+    let address = IpAddr::V4(cluster.hosts[device].ipv4);
+    let _listeners = Listeners::new(&cluster.hosts[device].namespace, &[2222]);
+    let logs_in = || packets::tcp(&operator.namespace, address, 2222);
+
+    let _ = ctl(&cluster, 0, "protect h2 --ssh-port 2222 --ssh-from 192.0.2.0/24 --yes --now").success();
+    cluster.nodes[0].stop();
+    copy(&cluster.nodes[0].data_dir(), image.path());
+    cluster.nodes[0].run();
+    let _ = ctl(&cluster, 0, &format!("allow 2222/tcp --from {} --to h2", operator.ipv4)).success();
+    let _ = ctl(&cluster, 0, "block 192.0.2.1 --wait").success();
+
+    // With the block, the cluster closes at least as much as the last rules.
+    revert_first_host(&mut cluster, image.path());
+    wait_for_hold(&cluster, 0);
+    let _ = ctl(&cluster, 0, "block 192.0.2.1").success();
+    let status = || ctl(&cluster, device, "status").out;
+    cluster.eventually("the new reason", status, |status| status.contains("close SSH for some clients"));
+    assert!(logs_in());
+
+    let _ = ctl(&cluster, 0, &format!("allow 2222/tcp --from {} --to h2", operator.ipv4)).success();
+    let check = || ctl(&cluster, 0, "cluster check");
+    cluster.eventually("the host to follow", check, |check| !check.out.contains(RESUME));
+    assert!(logs_in());
+}
+
+#[test]
 fn resume_restores_what_the_image_lacks_of_a_protection() {
     let mut cluster = Cluster::form_with(1, Options { enforce: true, ..Options::default() });
     let image = tempfile::tempdir().expect("a directory");

@@ -12,6 +12,7 @@ use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites::appliance;
+use appliance_tests::replicas::add_restricted;
 
 use self::Situation::{LockOut, LostAccess, OpenedPort};
 use super::Terminal;
@@ -103,6 +104,7 @@ commands! {
     leave_open: |site, situation| by_label(site, situation, H2, "leave --open"), ALL;
     member_remove: |site, situation| remove(site, situation, "member remove h2"), ALL;
     member_remove_with_purge: |site, situation| remove(site, situation, "member remove h2 --purge"), ALL;
+    member_remove_of_a_stolen_host: |site, situation| remove(site, situation, "member remove h2 --stolen"), ALL;
     member_replace: replace, ALL;
     unprotect_host: unprotect, ALL;
     import_of_iptables: import_iptables, ALL;
@@ -189,6 +191,85 @@ fn plan_of_resume_has_the_protection_that_the_command_puts_back() {
 
     eventually_true("the lost rule to end", || !site.connects(situation_at(H1, LostAccess)));
     assert!(!site.connects(situation_at(H1, OpenedPort)));
+}
+
+#[test]
+fn resume_leaves_out_a_host_that_was_not_in_the_plan() {
+    let mut site = Site::new();
+    let connection = resume(&mut site, LostAccess).connection;
+
+    let socket = site.cluster.nodes[H1].socket();
+    let post = format!(
+        r#"curl -s --unix-socket {} -H 'Content-Type: application/json' -d '{{"only": ["h2"]}}' http://node/cluster/resume"#,
+        socket.display()
+    );
+    assert_has(&site.cluster.hosts[H1].namespace.shell(&post), &["h1 keeps its last rules"]);
+
+    site.wait_for_hold();
+    assert!(site.connects(connection));
+}
+
+#[test]
+fn person_is_asked_although_a_pipe_delivers_the_input() {
+    let mut site = Site::new();
+    let join = join_open_host(&mut site, LockOut);
+    let (command, token) = join.line.split_once(" --token ").expect("a token");
+    let import = import_calico(&mut site, LockOut);
+    let (import_command, file) = import.line.split_once(" -f ").expect("a file");
+
+    for (step, line) in
+        [(&join, format!("echo {token} | {command}")), (&import, format!("{import_command} -f - < {file}"))]
+    {
+        let shown = site.terminal(step.on).answer(&line, &[(DANGER, "\n")]).words(1);
+        assert_has(&shown, &["can lock you out", "nothing was changed"]);
+        assert!(site.connects(step.connection), "{line}");
+    }
+}
+
+#[test]
+fn local_rule_asks_before_a_lock_out() {
+    let site = Site::new();
+    let ssh = situation_at(H1, LockOut);
+    site.succeed(H1, &format!("protect {PROTECT} --yes --now"));
+    site.succeed(H1, &format!("allow 22/tcp --from {} --local", site.operator.ipv4));
+    eventually_true("the local rule", || site.connects(ssh));
+    let line = format!("appliance allow 22/tcp --from {} --local --remove", site.operator.ipv4);
+
+    assert_has(&site.terminal(H1).answer(&line, &[(DANGER, "\n")]).words(1), &["can lock you out"]);
+    assert!(site.connects(ssh));
+
+    let script = site.script(H1, &line);
+    assert!(script.code == 0 && script.err.contains("can lock you out"), "{script:?}");
+    eventually_true("the lock-out", || !site.connects(ssh));
+}
+
+#[test]
+fn plans_follow_the_addresses_that_a_restricted_host_may_claim() {
+    let mut site = Site::new();
+    let second = Ipv4Addr::new(198, 51, 100, 2);
+    assert_eq!(site.cluster.hosts[H2].namespace.shell(&format!("ip address add {second}/32 dev eth0")), "");
+    by_label(&mut site, LostAccess, H1, "");
+    let trace = format!("appliance trace --from {second} --to h1 --port 5432");
+
+    for (verb, is_admitted) in [("restrict", false), ("unrestrict", true)] {
+        let shown = site.script(H1, &format!("appliance member {verb} h2"));
+        assert!(shown.code == 0 && shown.err.contains("5432/tcp"), "{shown:?}");
+
+        eventually("the verdict", || site.script(H1, &trace), |traced| (traced.code == 0) == is_admitted);
+    }
+}
+
+#[test]
+fn lock_out_of_a_restricted_host_is_found_in_the_other_ip_version() {
+    let mut site = Site::new();
+    let device = add_restricted(&mut site.cluster);
+    let host = name(device);
+    site.sessions[H1] = packets::open(&site.operator.namespace, site.cluster.hosts[H1].ipv6.into(), 22)
+        .expect("an open host");
+    site.succeed(H1, &format!("protect {host} --ssh-port 22 --ssh-from {} --yes --now", site.operator.ipv6));
+
+    let check = || site.script(H1, &format!("appliance protect {host} {PROTECT} --dry-run"));
+    eventually("the warning", check, |check| check.err.contains(&format!("can lock you out of {host}")));
 }
 
 #[test]

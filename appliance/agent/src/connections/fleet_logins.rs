@@ -107,9 +107,15 @@ impl<'a> Fleet<'a> {
         session_address: IpAddr,
         vpn_ports: &BTreeSet<u16>,
     ) -> Result<(), Incomplete> {
-        for (host, addresses) in self.members.clone() {
+        for (host, mut addresses) in self.members.clone() {
             if Some(host) == of_session {
                 continue;
+            }
+
+            // A restricted host is trusted only with the address from which it connects. Its other claims can only add a warning.
+            let is_reachable = |address: &IpAddr| address.is_ipv4() == client.address.is_ipv4();
+            if let Some(network) = self.before.network(host).filter(|_| !addresses.iter().any(is_reachable)) {
+                addresses.extend(network.links().map(|(_, net)| net.addr()).filter(is_reachable));
             }
 
             let mut server = Server { host: Some(host), addresses, protocol: TCP, ports: BTreeSet::new() };

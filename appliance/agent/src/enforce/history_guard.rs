@@ -36,6 +36,9 @@ use super::stored_history::StoredHistory;
 /// What the rules of the cluster would open, in the report of a host that keeps its rules only because of its handover.
 const OPENS_NOTHING: &str = "nothing, but they lack rules that this host has brought along";
 
+/// The same for a host that keeps its rules only because of its operators.
+const NARROWS_SSH: &str = "nothing, but they close SSH for some clients";
+
 /// This node in its cluster.
 #[derive(Clone, Copy)]
 pub struct OwnMember<'a> {
@@ -165,6 +168,9 @@ impl HistoryGuard {
         match would_open(&self.files, &applied, &next, now).await {
             Some(opens) => self.keep_rules(applied, opens).await.map(Some),
             None if awaits_handover => self.keep_rules(applied, OPENS_NOTHING.to_owned()).await.map(Some),
+            None if self.is_lockout_possible(&applied, &next, is_current, now)? => {
+                self.keep_rules(applied, NARROWS_SSH.to_owned()).await.map(Some)
+            }
             None => {
                 tracing::info!(
                     "the store is new to this host, and closes at least as much as its last rules"
@@ -232,6 +238,26 @@ impl HistoryGuard {
             None => true,
         };
         Ok(has_same_endpoint && applied.node == self.node_name)
+    }
+
+    /// Whether the host's own cluster has lost changes, and would take SSH from a client. A join and a restore have shown that to the
+    /// operator, but nobody sees a plan when a member returns with an older disk.
+    fn is_lockout_possible(
+        &self,
+        applied: &AppliedChanges,
+        next: &PolicyCopy,
+        is_current: bool,
+        now: Time,
+    ) -> Result<bool, Fatal> {
+        let has_lost_changes = if applied.cluster == self.cluster_id {
+            applied.are_missing(&self.store, is_current)?
+        } else {
+            self.store.recovered_at(&applied.cluster)?.is_some_and(|last| last < applied.last_revision())
+        };
+
+        let loses_ssh =
+            || self.files.policy(applied).is_some_and(|enforced| enforced.loses_ssh_with(next, now));
+        Ok(has_lost_changes && off_runtime(loses_ssh))
     }
 
     /// Records that this host keeps its rules, and returns its report.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
-use appliance_analysis::openings::{Opening, PolicyOfHost, openings};
+use appliance_analysis::openings::{Opening, PolicyOfHost, narrows_ssh, openings};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::records::{ADDRESSES, MEMBERS, NETWORKS};
 use appliance_dataplane::Update;
@@ -95,6 +95,13 @@ impl PolicyCopy {
         let Ok(network) = appliance_host::network::read() else { return [Opening::Unknown].into() };
 
         openings(self.of_host(&self.prepare(now)), next.of_host(&next.prepare(now)), &network, now)
+    }
+
+    /// Whether `next` would take SSH from a client of this host. The call blocks.
+    pub(super) fn loses_ssh_with(&self, next: &PolicyCopy, now: Time) -> bool {
+        let network = appliance_host::network::read().unwrap_or_default();
+
+        narrows_ssh(self.of_host(&self.prepare(now)), next.of_host(&next.prepare(now)), &network, now)
     }
 
     pub fn write(self, mut out: impl Write) -> io::Result<()> {

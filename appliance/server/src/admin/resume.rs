@@ -4,7 +4,7 @@
 
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::{MemberRecord, record_store};
-use appliance_protocol::members::{Done, Preview, ResumePreview};
+use appliance_protocol::members::{Done, Resume, ResumePreview};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::protection::{FORWARD, OUTGOING};
 use appliance_resources::text::printable;
@@ -16,10 +16,11 @@ use http::StatusCode;
 use super::{conflict, decode};
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::enforcement::silent_hosts;
 use crate::{host_reports, response};
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let Preview { dry_run } = decode(body)?;
+    let Resume { dry_run, only } = decode(body)?;
     let held = held_hosts(api).await?;
     if dry_run {
         return Ok(response::json(StatusCode::OK, &preview(&held)));
@@ -28,6 +29,17 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut lines = Vec::new();
     let mut has_failed = false;
     for (member, lost) in held {
+        if only.as_ref().is_some_and(|agreed| !agreed.contains(&member.name)) {
+            let name = &member.name;
+            lines.push(
+                format!(
+                    "{name} keeps its last rules, because it was not in the plan. Repeat the command for it."
+                )
+                .into(),
+            );
+            continue;
+        }
+
         // A restricted host can report nonsense, which must not stop the others.
         let result = resume(api, call, &member, lost).await;
         has_failed |= result.is_err();
@@ -87,7 +99,14 @@ async fn resume(
     };
 
     membership::resume(api.cluster(), &author(call)?, &MemberRef::from(member), lost.last_change).await?;
-    Ok(Message::from(format!("{} follows the cluster again.", member.name)).then(note))
+
+    let is_silent = silent_hosts(api.cluster())?.contains(&member.name);
+    let state = if is_silent {
+        "does not answer, and will follow the cluster when it is back"
+    } else {
+        "follows the cluster again"
+    };
+    Ok(Message::from(format!("{} {state}.", member.name)).then(note))
 }
 
 /// Returns what the operator must know about the protection, as sentences that continue a line.

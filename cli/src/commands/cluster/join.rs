@@ -72,10 +72,17 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
             }
             Err(error) => return Err(cluster_error(error)),
         };
+
+    let offers_handover = env.interactive && !args.yes && !args.discard && !args.keep_rules;
     let text = match given_token.filter(|token| token != "-") {
         Some(token) => token,
-        None => env.read_secret("Token (from `appliance token create` on a member): ")?,
+        None => {
+            let text = env.read_secret("Token (from `appliance token create` on a member): ")?;
+            env.read_answers_from_terminal();
+            text
+        }
     };
+
     let address = with_port(&address);
     let token = token_in(&text)?;
     let Join { node_name, proxy, discard, keep_rules, data_dir, yes, .. } = args;
@@ -86,12 +93,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
 
     // A person who has not chosen a flag is offered to bring the rules along.
     let mut consent = Consent::if_dangerous(yes);
-    if env.interactive
-        && !yes
-        && !discard
-        && !keep_rules
-        && let Some(summary) = handover_summary(&client, &request).await?
-    {
+    if offers_handover && let Some(summary) = handover_summary(&client, &request).await? {
         request.keep_rules = true;
         env.console.err(summary.then("\n"));
         consent = Consent::Always("The host joins with these rules.".into());

@@ -1,7 +1,7 @@
 //! `cluster resume`: the hosts that keep their last rules, because the cluster has lost changes, follow the cluster again.
 
 use appliance_protocol::admin_plan::AdminChange;
-use appliance_protocol::members::{Preview, ResumePreview};
+use appliance_protocol::members::{Resume, ResumePreview};
 use appliance_protocol::path;
 use appliance_resources::Message;
 
@@ -16,7 +16,7 @@ const NOTHING_TO_DO: &str = "Nothing to do: no host reports that the cluster has
 
 pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let preview = post(&client, &DryRunOnly, path::RESUME, &Preview::default()).await?;
+    let preview = post(&client, &DryRunOnly, path::RESUME, &Resume::default()).await?;
     let preview: ResumePreview = decode(&preview)?;
     let hosts = preview.hosts();
     if hosts.is_empty() {
@@ -38,7 +38,9 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
             .then(" shows the rules that the cluster has.");
     let checked = untried.pass(env, Consent::always(yes, question))?;
 
-    let response = post(&client, &checked, path::RESUME, &Preview::default()).await?;
+    // Another host can report while a person reads the plan.
+    let only = (preview.can_select && !yes).then(|| hosts.into_iter().map(str::to_owned).collect());
+    let response = post(&client, &checked, path::RESUME, &Resume { dry_run: false, only }).await?;
     print_message(env, &response, NOTHING_TO_DO);
     Ok(ExitStatus::Success)
 }

@@ -5,6 +5,7 @@
 mod calico_export;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use appliance_resources::{Kind, Message, ResourceKey, patch};
 use serde_json::Value;
@@ -30,6 +31,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     if changes.is_empty() {
         return Err("the files have no resources to import".into());
     }
+    if args.input.filename.as_deref() == Some(Path::new("-")) {
+        env.read_answers_from_terminal();
+    }
+
     let client = env.client()?;
     keep_addresses_of_hosts(&client, &mut changes).await?;
     // The summary names these kinds.
