@@ -35,8 +35,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The commands whose first arguments are a kind and names.
 const COMMANDS: [&str; 6] = ["get", "describe", "delete", "edit", "patch", "label"];
 
-/// Its response names the lists without their addresses, which can be a million.
-
 /// A kind of value that the everyday commands take.
 #[derive(Clone, Copy)]
 enum Topic {
@@ -174,6 +172,7 @@ impl Topic {
                     .collect()
             }
             Topic::Lists => {
+                // This response names the lists without their addresses, which can be a million.
                 let status = client.query(Query::Exposures, "", &json!({"spec": {}})).await?;
                 object::array(&status, "/status/lists")
                     .iter()

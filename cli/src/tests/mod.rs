@@ -217,10 +217,12 @@ impl TestNode {
         self.api.state().cluster.entry(request.to_string()).or_default().push((code, answer));
     }
 
-    /// The requests to `/cluster/…`, without reads.
+    /// The requests to `/cluster/…`, without reads and plans.
     fn sent(&self) -> Vec<(String, Value)> {
         let sent = self.api.state().sent.clone();
-        sent.into_iter().filter(|(request, _)| !request.starts_with("GET ")).collect()
+        sent.into_iter()
+            .filter(|(request, _)| !request.starts_with("GET ") && request != "POST /cluster/plans")
+            .collect()
     }
 
     /// Runs a command that does not end by itself, until it has printed this many times.

@@ -48,11 +48,11 @@ fn writes(node: &TestNode) -> usize {
 
 #[test]
 fn answer_decides_about_the_change() {
-    for (typed, status, out, err) in [
-        ("y\n", 0, "Kept as revision 3.\n", ""),
-        ("n\n", 3, "", "Not confirmed. The change is reverted.\n"),
-        ("", 3, "", "Not confirmed. The change is reverted.\n"),
-    ] {
+    let reverted = "Not confirmed. The change is reverted.\n\
+                    The rules from before the trial are in force again, also those that it was meant to correct.\n";
+    for (typed, status, out, err) in
+        [("y\n", 0, "Kept as revision 3.\n", ""), ("n\n", 3, "", reverted), ("", 3, "", reverted)]
+    {
         let (node, file) = node();
         let decided = node.ctl_interactive(&format!("apply -f {file} --confirm 60s --at-console"), typed);
         assert_eq!(decided, result(status, &format!("{STARTED}{QUESTION}{out}"), err), "{typed:?}");
@@ -237,7 +237,11 @@ fn operator_without_a_connection_learns_that_the_nodes_return() {
     node.api.state().quorum_lost_after = Some(4);
     let lost = in_session(&node, &format!("apply -f {file} --confirm 60s"), "y\n");
     assert_eq!((lost.status, lost.out), (4, format!("{STARTED}{HINT}{WAITING}")));
-    assert_eq!(lost.err, "No member answers. Each host reverts the change by itself within 65s.\n");
+    assert_eq!(
+        lost.err,
+        "No member answers. Each host reverts the change by itself within 65s.\n\
+         The rules from before the trial are then in force again.\n"
+    );
 }
 
 #[test]
@@ -247,6 +251,7 @@ fn confirmation_without_an_answer_may_still_take_effect() {
     node.api.state().uncertain = true;
     let unknown = node.ctl("trial confirm t-1", "");
     let expected = "No member answers. Each host reverts the change by itself within 65s.\n\
+                    The rules from before the trial are then in force again.\n\
                     The confirmation may still take effect: check with `appliance trial status t-1`.\n";
     assert_eq!(unknown, result(4, "", expected));
 }

@@ -200,8 +200,8 @@ pub fn lost_changes_message(hosts: &str) -> Message {
          {hosts}"
     );
     let for_people = format!(
-        "no new change is enforced on {hosts}, because the cluster's rules would allow more than the last rules there, or close SSH. That can happen \
-         after a restore or a join"
+        "no new change is enforced on {hosts}, because the cluster's rules would allow more than the last rules there, or close SSH. \
+         That can happen after a restore or a join"
     );
 
     with_advice_to_resume(Message::default().either(released, for_people))

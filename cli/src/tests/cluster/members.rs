@@ -1,11 +1,14 @@
 //! Members and leadership.
 
+use appliance_protocol::admin_plan::AdminPlan;
+
 use super::*;
 
 #[test]
 fn member_removal_needs_a_confirmation() {
     let node = TestNode::new();
     node.answers("GET /cluster/status", 200, healthy());
+    node.answers("POST /cluster/plans", 200, json!(AdminPlan::nothing()));
     let removed = json!({"message": "n2 is removed; its host keeps enforcing"});
     node.answers("DELETE /cluster/members/00000000000000n2", 200, removed);
     let question = "n2 (00000000000000n2) will be removed from the cluster permanently. Its host keeps enforcing its last rules.";
