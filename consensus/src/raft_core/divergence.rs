@@ -56,6 +56,17 @@ impl Divergence {
         }
     }
 
+    /// Compares the reports that this member has reached since they came. A replica gets no further report while nobody writes.
+    pub(crate) fn compare_reached(
+        &mut self,
+        own_revision: u64,
+        history_hash_at: impl Fn(u64) -> Option<[u8; 32]>,
+    ) {
+        for (from, data) in std::mem::take(&mut self.ahead) {
+            self.compare(from, data, own_revision, &history_hash_at);
+        }
+    }
+
     /// The state was replaced, so the earlier comparisons do not apply to it.
     pub(crate) fn reset(&mut self) {
         *self = Divergence::default();
@@ -167,6 +178,17 @@ mod tests {
 
         divergence.reset();
         assert!(divergence.check(true, LEADER, &voters(&[1])).is_none(), "the state was replaced");
+    }
+
+    #[test]
+    fn reached_revision_is_compared_without_another_report() {
+        let mut divergence = Divergence::default();
+        divergence.compare(1, data(20, 8), 10, |_| panic!("not reached"));
+        divergence.compare_reached(15, |_| panic!("not reached"));
+        assert!(divergence.check(false, LEADER, &voters(&[1])).is_none());
+
+        divergence.compare_reached(20, |_| Some([7; 32]));
+        assert!(divergence.check(false, LEADER, &voters(&[1])).is_some());
     }
 
     #[test]

@@ -64,6 +64,9 @@ impl<M: StateMachine> RaftCore<M> {
         if self.diverged.is_some() {
             return;
         }
+        let (revision, _) = self.machine.history_hash();
+        self.divergence.compare_reached(revision, |at| self.machine.history_hash_at(at));
+
         let conf = self.node.log().conf_state();
         let own_id = self.membership.config.node_id;
         let is_reachable =

@@ -131,6 +131,34 @@ fn device_keeps_ssh_open_that_the_image_of_its_server_would_close() {
 }
 
 #[test]
+fn device_that_was_off_notices_that_its_server_has_made_other_changes() {
+    let mut cluster = Cluster::form_with(1, Options { enforce: true, ..Options::default() });
+    let image = tempfile::tempdir().expect("a directory");
+    let device = add_restricted(&mut cluster);
+    let outsider = cluster.network.host(99);
+    let address = IpAddr::V4(cluster.hosts[device].ipv4);
+    let _listeners = Listeners::new(&cluster.hosts[device].namespace, &[81]);
+    let is_open = || packets::tcp(&outsider.namespace, address, 81);
+
+    let _ = ctl(&cluster, 0, "protect h2 --ssh-port 22 --yes --now --wait").success();
+    cluster.nodes[0].stop();
+    copy(&cluster.nodes[0].data_dir(), image.path());
+    cluster.nodes[0].run();
+    let _ = ctl(&cluster, 0, "allow 81/tcp --to h2 --wait").success();
+    assert!(is_open());
+
+    // The server wins the same term again, and its log becomes longer than that of the device.
+    cluster.nodes[device].stop();
+    revert_first_host(&mut cluster, image.path());
+    for port in 9000..9020 {
+        let _ = ctl(&cluster, 0, &format!("allow {port}/tcp --to h1")).success();
+    }
+    cluster.nodes[device].run();
+
+    let _ = within(HOLD_TIMEOUT, "the lost rule to end", is_open, |is_open| !is_open);
+}
+
+#[test]
 fn resume_restores_what_the_image_lacks_of_a_protection() {
     let mut cluster = Cluster::form_with(1, Options { enforce: true, ..Options::default() });
     let image = tempfile::tempdir().expect("a directory");
