@@ -240,8 +240,8 @@ impl HistoryGuard {
         Ok(has_same_endpoint && applied.node == self.node_name)
     }
 
-    /// Whether the host's own cluster has lost changes, and would take SSH from a client. A join and a restore have shown that to the
-    /// operator, but nobody sees a plan when a member returns with an older disk.
+    /// Whether the store has lost changes of this host, and would take SSH from a client. Nobody sees a plan of that step when a member
+    /// returns with an older disk, or when a later write ends the hold.
     fn is_lockout_possible(
         &self,
         applied: &AppliedChanges,
@@ -251,13 +251,26 @@ impl HistoryGuard {
     ) -> Result<bool, Fatal> {
         let has_lost_changes = if applied.cluster == self.cluster_id {
             applied.are_missing(&self.store, is_current)?
+        } else if let Some(last) = self.store.recovered_at(&applied.cluster)? {
+            last < applied.last_revision()
         } else {
-            self.store.recovered_at(&applied.cluster)?.is_some_and(|last| last < applied.last_revision())
+            applied.is_lost && self.was_protected_before_join(applied)?
         };
 
         let loses_ssh =
             || self.files.policy(applied).is_some_and(|enforced| enforced.loses_ssh_with(next, now));
         Ok(has_lost_changes && off_runtime(loses_ssh))
+    }
+
+    /// Whether the store had the endpoint of this host before it had this member, as a restored snapshot does.
+    fn was_protected_before_join(&self, applied: &AppliedChanges) -> Result<bool, Fatal> {
+        let Some(kept) = &applied.protection else { return Ok(false) };
+        let endpoint = self.store.endpoint(&kept.endpoint)?;
+        let member = self.store.reader.get(&records::member_key(self.member))?;
+
+        Ok(endpoint
+            .zip(member)
+            .is_some_and(|(endpoint, member)| endpoint.create_revision < member.create_revision))
     }
 
     /// Records that this host keeps its rules, and returns its report.
