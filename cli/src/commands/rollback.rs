@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use appliance_planner::rollback;
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, RollbackSpec};
-use appliance_resources::{Kind, Revision};
+use appliance_resources::{Kind, Message, Revision};
 
 use crate::args::trial::TrialFlags;
 use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
@@ -25,7 +25,7 @@ use crate::views::page::Page;
 use crate::views::plan::PlanView;
 use crate::views::screen::Tone;
 use crate::views::words::since;
-use crate::write::gate::{self, Choice, Passage, WriteKind};
+use crate::write::gate::{self, Choice, Passage, Session, WriteKind};
 
 /// How the names of the nodes begin as authors.
 const SYSTEM: &str = "system:";
@@ -57,28 +57,68 @@ pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatu
     let revision = match args.revision {
         Some(ChangeNumber::Full(revision)) => revision,
         Some(short) => past::revision_of(&env.client()?, short).await?,
-        None => last_change(&env.client()?, env).await?,
+        None => last_change(&env.client()?, env, &args.restore).await?,
     };
     restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, Shown::Commands, env).await
 }
 
 /// The last change of policy by a user. Bans, downloads of lists, joins and ends of timed rules are no such changes.
-async fn last_change(client: &Client, env: &mut Environment) -> Result<u64, CommandError> {
+async fn last_change(
+    client: &Client,
+    env: &mut Environment,
+    flags: &RestoreFlags,
+) -> Result<u64, CommandError> {
     let mut history = Revisions::new(client, &Subject::Edits);
     history.first_page = Some(1);
+
+    let mut later_action = None;
     while let Some(revision) = history.next().await? {
         let Revision { metadata, spec } = decode(&revision)?;
+        let is_by_user = !spec.author.starts_with(SYSTEM);
+        let who = || format!("by {} ({})", views::history::who(&spec), since(&spec.time, env.now.into()));
+
+        if !spec.action.is_empty() {
+            if later_action.is_none() && (is_by_user || spec.is_join) {
+                later_action = Some(format!("\"{}\", {}", printable(&spec.action), who()));
+            }
+            continue;
+        }
+
         let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));
-        if kinds.any(|kind| Kind::POLICY.contains(&kind))
-            && !spec.author.starts_with(SYSTEM)
-            && spec.action.is_empty()
-        {
-            let (author, when) = (views::history::who(&spec), since(&spec.time, env.now.into()));
-            env.console.err(format!("The last change is {}, by {author} ({when}).\n", metadata.name));
+        if is_by_user && kinds.any(|kind| Kind::POLICY.contains(&kind)) {
+            let found = format!("The last change is {}, {}.\n", metadata.name, who());
+            if let Some(action) = later_action {
+                check_skipped_action(env, client, flags, &action, &metadata.name)?;
+            }
+
+            env.console.err(found);
             return Ok(metadata.name.parse().map_err(|_| format!("{:?} is no revision", metadata.name))?);
         }
     }
     Err("the history has no change of rules that a user has made".into())
+}
+
+/// After a join or a removal, a person probably means that action, and not the older change that `undo` would take back at once.
+fn check_skipped_action(
+    env: &mut Environment,
+    client: &Client,
+    flags: &RestoreFlags,
+    action: &str,
+    change: &str,
+) -> Result<(), Message> {
+    let skipped = format!("undo cannot take back the last action: {action}");
+    let has_mode = flags.dry_run || flags.impact || flags.now || flags.asks_for_trial();
+    if has_mode || !Session::of(env, client).is_terminal {
+        env.console.warn(skipped);
+        return Ok(());
+    }
+
+    Err(Message::from(format!(
+        "nothing was changed, because {skipped}.\nTo see the change of rules before it: "
+    ))
+    .ctl(format!("history {change}"))
+    .then("\nTo undo that change: ")
+    .ctl(format!("undo {change}")))
 }
 
 async fn restore(

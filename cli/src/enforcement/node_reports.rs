@@ -139,7 +139,8 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<Message> {
         }
 
         let remedy = format!(
-            "To let it join: `appliance token create --node-name {node}`. Only if it will never return: `appliance member remove {node} --purge`"
+            "To let it join: `appliance token create --node-name {node}`, with --restricted if the host was restricted. \
+             Only if it will never return: `appliance member remove {node} --purge`"
         );
         let problem = format!(
             "the current rules for {node}, because {node} must first join this cluster. If it still runs, it may have its old rules"

@@ -439,7 +439,7 @@ fn restore_is_enforced_at_once_only_if_it_opens_nothing() {
 
     site.succeed("allow 8060/tcp --wait");
     site.net.node.stop();
-    assert_eq!(site.restore(), "");
+    assert_eq!(site.restore(), "Warning: on h1, this change closes 8060/tcp for anyone\n");
     site.succeed("allow 8061/tcp --wait");
 
     // The node has no time to record this change.

@@ -231,7 +231,7 @@ fn local_rule_asks_before_a_lock_out() {
     let site = Site::new();
     let ssh = situation_at(H1, LockOut);
     site.succeed(H1, &format!("protect {PROTECT} --yes --now"));
-    site.succeed(H1, &format!("allow 22/tcp --from {} --local", site.operator.ipv4));
+    site.succeed(H1, &format!("allow 22/tcp --from {} --local --for 1h", site.operator.ipv4));
     eventually_true("the local rule", || site.connects(ssh));
     let line = format!("appliance allow 22/tcp --from {} --local --remove", site.operator.ipv4);
 
@@ -249,7 +249,8 @@ fn plans_follow_the_addresses_that_a_restricted_host_may_claim() {
     let second = Ipv4Addr::new(198, 51, 100, 2);
     assert_eq!(site.cluster.hosts[H2].namespace.shell(&format!("ip address add {second}/32 dev eth0")), "");
     by_label(&mut site, LostAccess, H1, "");
-    let trace = format!("appliance trace --from {second} --to h1 --port 5432");
+    let trace = format!("appliance trace {second} h1:5432");
+    eventually_true("the second address", || site.script(H1, &trace).code == 0);
 
     for (verb, is_admitted) in [("restrict", false), ("unrestrict", true)] {
         let shown = site.script(H1, &format!("appliance member {verb} h2"));
@@ -330,6 +331,35 @@ fn undo_needs_a_trial_only_for_a_script_or_for_ssh() {
     site.succeed(H1, &format!("allow 22/tcp --from {} --wait", site.peer.ipv4));
     let shown = site.terminal(H1).answer("appliance undo", &[(TRIAL, "\n")]).words(3);
     assert_has(&shown, &["22/tcp is open to", "again."]);
+}
+
+#[test]
+fn undo_does_not_pass_over_a_later_action_in_silence() {
+    let mut site = Site::new();
+    let database = situation_at(H1, LostAccess);
+    site.protect(H1);
+    site.succeed(H1, "allow 5432/tcp --wait");
+
+    let refuses = |site: &Site, action: &str| {
+        assert_has(&site.terminal(H1).run("appliance undo").words(1), &["nothing was changed", action]);
+        assert_has(&site.script(H1, "appliance undo --dry-run").err, &["cannot take back", action]);
+        assert!(site.connects(database));
+    };
+    site.join_as_replica();
+    refuses(&site, "h2");
+    site.succeed(H1, "member remove h2 --yes");
+    refuses(&site, "removed");
+}
+
+#[test]
+fn repeated_block_does_not_end_a_hold_that_keeps_ssh_open() {
+    let mut site = Site::new();
+    let ssh = resume(&mut site, LockOut).connection;
+
+    site.succeed(H1, "block 203.0.113.7");
+    let status = || site.script(H1, "appliance status").out;
+    eventually("the new reason", status, |status| status.contains("close SSH for some clients"));
+    assert!(site.connects(ssh));
 }
 
 fn join_open_host(site: &mut Site, situation: Situation) -> Step {

@@ -151,7 +151,8 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
     let answer = client.delete(&checked, &path, &json!({})).await.map_err(cluster_error)?;
 
     if let Some(screen) = env.console.screen() {
-        env.console.show(members::removed(screen, &member.name));
+        let is_restricted = status.member(&member.id).is_some_and(|member| member.restricted);
+        env.console.show(members::removed(screen, &member.name, is_restricted));
     } else {
         print_message(env, &answer, format!("{} ({}) is removed.", member.name, member.id));
         env.console.out(&format!(

@@ -24,9 +24,11 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
         return Ok(ExitStatus::Success);
     }
 
-    // What a host has reported leaves out the protection that this command puts back, so it only stands in for a missing plan.
     let untried = Untried::of_cluster(env, &client, AdminChange::Resume).await;
-    for (host, opens) in preview.opens.iter().filter(|_| !untried.is_complete) {
+
+    // What a host has reported leaves out the protection that this command puts back, so a person gets only the plan if there is one.
+    let has_shown_plan = untried.is_complete && env.console.screen().is_some();
+    for (host, opens) in preview.opens.iter().filter(|_| !has_shown_plan) {
         env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
     }
 

@@ -51,15 +51,17 @@ pub(crate) fn changed(screen: Screen, result: &str) -> Page {
 }
 
 /// The result of `remove`.
-pub(crate) fn removed(screen: Screen, name: &str) -> Page {
+pub(crate) fn removed(screen: Screen, name: &str, was_restricted: bool) -> Page {
     let mut page = Page::new(screen);
     let text = format!("Removed {name}. If it still runs, it enforces its last rules.");
     page.paragraph(0, &[page.mark(Mark::Done), Span::plain(text)]);
 
     let kept = "The other hosts no longer recognise it by its name or its labels. The next host with this name inherits its labels and its protection.";
     page.message(INDENT, kept, Tone::Plain);
+
+    let restricted = if was_restricted { " --restricted" } else { "" };
     for (goal, command) in [
-        ("To add the next host: ", format!("token create --node-name {name}")),
+        ("To add the next host: ", format!("token create --node-name {name}{restricted}")),
         ("To delete the labels and the protection: ", format!("member remove {name} --purge")),
         ("If the host was stolen: ", format!("member remove {name} --stolen")),
     ] {

@@ -38,7 +38,7 @@ pub(crate) struct Session {
     /// The command runs in an SSH session on the host of its node.
     is_ssh_on_host: bool,
     /// A person reads the output and can answer a question.
-    pub(super) is_terminal: bool,
+    pub(crate) is_terminal: bool,
     /// That person is in an SSH session. A script would not know that it must confirm its change, and an operator at the console
     /// needs no SSH.
     pub(crate) is_ssh_terminal: bool,
