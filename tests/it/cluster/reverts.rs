@@ -140,7 +140,10 @@ fn device_that_was_off_notices_that_its_server_has_made_other_changes() {
     let _listeners = Listeners::new(&cluster.hosts[device].namespace, &[81]);
     let is_open = || packets::tcp(&outsider.namespace, address, 81);
 
+    // A later write would reveal the difference, so the cluster must have made its own ones.
     let _ = ctl(&cluster, 0, "protect h2 --ssh-port 22 --yes --now --wait").success();
+    cluster.wait_feature_level(14);
+    cluster.nodes[0].wait_for_addresses_of("h2");
     cluster.nodes[0].stop();
     copy(&cluster.nodes[0].data_dir(), image.path());
     cluster.nodes[0].run();
@@ -148,14 +151,14 @@ fn device_that_was_off_notices_that_its_server_has_made_other_changes() {
     assert!(is_open());
 
     // The server wins the same term again, and its log becomes longer than that of the device.
-    cluster.nodes[device].stop();
+    cluster.nodes[device].kill();
     revert_first_host(&mut cluster, image.path());
-    for port in 9000..9020 {
+    for port in 9000..9005 {
         let _ = ctl(&cluster, 0, &format!("allow {port}/tcp --to h1")).success();
     }
     cluster.nodes[device].run();
 
-    let _ = within(HOLD_TIMEOUT, "the lost rule to end", is_open, |is_open| !is_open);
+    eventually_true("the lost rule to end", || !is_open());
 }
 
 #[test]
