@@ -188,7 +188,8 @@ impl NewStore {
         }
 
         let joined = cluster.with_changes(self.of_token.clone());
-        let (source, name) = (PreparedSource(&joined), &self.policy.node);
+        let source = PreparedSource(&joined);
+        let name = &self.policy.node;
         written.extend(changes::of_plan(&merge::plan(&source, name, &self.brought_along)?));
 
         let overruled = merge::overruled(&source, name, &self.brought_along)?;
@@ -216,7 +217,7 @@ impl NewStore {
             warnings.push(CommandWarning::new(WarningReason::Kept, HELD));
         }
 
-        if let Some(mut kept) = protection.clone().filter(|_| is_held) {
+        if is_held && let Some(mut kept) = protection.clone() {
             if self.member.is_some() {
                 kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
             }

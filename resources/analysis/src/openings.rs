@@ -56,9 +56,7 @@ pub fn openings(
     network: &HostNetwork,
     now: Time,
 ) -> BTreeSet<Opening> {
-    // A replacement has the bans of one moment, but they are needed for several.
-    let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
-    let renamed = after.tracer.with_changes(Replacement::new(earlier, later, now).before);
+    let renamed = with_later_name(before, after, now);
     let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
     let network = with_expected_addresses(network, [before, after]);
 
@@ -99,12 +97,18 @@ pub fn narrows_ssh(
         ssh_ports.insert(SSH_PORT);
     }
 
-    let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
-    let renamed = after.tracer.with_changes(Replacement::new(earlier, later, now).before);
+    let renamed = with_later_name(before, after, now);
     let losses = Gains::new([after.tracer, &renamed], after.node, network);
 
     let mut incoming = losses.ports().filter(|(way, _)| *way == Way::Incoming).flat_map(|(_, ports)| ports);
     incoming.any(|ports| ssh_ports.iter().any(|port| ports.contains(TCP, *port)))
+}
+
+/// The objects of `before`, for the host with its name in `after`. The bans are left out, because a replacement has only those of one moment.
+fn with_later_name(before: PolicyOfHost<'_>, after: PolicyOfHost<'_>, now: Time) -> Tracer {
+    let [earlier, later] = [before, after].map(|policy| PolicyOfHost { bans: &[], ..policy });
+
+    after.tracer.with_changes(Replacement::new(earlier, later, now).before)
 }
 
 /// Adds an interface for each endpoint that names only addresses, if the host has none of them yet.

@@ -114,7 +114,9 @@ impl<'a> Fleet<'a> {
 
             // A restricted host is trusted only with the address from which it connects. Its other claims can only add a warning.
             let is_reachable = |address: &IpAddr| address.is_ipv4() == client.address.is_ipv4();
-            if let Some(network) = self.before.network(host).filter(|_| !addresses.iter().any(is_reachable)) {
+            if !addresses.iter().any(is_reachable)
+                && let Some(network) = self.before.network(host)
+            {
                 addresses.extend(network.links().map(|(_, net)| net.addr()).filter(is_reachable));
             }
 

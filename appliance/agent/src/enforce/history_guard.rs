@@ -36,7 +36,7 @@ use super::stored_history::StoredHistory;
 /// What the rules of the cluster would open, in the report of a host that keeps its rules only because of its handover.
 const OPENS_NOTHING: &str = "nothing, but they lack rules that this host has brought along";
 
-/// The same for a host that keeps its rules only because of its operators.
+/// The same for a host that keeps its rules only because those of the cluster could lock somebody out.
 const NARROWS_SSH: &str = "nothing, but they close SSH for some clients";
 
 /// This node in its cluster.

@@ -114,7 +114,8 @@ impl<P: Protector> JoinService<P> {
         records.catch_up().await?;
         let token = attempt.usable_token()?;
         if self.preview_log.allows() {
-            let (name, address) = (&request.name, &caller.address);
+            let name = &request.name;
+            let address = &caller.address;
             tracing::info!(
                 "node {name} at {address} reads the rules before it joins with token {}",
                 token.id

@@ -69,7 +69,9 @@ pub(super) async fn held_hosts(api: &Api) -> Result<Vec<(MemberRecord, LostChang
         let Some(mut lost) = lost.filter(|lost| member.resumed != Some(lost.last_change)) else { continue };
 
         // Other labels could open ports of other hosts to a restricted one.
-        if let Some(kept) = lost.protection.as_mut().filter(|_| member.restricted) {
+        if member.restricted
+            && let Some(kept) = &mut lost.protection
+        {
             kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
         }
         held.push((member, *lost));

@@ -131,7 +131,11 @@ async fn repeat(api: &Api, request: &Switch, token: &TokenRecord) -> Answer {
 /// The record of the token, if the cluster of this node has issued it.
 pub(super) async fn own_token(api: &Api, text: &str) -> Result<Option<TokenRecord>, ApiError> {
     let cluster = api.cluster();
-    let Some(token) = text.parse::<JoinToken>().ok().filter(|_| !cluster.removed) else { return Ok(None) };
+    if cluster.removed {
+        return Ok(None);
+    }
+
+    let Ok(token) = text.parse::<JoinToken>() else { return Ok(None) };
     let key = records::token_key(&token.id);
 
     // This member may not have received a new token yet. Without a quorum, its own copy decides.

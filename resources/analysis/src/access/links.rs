@@ -93,15 +93,7 @@ impl Links {
                 )
             };
 
-            Link {
-                name: (*name).to_owned(),
-                peers: ByFamily::from_fn(samples),
-                routed: ByFamily::from_fn(samples),
-                is_expected: true,
-                has_strangers: false,
-                workload,
-                is_separate: false,
-            }
+            Link::with_samples(name, workload.as_deref(), samples)
         };
 
         let all = interfaces.iter().map(link).collect();
@@ -161,13 +153,18 @@ impl Link {
             }
         };
 
+        Link::with_samples(name, workload.as_deref(), samples)
+    }
+
+    /// A link whose clients are all expected, and are the same for routed packets.
+    fn with_samples(name: &str, workload: Option<&str>, samples: impl Fn(Family) -> Samples) -> Link {
         Link {
             name: name.to_owned(),
-            peers: ByFamily::from_fn(samples),
-            routed: ByFamily::from_fn(samples),
+            peers: ByFamily::from_fn(&samples),
+            routed: ByFamily::from_fn(&samples),
             is_expected: true,
             has_strangers: false,
-            workload,
+            workload: workload.map(str::to_owned),
             is_separate: false,
         }
     }

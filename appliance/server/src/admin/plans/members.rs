@@ -26,8 +26,10 @@ pub(super) async fn remove(api: &Api, named: &[String], purges: bool) -> Result<
     let hosts = names(api, named)?;
 
     let mut deleted = Vec::from_iter(with_reported_addresses(&stored, &hosts).map(|(key, _)| key));
-    for host in hosts.iter().filter(|_| purges) {
-        deleted.extend(api.registry.objects_of_host(host)?);
+    if purges {
+        for host in &hosts {
+            deleted.extend(api.registry.objects_of_host(host)?);
+        }
     }
     without(api, &hosts, deleted)
 }
@@ -39,9 +41,11 @@ pub(super) async fn remove_stolen(api: &Api, host: &str) -> Result<Step, ApiErro
 
     let mut changes =
         Changes::from_iter(with_reported_addresses(&stored, &stolen).map(|(key, _)| (key, None)));
-    for admitted in theft.admitted.iter().filter(|_| !theft.spares_admitted) {
-        let member = find(api, &admitted.name)?.filter(|member| !member.restricted);
-        changes.extend(member.iter().flat_map(|member| with_seen_addresses(&stored, member)));
+    if !theft.spares_admitted {
+        for admitted in &theft.admitted {
+            let member = find(api, &admitted.name)?.filter(|member| !member.restricted);
+            changes.extend(member.iter().flat_map(|member| with_seen_addresses(&stored, member)));
+        }
     }
     for_other_hosts(api, &stolen, changes)
 }
