@@ -23,7 +23,7 @@ use super::{
     connection::Connection,
     connection_status::Source,
     handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
-    inbound::{self, InboundConnection},
+    inbound::{self, InboundConnection, Restriction},
     incidents::Incident,
     peers::Peer,
     pending::{PendingConnection, PendingConnections, PendingLimits},
@@ -123,8 +123,14 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
     let seen = Sockets::new(remote, stream.get_ref().0.local_addr().ok()?);
     let certificates = stream.get_ref().1.peer_certificates();
     let sender = ClusterMember::of_certificates(certificates);
-    let is_restricted = certificate::is_restricted(certificates)
-        || sender.is_some_and(|sender| shared.is_restricted(sender.id));
+    let restriction = if certificate::is_restricted(certificates) {
+        Restriction::Certificate
+    } else if sender.is_some_and(|sender| shared.is_restricted(sender.id)) {
+        Restriction::Record
+    } else {
+        Restriction::None
+    };
+    let is_restricted = restriction != Restriction::None;
     let mut connection = Connection::new(stream);
     match receive_hello(shared, &mut connection, sender, is_restricted, &address).await {
         Ok((peer, Hello { purpose, incarnation, sockets, .. }, replaced)) => {
@@ -136,7 +142,7 @@ async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Optio
                 let source = if is_own { Source::Own(source) } else { Source::Relay(source) };
                 peer.update(|connections| connections.source = Some((source, Instant::now())));
             }
-            Some(InboundConnection { connection, peer, purpose, incarnation, is_restricted, replaced })
+            Some(InboundConnection { connection, peer, purpose, incarnation, restriction, replaced })
         }
         Err(error) => {
             let client = sender.map_or(address, |sender| format!("{:016x}", sender.id));

@@ -38,14 +38,24 @@ pub(crate) struct InboundConnection {
     pub(crate) purpose: Purpose,
     /// The process that opened it.
     pub(crate) incarnation: u64,
-    pub(crate) is_restricted: bool,
+    pub(crate) restriction: Restriction,
     /// Returns when a newer connection replaces this one.
     pub(crate) replaced: Replaced,
 }
 
-/// Receives until the connection ends, a newer one replaces it, or the member is removed or restricted.
+/// What restricted the client when it connected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Restriction {
+    None,
+    /// Its member record, which can change while the connection is open.
+    Record,
+    Certificate,
+}
+
+/// Receives until the connection ends, a newer one replaces it, the member is removed, or its restriction begins or ends.
 pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
-    let InboundConnection { mut connection, peer, purpose, incarnation, is_restricted, replaced } = inbound;
+    let InboundConnection { mut connection, peer, purpose, incarnation, restriction, replaced } = inbound;
+    let is_restricted = restriction != Restriction::None;
     update_status(shared, &peer);
     let mut removed = shared.removed.clone();
     let mut restricted = shared.options.restrictions.nodes.clone();
@@ -73,7 +83,11 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
         Ok(roles) = roles.wait_for(|roles| check_role(roles, peer.member, purpose, is_restricted).is_err()) => {
             check_role(&roles, peer.member, purpose, is_restricted).err()
         }
-        Ok(_) = restricted.wait_for(|nodes| nodes.contains(&peer.member)), if !is_restricted => None,
+        Ok(_) = restricted.wait_for(|nodes| nodes.contains(&peer.member) != is_restricted),
+            if restriction != Restriction::Certificate => {
+            // A removal ends the restriction too.
+            shared.removed.borrow().contains(&peer.member).then_some(Rejection::Removed)
+        }
         _ = replaced => None,
         () = peer.replaced(incarnation) => None,
         () = shared.stopping() => None,

@@ -84,7 +84,8 @@ async fn follow(
                 () = endpoints.changed(CHECK_INTERVAL) => {}
                 // A trial can be as short as the pause.
                 () = trial.changed(CHECK_INTERVAL) => continue,
-                () = own.changed(CHECK_INTERVAL), if cluster.restricted => {}
+                // A restriction can begin and end without a restart of this node.
+                () = own.changed(CHECK_INTERVAL) => {}
                 Ok(()) = interfaces.changed() => {}
                 () = other_interfaces(&mut enforced, &protected) => {}
             },
@@ -124,8 +125,14 @@ async fn report(
     }
     // This node may not have received the newest endpoints yet.
     cluster.records.catch_up().await?;
-    let Some(change) = change(cluster, &mut wanted)? else { return Ok(()) };
-    cluster.write_report(REASON, change).await
+    let Some(write) = change(cluster, &mut wanted)? else { return Ok(()) };
+    cluster.write_report(REASON, write).await?;
+
+    // A member that still takes this host for a restricted one stores only some of the addresses, and reports no error.
+    match change(cluster, &mut wanted)? {
+        Some(_) => Err(RecordStoreError::Refused("the cluster has stored other addresses".to_owned())),
+        None => Ok(()),
+    }
 }
 
 /// The operation that brings the record of this host up to date. `None` if it is.
@@ -355,6 +362,41 @@ mod tests {
         assert_eq!(reported(&after).await.0, all, "not workloads and excluded interfaces");
         endpoint("b", json!({"node": "n2", "interfaceName": "*"})).await;
         assert_eq!(reported(&after).await.0, json!({}));
+    }
+
+    /// The node restarts for a restriction only if that lasts until the node has new certificates.
+    #[tokio::test]
+    async fn report_follows_a_restriction_without_a_restart() {
+        let local = cluster().await;
+        local.put("HostEndpoint", "a", json!({"node": "n1", "interfaceName": "eth0"})).await;
+        let (_interfaces, present) = watch::channel(Some(interfaces("10.0.0.1")));
+        let status = NodeReportStatus { state: EnforcementState::Enforcing, ..NodeReportStatus::default() };
+        let (_status, enforced) = watch::channel(status);
+
+        let records = &local.cluster.records;
+        let mut changes = records.watch(reported_addresses::key("n1"));
+        let steps = async {
+            for (restricted, expected) in [
+                (false, json!(["10.0.0.1", "fe80::1"])),
+                (true, json!(["10.0.0.1"])),
+                (false, json!(["10.0.0.1", "fe80::1"])),
+            ] {
+                let own = local.cluster.own_record().expect("read").expect("a member");
+                let own = MemberRecord { restricted, seen: vec![[10, 0, 0, 1].into()], ..own };
+                let put = record_store::put(records::member_key(own.id), &own).expect("encodes");
+                records.txn(author::node("n1", "test"), Vec::new(), vec![put]).await.expect("written");
+
+                let reported = || json!(reported_addresses::all(records.reader()).expect("read"));
+                while reported()["n1"]["eth0"] != expected {
+                    changes.changed(CHECK_INTERVAL).await;
+                }
+            }
+        };
+
+        tokio::select! {
+            () = follow(&local.cluster, present, enforced) => panic!("the reporter has ended"),
+            done = tokio::time::timeout(CHECK_INTERVAL, steps) => done.expect("reports before the next check"),
+        }
     }
 
     #[tokio::test]

@@ -233,22 +233,22 @@ impl Publisher {
 
 /// Waits for more changes after the first ones, so that many of them cause only one update.
 ///
-/// A new feature level and the removal or restriction of a member end the wait, because the transport must enforce them.
+/// A new feature level, the removal of a member, and the start or end of its restriction end the wait, because the transport enforces them.
 async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit: Duration) {
     let is_urgent = |event: &Arc<Event>| {
         let is_restricted = |record: &Record| {
             records::decode::<MemberRecord>(&record.value).is_ok_and(|member| member.restricted)
         };
-        let restricts = || {
+        let changes_restriction = || {
             event
                 .before
                 .as_ref()
                 .zip(event.after.as_ref())
-                .is_some_and(|(before, after)| is_restricted(after) && !is_restricted(before))
+                .is_some_and(|(before, after)| is_restricted(after) != is_restricted(before))
         };
         event.key == Key::from(records::FEATURE_LEVEL)
             || event.key.starts_with(&Key::from(records::REMOVED))
-            || (event.key.starts_with(&Key::from(records::MEMBERS)) && restricts())
+            || (event.key.starts_with(&Key::from(records::MEMBERS)) && changes_restriction())
     };
     let urgent_change = async {
         let mut found = first.iter().any(is_urgent);
@@ -468,6 +468,26 @@ mod tests {
             put(&mut store, key, value);
             tokio::time::sleep(2 * COALESCE).await;
             assert_eq!(directory.published.peers.borrow().members.len(), listed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn start_and_end_of_a_restriction_are_published_at_once() {
+        let folder = tempfile::tempdir().expect("tempdir");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
+        let member = MemberRecord::new(MemberId(2), "n", OffsetDateTime::UNIX_EPOCH);
+        let key = records::member_key(member.id);
+        put(&mut store, key.clone(), records::encode(&member).expect("encoded"));
+
+        let mut tasks = Tasks::default();
+        let directory = PeerDirectory::start(local(folder.path()), store.reader(), &mut tasks);
+        for restricted in [true, false] {
+            let changed = MemberRecord { restricted, ..member.clone() };
+            put(&mut store, key.clone(), records::encode(&changed).expect("encoded"));
+
+            tokio::time::sleep(COALESCE / 2).await;
+            assert_eq!(directory.published.restricted.borrow().contains(&2), restricted);
         }
     }
 

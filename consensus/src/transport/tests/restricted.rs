@@ -288,3 +288,23 @@ async fn restriction_ends_an_open_connection_and_the_connections_to_the_node() {
         "the member has connected"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lifted_restriction_ends_a_filtered_connection() {
+    let scene = Scene::new(By::Record, true).await;
+    let connection = scene.send([]).await;
+
+    scene.restricted.send_replace(BTreeSet::new());
+    wait_until_closed(connection).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restricted_certificate_stays_filtered_without_a_record() {
+    let mut scene = Scene::new(By::Certificate, true).await;
+    let mut connection = scene.send([propose(DEVICE, b"other"), read()]).await;
+
+    scene.restricted.send_replace(BTreeSet::new());
+    let (refusals, received) = refusals(&mut scene, &mut connection, 1).await;
+    assert!(matches!(refusals[..], [Refusal::Invalid(_)]), "{refusals:?}");
+    assert!(received.is_empty(), "{received:?}");
+}
