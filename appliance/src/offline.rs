@@ -99,9 +99,9 @@ fn restore_snapshot(
         Ok(config) if config.no_enforce => None,
         Ok(config) => {
             let files = config.enforcer().guard_files();
-            runtime.block_on(history_guard::opened_by_snapshot(&files, &made.node, policy)).map(|opens| {
+            runtime.block_on(history_guard::objection_to_snapshot(&files, &made.node, policy)).map(|effect| {
                 Message::from(format!(
-                    "this host will keep its last rules, because the snapshot would open: {opens}. "
+                    "this host will keep its last rules, because the snapshot would {effect}. "
                 ))
                 .then("Start the node, and repeat the changes that you need (allow rules first). ")
                 .then("If the host still keeps its rules then, run: ")

@@ -39,7 +39,7 @@ groups:
         expr: group by (job) (appliance_host_gap{kind="LostChanges"} == 1 or appliance_member_gap{kind="LostChanges"})
         labels: {severity: critical}
         annotations:
-          summary: Hosts of the cluster {{ $labels.job }} keep their last rules, because a restore or a join would open them.
+          summary: Hosts of the cluster {{ $labels.job }} keep their last rules, because a restore or a join would open them or close SSH.
           remedy: appliance ctl cluster status; appliance ctl cluster resume
 
       - alert: ApplianceHostUnprotected

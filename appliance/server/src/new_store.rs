@@ -17,7 +17,7 @@ use appliance_agent::enforce::policy_copy::PolicyCopy;
 use appliance_agent::{own_network, services};
 use appliance_analysis::access::Unknown;
 use appliance_analysis::evaluator::{Changes, Host};
-use appliance_analysis::openings::openings;
+use appliance_analysis::openings::{narrows_ssh, openings};
 use appliance_analysis::prepared_source::PreparedSource;
 use appliance_analysis::replacement::Replacement;
 use appliance_analysis::tracer::Tracer;
@@ -49,7 +49,7 @@ use crate::queries::plan::of_pairs;
 const NO_COPY: &str =
     "it is not known what opens and closes on this host, because it has no readable copy of its last rules";
 
-const HELD: &str = "the new rules would open something, so this host may keep its last ones at first. \
+const HELD: &str = "the new rules would open something or close SSH, so this host may keep its last ones at first. \
                     What opens and closes then waits until it follows the cluster";
 
 const RESTRICTED: &str = "a restricted host may not write its rules into the cluster, so it keeps its last ones at first. \
@@ -206,13 +206,17 @@ impl NewStore {
         warnings: &mut Vec<CommandWarning>,
     ) -> Based {
         let none = LastRules::default();
-        let LastRules { policy: last, protection } = own.last.as_ref().unwrap_or(&none);
+        let LastRules { policy: last, protection, is_held: was_held } = own.last.as_ref().unwrap_or(&none);
         let earlier = last.prepare(own.now);
         let name = &self.policy.node;
 
         // This is the decision of the history guard.
-        let is_held = !self.has_consent
-            && !openings(last.of_host(&earlier), self.policy.of_host(&next), network, own.now).is_empty();
+        let before = last.of_host(&earlier);
+        let after = self.policy.of_host(&next);
+        let opens = || !openings(before, after, network, own.now).is_empty();
+        let must_keep_ssh = *was_held && self.policy.has_endpoint_of(protection.as_ref());
+        let closes_ssh = || must_keep_ssh && narrows_ssh(before, after, network, own.now, host::ssh_ports);
+        let is_held = !self.has_consent && (opens() || closes_ssh());
         if is_held {
             warnings.push(CommandWarning::new(WarningReason::Kept, HELD));
         }

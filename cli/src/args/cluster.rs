@@ -95,7 +95,7 @@ pub(crate) struct TokenCreate {
     The node keeps running until the cluster has accepted it, and the token is not stored. Then the rules of the cluster\n\
     apply, and the node deletes its own history and snapshots. If this host has rules of its own, the command shows them and\n\
     asks whether to bring them along; a script needs --keep-rules or --discard. The command fails if this node has other\n\
-    members, or if the host keeps its last rules because the cluster would open it.")]
+    members, or if the host keeps its last rules because the cluster would open it or close SSH.")]
 pub(crate) struct Join {
     /// Address of a member; the default port is 6443
     #[arg(value_name = "HOST:PORT")]
@@ -192,8 +192,8 @@ pub(crate) enum Cluster {
     #[command(after_help = "Examples:\n  \
         appliance cluster status    # names the hosts that keep their last rules\n  \
         appliance cluster resume\n\n\
-        After a restore, a recovery or a join, a host keeps its last rules if those of the cluster would open it. First repeat the\n\
-        changes that you need, beginning with the allow rules. After this command, all such hosts enforce the\n\
+        After a restore, a recovery or a join, a host keeps its last rules if those of the cluster would open it or close SSH.\n\
+        First repeat the changes that you need, beginning with the allow rules. After this command, all such hosts enforce the\n\
         rules of the cluster. A host that was protected stays protected.")]
     Resume {
         /// Do not ask for confirmation

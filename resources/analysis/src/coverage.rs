@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::host::state::{Gap, GapKind, HostState, Protection, kept_rules_message};
+use appliance_resources::host::state::{Gap, GapKind, HostState, Protection};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::network::{Arrival, HostNetwork};
@@ -66,12 +66,7 @@ impl Coverage {
                 .any(|setting| setting.name == "ipv6Support" && setting.value == "false"),
             other_gaps: enforcement_gap(report)
                 .into_iter()
-                .chain(
-                    report
-                        .lost_changes
-                        .iter()
-                        .map(|lost| gap(GapKind::LostChanges, kept_rules_message(&lost.opens))),
-                )
+                .chain(report.lost_changes.iter().map(|lost| gap(GapKind::LostChanges, lost.message())))
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .chain(report.dns_problems.iter().chain(&report.docker_problems).cloned())
                 .collect(),

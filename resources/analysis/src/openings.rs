@@ -13,7 +13,7 @@ use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{HostNetwork, Interface};
 use appliance_resources::packet::TCP;
-use appliance_resources::protection::{SSH_PORT, Ssh, configuration_key};
+use appliance_resources::protection::{Ssh, configuration_key};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ProtocolName, parse_net};
 
 pub use crate::access::Way;
@@ -60,14 +60,8 @@ pub fn openings(
     let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
     let network = with_expected_addresses(network, [before, after]);
 
-    // An opening lasts until something ends in the earlier policy. So the seconds around those ends stand for all other times.
-    let earlier_ends = future_ends(before, now);
-    let later_ends = future_ends(after, now);
-    let lost_ends = Vec::from_iter(earlier_ends.difference(&later_ends));
-    let around_ends = lost_ends.iter().take(END_TIMES_MAX).flat_map(|end| [Time(end.0 - 1), **end]);
-    let last_end = earlier_ends.last().max(later_ends.last()).copied();
-
-    for time in [now].into_iter().chain(last_end).chain(around_ends) {
+    let samples = SampleTimes::new(&future_ends(before, now), &future_ends(after, now), now);
+    for time in samples.times {
         let tracers = [before, after].map(|policy| policy.tracer.at(time));
         let [earlier, later] = [(before, &tracers[0]), (after, &tracers[1])].map(|(policy, tracer)| {
             State::new(tracer.as_ref().unwrap_or(policy.tracer), policy.bans, policy.node, time)
@@ -79,29 +73,64 @@ pub fn openings(
         }
     }
 
-    if lost_ends.len() <= END_TIMES_MAX { BTreeSet::new() } else { [Opening::Unknown].into() }
+    if samples.is_complete { BTreeSet::new() } else { [Opening::Unknown].into() }
 }
 
-/// Whether `after` takes SSH from a client that is not blocked. That is what the opposite step would open at the SSH ports.
+/// Whether `after` may take SSH from a client that is not blocked, now or when a timed rule ends. That is what the opposite step would
+/// open at the SSH ports. A comparison that reaches a limit counts as a loss.
+///
+/// `find_ports` searches for the SSH server. It is called only if `protect` has not recorded its ports in `before`.
 pub fn narrows_ssh(
     before: PolicyOfHost<'_>,
     after: PolicyOfHost<'_>,
     network: &HostNetwork,
     now: Time,
+    find_ports: impl FnOnce() -> BTreeSet<u16>,
 ) -> bool {
-    let mut ssh_ports = match before.tracer.object(&configuration_key(before.node)) {
-        Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own).ports,
-        _ => BTreeSet::new(),
-    };
+    let mut ssh_ports = recorded_ssh_ports(before);
     if ssh_ports.is_empty() {
-        ssh_ports.insert(SSH_PORT);
+        ssh_ports = &find_ports() | &recorded_ssh_ports(after);
     }
 
     let renamed = with_later_name(before, after, now);
-    let losses = Gains::new([after.tracer, &renamed], after.node, network);
+    let before = PolicyOfHost { tracer: &renamed, node: after.node, bans: before.bans };
+    let network = with_expected_addresses(network, [before, after]);
 
-    let mut incoming = losses.ports().filter(|(way, _)| *way == Way::Incoming).flat_map(|(_, ports)| ports);
-    incoming.any(|ports| ssh_ports.iter().any(|port| ports.contains(TCP, *port)))
+    let loses_ssh_at = |time: Time| {
+        let earlier = before.tracer.at(time);
+        let later = after.tracer.at(time);
+        let opposite = [later.as_ref().unwrap_or(after.tracer), earlier.as_ref().unwrap_or(before.tracer)];
+        let losses = Gains::at_tcp_ports(opposite, after.node, &network, &ssh_ports);
+
+        let mut incoming =
+            losses.ports().filter(|(way, _)| *way == Way::Incoming).flat_map(|(_, ports)| ports);
+        losses.is_incomplete || incoming.any(|ports| ssh_ports.iter().any(|port| ports.contains(TCP, *port)))
+    };
+
+    let ends = |policy| future_ends_at_ports(policy, &ssh_ports, now);
+    let samples = SampleTimes::new(&ends(after), &ends(before), now);
+    !samples.is_complete || samples.times.into_iter().any(loses_ssh_at)
+}
+
+fn recorded_ssh_ports(policy: PolicyOfHost<'_>) -> BTreeSet<u16> {
+    match policy.tracer.object(&configuration_key(policy.node)) {
+        Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own).ports,
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The ends of the host's NAT, and of its policies that have a rule for one of these ports.
+fn future_ends_at_ports(policy: PolicyOfHost<'_>, ports: &BTreeSet<u16>, now: Time) -> BTreeSet<Time> {
+    let ports = Ranges::of(ports.iter().copied());
+    let evaluator = policy.tracer.evaluator_of(policy.node);
+    let at_ports =
+        evaluator.all_rules().filter(|placed| ports.overlaps(&Ranges::new([placed.rule.port_span()])));
+    let keys = BTreeSet::from_iter(at_ports.map(|placed| placed.policy));
+
+    let of_rules =
+        keys.into_iter().filter_map(|key| policy.tracer.object(key)).flat_map(AnyResource::expiries);
+    let of_nat = policy.tracer.own_nat_of(policy.node).into_iter().filter_map(|nat| nat.end);
+    of_rules.chain(of_nat).filter(|end| *end > now).collect()
 }
 
 /// The objects of `before`, for the host with its name in `after`. The bans are left out, because a replacement has only those of one moment.
@@ -131,6 +160,27 @@ fn endpoints<'a>(tracer: &'a Tracer, node: &'a str) -> impl Iterator<Item = &'a 
         AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == node => Some(endpoint),
         _ => None,
     })
+}
+
+/// The times at which two policies are compared.
+struct SampleTimes {
+    times: Vec<Time>,
+    /// Whether these times stand for all others.
+    is_complete: bool,
+}
+
+impl SampleTimes {
+    /// An opening lasts until something ends in the earlier policy. So the seconds around those ends stand for all other times.
+    fn new(earlier_ends: &BTreeSet<Time>, later_ends: &BTreeSet<Time>, now: Time) -> SampleTimes {
+        let lost_ends = Vec::from_iter(earlier_ends.difference(later_ends));
+        let around_ends = lost_ends.iter().take(END_TIMES_MAX).flat_map(|end| [Time(end.0 - 1), **end]);
+        let last_end = earlier_ends.last().max(later_ends.last()).copied();
+
+        SampleTimes {
+            times: [now].into_iter().chain(last_end).chain(around_ends).collect(),
+            is_complete: lost_ends.len() <= END_TIMES_MAX,
+        }
+    }
 }
 
 fn future_ends(policy: PolicyOfHost<'_>, now: Time) -> BTreeSet<Time> {
@@ -397,10 +447,77 @@ mod tests {
         );
         let closed = open.clone() + &String::from_iter((0..1_000).map(deny));
         assert_eq!(opened(&open, &closed, [&[]; 2]), "");
+        assert!(!narrows(&open, &closed), "SSH is a failsafe port");
 
         // With other settings, each packet can have another verdict.
         let closed = closed + "FelixConfiguration | name: default | failsafeInboundHostPorts: []";
         assert_eq!(opened(&open, &closed, [&[]; 2]), "");
+        assert!(narrows(&open, &closed));
+    }
+
+    fn narrows(before: &str, after: &str) -> bool {
+        narrows_port(22, before, after)
+    }
+
+    fn narrows_port(ssh_port: u16, before: &str, after: &str) -> bool {
+        let before = PolicyOfHost { tracer: &tracer("old", before), bans: &[], node: "old" };
+        let after = PolicyOfHost { tracer: &tracer("new", after), bans: &[], node: "new" };
+
+        narrows_ssh(before, after, &HostNetwork::default(), NOW.parse().unwrap(), || [ssh_port].into())
+    }
+
+    const NO_FAILSAFE: &str = "FelixConfiguration | name: default | failsafeInboundHostPorts: []";
+
+    /// A policy in which only a rule with these fields opens SSH.
+    fn ssh_rule(fields: &str) -> String {
+        let rule = allow("ingress", &format!("protocol: TCP, destination: {{ports: [22]}}, {fields}"));
+        format!("{rule}\n{NO_FAILSAFE}")
+    }
+
+    #[test]
+    fn each_narrower_rule_for_ssh_is_found() {
+        for (wide, narrow) in [
+            ("PROTECT".to_owned(), ssh_rule("source: {nets: [10.0.0.0/8]}")),
+            (ssh_rule("source: {nets: ['fd00::/48']}"), ssh_rule("source: {nets: ['fd00::/64']}")),
+            (ssh_rule(""), ssh_rule("source: {interfaces: ['wg*']}")),
+            (ssh_rule(""), ssh_rule("metadata: {annotations: {appliance/expires: '2027-02-01T00:00:00Z'}}")),
+        ] {
+            assert!(narrows(&wide, &narrow), "from {wide} to {narrow}");
+            assert!(!narrows(&narrow, &wide), "from {narrow} to {wide}");
+            assert!(!narrows(&narrow, &narrow), "{narrow}");
+        }
+    }
+
+    #[test]
+    fn ssh_has_the_port_that_the_host_finds() {
+        let open = allow("ingress", "protocol: TCP, destination: {ports: [2222]}");
+
+        assert!(narrows_port(2222, &open, "PROTECT"));
+        assert!(!narrows_port(22, &open, "PROTECT"));
+    }
+
+    #[test]
+    fn many_ends_that_cannot_concern_ssh_do_not_narrow_it() {
+        let timed = |day: u8| {
+            let end = format!("appliance/expires: '2027-02-{day}T00:00:00Z'");
+            let rule = |port: u16| {
+                format!(
+                    "{{action: Allow, protocol: TCP, destination: {{ports: [{port}]}}, metadata: {{annotations: {{{end}}}}}}}"
+                )
+            };
+
+            [
+                block(&end, &format!("192.0.2.{day}")).replace("name: b", &format!("name: b{day}")),
+                format!("GlobalNetworkPolicy | name: web{day} | ingress: [{}]", rule(80)),
+                format!(
+                    "GlobalNetworkPolicy | name: other{day} | selector: has(other), ingress: [{}]",
+                    rule(22)
+                ),
+            ]
+        };
+        let objects = Vec::from_iter((10..25).flat_map(timed)).join("\n");
+
+        assert!(!narrows(&ssh_rule(""), &format!("{}\n{objects}", ssh_rule(""))));
     }
 
     #[test]

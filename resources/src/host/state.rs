@@ -207,22 +207,8 @@ pub fn lost_changes_message(hosts: &str) -> Message {
     with_advice_to_resume(Message::default().either(released, for_people))
 }
 
-/// The same on such a host. `opens` is empty in the report of 0.5.0.
-pub fn kept_rules_message(opens: &str) -> Message {
-    let opens = if opens.is_empty() { "unknown ports" } else { opens };
-    let problem = Message::default()
-        .either("this host", "the host")
-        .then(" keeps its last rules and ignores changes, because the rules of the cluster would ")
-        .either("open", "allow")
-        .then(format!(": {opens}. "));
-
-    with_advice_to_resume(problem.either(
-        "The cluster has lost changes or has never had them",
-        "That can happen after a restore or a join",
-    ))
-}
-
-fn with_advice_to_resume(problem: Message) -> Message {
+/// Adds what ends the state in which a host keeps its last rules.
+pub(crate) fn with_advice_to_resume(problem: Message) -> Message {
     problem
         .then(". Repeat the changes that you need (allow rules first), and then run: ")
         .ctl("cluster resume")

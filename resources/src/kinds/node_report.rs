@@ -10,7 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
-use crate::host::state::{Gap, HostState};
+use crate::host::state::{Gap, HostState, with_advice_to_resume};
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 use crate::{Labels, Message};
@@ -97,7 +97,7 @@ object! {
         "settings" => settings: Vec<SettingReport>,
         /// The last trial on the host. It stays here until the next trial begins.
         "trial" => trial: Option<TrialReport>,
-        /// Present while the host keeps its last rules, because the cluster lacks changes that it has enforced, and would open it.
+        /// Present while the host keeps its last rules, because the cluster lacks changes that it has enforced, and would open it or close SSH.
         "lostChanges" => lost_changes: Option<Box<LostChanges>>,
     }
 
@@ -110,6 +110,8 @@ object! {
         "protection" => protection: Option<KeptProtection>,
         /// What the rules of the cluster would open on the host.
         "opens" => opens: String,
+        /// Whether the host keeps its rules only because those of the cluster would close SSH for some clients.
+        "closesSsh" => closes_ssh: bool,
     }
 
     /// How a host is protected.
@@ -222,6 +224,28 @@ object! {
         "lastRepair" => last_repair: Option<String>,
         /// The last change, and the program that made it if it is known.
         "lastChange" => last_change: String,
+    }
+}
+
+impl LostChanges {
+    /// The message for the host that keeps its last rules. `opens` is empty in the report of 0.5.0.
+    pub fn message(&self) -> Message {
+        let opens = if self.opens.is_empty() { "unknown ports" } else { &self.opens };
+        let effect = if self.closes_ssh {
+            Message::from("close SSH for some clients. ")
+        } else {
+            Message::default().either("open", "allow").then(format!(": {opens}. "))
+        };
+
+        let problem = Message::default()
+            .either("this host", "the host")
+            .then(" keeps its last rules and ignores changes, because the rules of the cluster would ")
+            .then(effect)
+            .either(
+                "The cluster has lost changes or has never had them",
+                "That can happen after a restore or a join",
+            );
+        with_advice_to_resume(problem)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Decides whether the policy in the store may replace the rules of this host.
 //!
 //! A join, a restore, a recovery and an older disk all give the node another store. If that store does not continue the history that
-//! the host has enforced, the host keeps its rules, until the store closes at least as much or a person agrees. The syncer asks the
-//! guard before it passes anything on, and tells it what it has passed on.
+//! the host has enforced, the host keeps its rules, until the store closes at least as much or a person agrees. A store that
+//! has lost changes must also leave SSH open. The syncer asks the guard before it passes anything on, and tells it what it has passed on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,14 +30,31 @@ use tokio_util::sync::CancellationToken;
 use super::applied_changes::{AppliedChanges, Change};
 use super::guard_files::GuardFiles;
 use super::guard_recorder::GuardRecorder;
-use super::policy_copy::PolicyCopy;
+use super::policy_copy::{Checks, Comparison, PolicyCopy};
 use super::stored_history::StoredHistory;
 
-/// What the rules of the cluster would open, in the report of a host that keeps its rules only because of its handover.
-const OPENS_NOTHING: &str = "nothing, but they lack rules that this host has brought along";
+/// Why a host keeps its last rules.
+enum HoldReason {
+    /// The text names what the store would open.
+    Opens(String),
+    /// The store lacks rules that the host has brought along to its cluster.
+    LacksOwnRules,
+    /// The store could lock somebody out.
+    ClosesSsh,
+}
 
-/// The same for a host that keeps its rules only because those of the cluster could lock somebody out.
-const NARROWS_SSH: &str = "nothing, but they close SSH for some clients";
+impl HoldReason {
+    /// The text that follows "would open". Version 0.6.0 knows no other reason for a hold, and prints this text for each.
+    fn into_opens(self) -> String {
+        match self {
+            HoldReason::Opens(names) => names,
+            HoldReason::LacksOwnRules => {
+                "nothing, but they lack rules that this host has brought along".to_owned()
+            }
+            HoldReason::ClosesSsh => "nothing, but they close SSH for some clients".to_owned(),
+        }
+    }
+}
 
 /// This node in its cluster.
 #[derive(Clone, Copy)]
@@ -165,20 +182,21 @@ impl HistoryGuard {
 
         let next = PolicyCopy::of_list(&self.node_name, records, bans);
         let now = prepared::now(&self.store.reader);
-        match would_open(&self.files, &applied, &next, now).await {
-            Some(opens) => self.keep_rules(applied, opens).await.map(Some),
-            None if awaits_handover => self.keep_rules(applied, OPENS_NOTHING.to_owned()).await.map(Some),
-            None if self.is_lockout_possible(&applied, &next, is_current, now)? => {
-                self.keep_rules(applied, NARROWS_SSH.to_owned()).await.map(Some)
-            }
-            None => {
+        let must_keep_ssh = self.must_keep_ssh(&applied, is_current)?;
+
+        let reason = match compare(&self.files, &applied, &next, now, must_keep_ssh).await {
+            Comparison::Opens(openings) => HoldReason::Opens(names(&openings)),
+            _ if awaits_handover => HoldReason::LacksOwnRules,
+            Comparison::ClosesSsh => HoldReason::ClosesSsh,
+            Comparison::Harmless => {
                 tracing::info!(
                     "the store is new to this host, and closes at least as much as its last rules"
                 );
                 self.accept_store();
-                Ok(None)
+                return Ok(None);
             }
-        }
+        };
+        self.keep_rules(applied, reason).await.map(Some)
     }
 
     /// Checks the last changes, before events are passed on. A snapshot from the leader can replace the history at any time.
@@ -240,26 +258,17 @@ impl HistoryGuard {
         Ok(has_same_endpoint && applied.node == self.node_name)
     }
 
-    /// Whether the store has lost changes of this host, and would take SSH from a client. Nobody sees a plan of that step when a member
-    /// returns with an older disk, or when a later write ends the hold.
-    fn is_lockout_possible(
-        &self,
-        applied: &AppliedChanges,
-        next: &PolicyCopy,
-        is_current: bool,
-        now: Time,
-    ) -> Result<bool, Fatal> {
-        let has_lost_changes = if applied.cluster == self.cluster_id {
-            applied.are_missing(&self.store, is_current)?
+    /// Whether the store has lost changes of this host, and so must leave SSH as open as it is. Nobody sees a plan of that step when
+    /// a member returns with an older disk, or when a later write ends the hold. In a cluster that is new to the host, the plan of
+    /// the join or of a later write has shown each limit of SSH.
+    fn must_keep_ssh(&self, applied: &AppliedChanges, is_current: bool) -> Result<bool, Fatal> {
+        if applied.cluster == self.cluster_id {
+            applied.are_missing(&self.store, is_current)
         } else if let Some(last) = self.store.recovered_at(&applied.cluster)? {
-            last < applied.last_revision()
+            Ok(last < applied.last_revision())
         } else {
-            applied.is_lost && self.was_protected_before_join(applied)?
-        };
-
-        let loses_ssh =
-            || self.files.policy(applied).is_some_and(|enforced| enforced.loses_ssh_with(next, now));
-        Ok(has_lost_changes && off_runtime(loses_ssh))
+            Ok(applied.is_lost && self.was_protected_before_join(applied)?)
+        }
     }
 
     /// Whether the store had the endpoint of this host before it had this member, as a restored snapshot does.
@@ -274,7 +283,11 @@ impl HistoryGuard {
     }
 
     /// Records that this host keeps its rules, and returns its report.
-    async fn keep_rules(&self, mut applied: AppliedChanges, opens: String) -> Result<LostChanges, Fatal> {
+    async fn keep_rules(
+        &self,
+        mut applied: AppliedChanges,
+        reason: HoldReason,
+    ) -> Result<LostChanges, Fatal> {
         if !applied.is_lost {
             if applied.protection.is_none() {
                 applied.protection = self.protection_in_kernel().await;
@@ -291,7 +304,14 @@ impl HistoryGuard {
             kept.labels.retain(|key, _| key == OUTGOING || key == FORWARD);
         }
 
-        Ok(LostChanges { last_change: applied.last_time(), protection: applied.protection, opens })
+        let closes_ssh = matches!(reason, HoldReason::ClosesSsh);
+        let opens = reason.into_opens();
+        Ok(LostChanges {
+            last_change: applied.last_time(),
+            protection: applied.protection,
+            opens,
+            closes_ssh,
+        })
     }
 
     /// Without a record, `cluster resume` can only give the host a plain protection.
@@ -369,28 +389,41 @@ pub fn has_followed(data_dir: &Path, member: MemberId) -> bool {
     applied.is_some_and(|applied| applied.member == Some(member))
 }
 
-/// What the records of a snapshot would open on this host, whose node is stopped and has the name `node` in them.
-pub async fn opened_by_snapshot(files: &GuardFiles, node: &str, records: Vec<Record>) -> Option<String> {
+/// Why this host would keep its rules after a restore, as the words that follow "the snapshot would". Its node is stopped, and has the
+/// name `node` in the records of the snapshot.
+pub async fn objection_to_snapshot(files: &GuardFiles, node: &str, records: Vec<Record>) -> Option<String> {
     let now = OffsetDateTime::now_utc().into();
     let applied = files.changes().unwrap_or_else(|| AppliedChanges::unknown(now));
+    let snapshot = PolicyCopy::of_records(node, records);
+    let must_keep_ssh = applied.is_lost && snapshot.has_endpoint_of(applied.protection.as_ref());
 
-    would_open(files, &applied, &PolicyCopy::of_records(node, records), now).await
+    match compare(files, &applied, &snapshot, now, must_keep_ssh).await {
+        Comparison::Opens(openings) => Some(format!("open: {}", names(&openings))),
+        Comparison::ClosesSsh => Some("close SSH for some clients".to_owned()),
+        Comparison::Harmless => None,
+    }
 }
 
-/// Names what `next` would open on this host. `None` if it closes at least as much as the last rules.
-async fn would_open(
+/// Compares `next` with the last rules of this host.
+async fn compare(
     files: &GuardFiles,
     applied: &AppliedChanges,
     next: &PolicyCopy,
     now: Time,
-) -> Option<String> {
-    if !files.closes_anything().await {
-        return None;
+    must_keep_ssh: bool,
+) -> Comparison {
+    let checks = Checks { openings: files.closes_anything().await, ssh: must_keep_ssh };
+    if !checks.openings && !checks.ssh {
+        return Comparison::Harmless;
     }
 
-    let openings = off_runtime(|| match files.policy(applied) {
-        Some(enforced) => enforced.openings(next, now),
-        None => BTreeSet::from([Opening::Unknown]),
-    });
-    (!openings.is_empty()).then(|| first_names(openings.iter().map(Opening::to_string), NAMED_MAX))
+    off_runtime(|| match files.policy(applied) {
+        Some(enforced) => enforced.compare(next, now, checks),
+        None if checks.openings => Comparison::unknown(),
+        None => Comparison::Harmless,
+    })
+}
+
+fn names(openings: &BTreeSet<Opening>) -> String {
+    first_names(openings.iter().map(Opening::to_string), NAMED_MAX)
 }

@@ -36,6 +36,8 @@ pub struct LastRules {
     pub policy: PolicyCopy,
     /// What `cluster resume` puts back if the next store lacks it.
     pub protection: Option<KeptProtection>,
+    /// Whether the history guard holds the host.
+    pub is_held: bool,
 }
 
 /// Asks some hosts how their last rules differ from their store.
@@ -59,7 +61,7 @@ impl LastRules {
 
         let applied = files.changes()?;
         let policy = off_runtime(|| files.policy(&applied))?;
-        Some(LastRules { policy, protection: applied.protection })
+        Some(LastRules { policy, protection: applied.protection, is_held: applied.is_lost })
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use appliance_analysis::openings::{Opening, PolicyOfHost, narrows_ssh, openings};
 use appliance_analysis::tracer::Tracer;
+use appliance_cluster::host;
 use appliance_cluster::records::{ADDRESSES, MEMBERS, NETWORKS};
 use appliance_dataplane::Update;
 use appliance_registry::bans::{self, Bans};
@@ -13,6 +14,8 @@ use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
 use appliance_resources::blocks::ban::Ban;
 use appliance_resources::expiry::Time;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::{KeptProtection, Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -25,6 +28,27 @@ pub struct PolicyCopy {
     pub records: Vec<Record>,
     /// The bans are not among the records, which would need ten times the memory.
     pub bans: Vec<Ban>,
+}
+
+/// What a comparison of two copies looks for.
+#[derive(Clone, Copy)]
+pub(super) struct Checks {
+    pub(super) openings: bool,
+    pub(super) ssh: bool,
+}
+
+/// The first reason that a comparison has found against the later policy.
+pub(super) enum Comparison {
+    Opens(BTreeSet<Opening>),
+    ClosesSsh,
+    Harmless,
+}
+
+impl Comparison {
+    /// The result if the policies cannot be compared.
+    pub(super) fn unknown() -> Comparison {
+        Comparison::Opens([Opening::Unknown].into())
+    }
 }
 
 /// One line of a written copy.
@@ -80,6 +104,14 @@ impl PolicyCopy {
         self.records.push(record(key, value));
     }
 
+    /// Whether these records have the endpoint that has protected the host so far.
+    pub fn has_endpoint_of(&self, protection: Option<&KeptProtection>) -> bool {
+        let key =
+            protection.map(|kept| Key::from(ResourceKey::global(Kind::HostEndpoint, &kept.endpoint).path()));
+
+        key.is_some_and(|key| self.records.iter().any(|record| record.key == key))
+    }
+
     /// The call blocks.
     pub fn prepare(&self, now: Time) -> Arc<Tracer> {
         Prepared::new(Revision::ZERO, self.records.clone(), &Prepared::default(), now).tracer
@@ -90,18 +122,27 @@ impl PolicyCopy {
         PolicyOfHost { tracer, bans: &self.bans, node: &self.node }
     }
 
-    /// What this host would open if it enforced `next` instead. The call blocks.
-    pub(super) fn openings(&self, next: &PolicyCopy, now: Time) -> BTreeSet<Opening> {
-        let Ok(network) = appliance_host::network::read() else { return [Opening::Unknown].into() };
+    /// What would happen to this host if it enforced `next` instead. The call blocks.
+    pub(super) fn compare(&self, next: &PolicyCopy, now: Time, checks: Checks) -> Comparison {
+        let network = match appliance_host::network::read() {
+            Ok(network) => network,
+            Err(_) if checks.openings => return Comparison::unknown(),
+            Err(_) => HostNetwork::default(),
+        };
 
-        openings(self.of_host(&self.prepare(now)), next.of_host(&next.prepare(now)), &network, now)
-    }
+        let earlier = self.prepare(now);
+        let later = next.prepare(now);
+        let before = self.of_host(&earlier);
+        let after = next.of_host(&later);
 
-    /// Whether `next` would take SSH from a client of this host. The call blocks.
-    pub(super) fn loses_ssh_with(&self, next: &PolicyCopy, now: Time) -> bool {
-        let network = appliance_host::network::read().unwrap_or_default();
-
-        narrows_ssh(self.of_host(&self.prepare(now)), next.of_host(&next.prepare(now)), &network, now)
+        let found = if checks.openings { openings(before, after, &network, now) } else { BTreeSet::new() };
+        if !found.is_empty() {
+            Comparison::Opens(found)
+        } else if checks.ssh && narrows_ssh(before, after, &network, now, host::ssh_ports) {
+            Comparison::ClosesSsh
+        } else {
+            Comparison::Harmless
+        }
     }
 
     pub fn write(self, mut out: impl Write) -> io::Result<()> {

@@ -15,7 +15,6 @@ use appliance_registry::bans::Bans;
 use appliance_registry::bans::records::has_owner;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::registry::Registry;
-use appliance_resources::host::state::kept_rules_message;
 use appliance_resources::{Kind, LostChanges, Refusal, ResourceKey};
 use appliance_storage::{Event, Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
@@ -313,7 +312,7 @@ impl Syncer {
             return true;
         }
 
-        tracing::error!("{}", kept_rules_message(&lost.opens));
+        tracing::error!("{}", lost.message());
         self.held = Some(lost.clone());
         self.inputs.send(Input::Hold(Box::new(lost))).await.is_ok()
     }

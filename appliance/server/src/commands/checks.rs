@@ -51,7 +51,7 @@ pub(super) async fn run(
     if api.keeps_last_rules() {
         let message = Message::from(&api.options.node_name)
             .then(" keeps its last rules. It enforces this command ")
-            .then("when the cluster closes at least as much as they do, or after: ")
+            .then("when it follows the cluster again, at the latest after: ")
             .ctl("cluster resume");
         found.push(CommandWarning::new(WarningReason::NotEnforced, message));
     }

@@ -328,7 +328,7 @@ async fn wait_until_following(
         }
 
         let report = Report::read(&client.get(&report_path).await.unwrap_or_default());
-        let Some(LostChanges { opens, .. }) = report.lost_changes.as_deref() else { continue };
+        let Some(LostChanges { opens, closes_ssh, .. }) = report.lost_changes.as_deref() else { continue };
         // An older node reports neither what would open nor a consent.
         if !opens.is_empty()
             && !has_consent
@@ -336,8 +336,10 @@ async fn wait_until_following(
         {
             // `--discard` has no effect on a member that has followed its cluster.
             let or_discard = if is_new_member { ", or repeat the join with --discard" } else { "" };
+            let effect =
+                if *closes_ssh { "close SSH for some clients".to_owned() } else { format!("open {opens}") };
             return Err(format!(
-                "{} has joined, but keeps its last rules, because those of the cluster would open {opens}. It follows the cluster as soon \
+                "{} has joined, but keeps its last rules, because those of the cluster would {effect}. It follows the cluster as soon \
                  as that closes as much, so add its allow rules first. Then add its other rules, and run `appliance protect` for it. \
                  To give up its last rules, run `appliance cluster resume`{or_discard}",
                 member.name

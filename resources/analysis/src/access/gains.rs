@@ -3,10 +3,11 @@
 //! The cells and their decisions are those of an [`AccessChange`](super::AccessChange). They are not arranged as rows, so the limit for
 //! rows cannot make the result unknown for a change that closes many ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::address::Ranges;
 use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::TCP;
 
 use super::any_network::{AnyNetwork, forwarding_all};
 use super::cells::results;
@@ -18,6 +19,9 @@ use super::row::Way;
 use super::search::HostSearch;
 use super::state::State;
 use crate::tracer::Tracer;
+
+/// Chooses the packets to judge for the states before and after a change. `None` if no packet can gain anything.
+type FocusOf<'a> = &'a dyn Fn(&[State<'_>; 2]) -> Option<Focus>;
 
 /// What clients that are not blocked can do only after a change.
 #[derive(Default)]
@@ -32,21 +36,19 @@ pub(crate) struct Gains {
 
 impl Gains {
     pub(crate) fn new(tracers: [&Tracer; 2], host: &str, present: &HostNetwork) -> Gains {
-        let mut gains = Gains::default();
+        Gains::search(tracers, host, present, &Focus::on_opening)
+    }
 
-        let anywhere = AnyNetwork::new(host, present);
-        let states = tracers.map(|tracer| anywhere.state(tracer));
-        if let Some(focus) = Focus::on_opening(&states) {
-            gains.add(&anywhere.search(&states, &focus), &Way::ALL);
-        }
+    /// The gains at some TCP ports, and perhaps at others. Rules for other ports cannot make this search reach its limit.
+    pub(crate) fn at_tcp_ports(
+        tracers: [&Tracer; 2],
+        host: &str,
+        present: &HostNetwork,
+        ports: &BTreeSet<u16>,
+    ) -> Gains {
+        let on_ports = || Focus::on_ports(ports.iter().map(|port| (TCP, *port)));
 
-        // The path of a translated packet depends on the addresses and routes. While the host lacks these, our own NAT
-        // and the addresses of the endpoints are already known.
-        gains.add_translated(tracers, host, present);
-        let interfaces = tracers.iter().flat_map(|tracer| tracer.evaluator_of(host).policed_interfaces());
-        gains.add_translated(tracers, host, &assumed_network(interfaces.collect()));
-
-        gains
+        Gains::search(tracers, host, present, &|states| Focus::on_opening(states).map(|_| on_ports()))
     }
 
     /// The ports at which some client gains access, for each way that has such ports.
@@ -54,12 +56,36 @@ impl Gains {
         self.numbers.iter().map(|(way, numbers)| (*way, Ports::list(numbers)))
     }
 
-    fn add_translated(&mut self, tracers: [&Tracer; 2], host: &str, network: &HostNetwork) {
+    fn search(tracers: [&Tracer; 2], host: &str, present: &HostNetwork, focus: FocusOf<'_>) -> Gains {
+        let mut gains = Gains::default();
+
+        let anywhere = AnyNetwork::new(host, present);
+        let states = tracers.map(|tracer| anywhere.state(tracer));
+        if let Some(focus) = focus(&states) {
+            gains.add(&anywhere.search(&states, &focus), &Way::ALL);
+        }
+
+        // The path of a translated packet depends on the addresses and routes. While the host lacks these, our own NAT
+        // and the addresses of the endpoints are already known.
+        gains.add_translated(tracers, host, present, focus);
+        let interfaces = tracers.iter().flat_map(|tracer| tracer.evaluator_of(host).policed_interfaces());
+        gains.add_translated(tracers, host, &assumed_network(interfaces.collect()), focus);
+
+        gains
+    }
+
+    fn add_translated(
+        &mut self,
+        tracers: [&Tracer; 2],
+        host: &str,
+        network: &HostNetwork,
+        focus: FocusOf<'_>,
+    ) {
         let inventory = Inventory { network: forwarding_all(network), ..Inventory::default() };
         let states = tracers.map(|tracer| State::new(tracer, host, &inventory.network).without_blocks());
 
         if states.iter().any(|state| !state.network.nat.is_empty())
-            && let Some(focus) = Focus::on_opening(&states)
+            && let Some(focus) = focus(&states)
         {
             self.add(&HostSearch::new(host, &inventory, &states, &focus, &|| true), &[Way::Incoming]);
         }

@@ -202,3 +202,49 @@ fn repeated_block_does_not_end_a_hold_that_keeps_ssh_open() {
     eventually("the new reason", status, |status| status.contains("close SSH for some clients"));
     assert!(site.connects(ssh));
 }
+
+#[test]
+fn host_that_waits_after_its_join_loses_ssh_only_without_a_trial() {
+    let mut site = Site::new();
+    let ssh = situation_at(H2, LockOut);
+    site.cluster.nodes[H2].run();
+    site.succeed(H2, &format!("protect {PROTECT},{} --yes --now --wait", site.operator.ipv4));
+
+    let data_dir = site.cluster.nodes[H2].data_dir().display().to_string();
+    site.cluster.nodes[H2].stop();
+    site.succeed(H2, &format!("reset --yes --data-dir {data_dir}"));
+    site.join_as_replica();
+    site.wait_for_hold();
+
+    // The host does not try the change, so a new login proves nothing.
+    site.succeed(H1, &format!("protect h2 {PROTECT} --yes --confirm 5m --detach"));
+    site.sessions[H1] = site.open(situation_at(H1, LockOut)).expect("an open host");
+    let confirmed = site.script(H1, "appliance confirm");
+    assert!(confirmed.code != 0 && confirmed.err.contains("not all hosts have tried"), "{confirmed:?}");
+    site.succeed(H1, "trial abort");
+    assert!(site.connects(ssh));
+
+    let direct = site.script(H1, &format!("appliance protect h2 {PROTECT} --yes --now --wait"));
+    assert!(direct.code == 0 && direct.err.contains("can lock you out of h2"), "{direct:?}");
+    assert!(!site.connects(ssh));
+}
+
+#[test]
+fn second_restore_says_that_the_host_goes_on_waiting_for_ssh() {
+    let mut site = Site::new();
+    let ssh = resume(&mut site, LockOut).connection;
+
+    // This snapshot opens nothing.
+    site.succeed(H1, "block 203.0.113.7");
+    fs::remove_file(site.file("snapshot")).expect("the first snapshot");
+    site.succeed(H1, &format!("snapshot save {}", site.file("snapshot")));
+    site.cluster.nodes[H1].stop();
+
+    let restored = site.script(H1, &site.restore_line());
+    assert_eq!(restored.code, 0, "{restored:?}");
+    assert_has(&restored.err, &["will keep its last rules, because the snapshot would close SSH"]);
+
+    site.cluster.nodes[H1].run();
+    site.wait_for_hold();
+    assert!(site.connects(ssh));
+}

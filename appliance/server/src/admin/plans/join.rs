@@ -84,5 +84,5 @@ async fn last_rules(api: &Api) -> Result<Option<LastRules>, ApiError> {
     let registry = &api.registry;
     let policy =
         off_runtime(|| PolicyCopy::of_store(&cluster.node_name, registry.reader(), registry.bans()))?;
-    Ok(Some(LastRules { policy, protection: None }))
+    Ok(Some(LastRules { policy, ..LastRules::default() }))
 }
