@@ -277,9 +277,10 @@ impl HistoryGuard {
         let endpoint = self.store.endpoint(&kept.endpoint)?;
         let member = self.store.reader.get(&records::member_key(self.member))?;
 
-        Ok(endpoint
-            .zip(member)
-            .is_some_and(|(endpoint, member)| endpoint.create_revision < member.create_revision))
+        // The first member of a restored cluster writes its record only after its start.
+        Ok(endpoint.is_some_and(|endpoint| {
+            member.is_none_or(|member| endpoint.create_revision < member.create_revision)
+        }))
     }
 
     /// Records that this host keeps its rules, and returns its report.
