@@ -66,7 +66,10 @@ fn site_of_admits_one_site_and_follows_its_address() {
     assert!(!reaches(site));
     site.node.run();
     cluster.eventually("the rule to follow", || reaches(site), |reaches| *reaches);
-    assert!(!tcp(&site.router.namespace, server.ipv4.into(), 8055));
+
+    // A set gets its new members first, and loses the old ones in a later transaction.
+    let stranger_reaches = || tcp(&site.router.namespace, server.ipv4.into(), 8055);
+    cluster.eventually("the old address to lose its access", stranger_reaches, |reaches| !reaches);
 }
 
 #[test]
