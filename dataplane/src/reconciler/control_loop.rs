@@ -24,7 +24,7 @@ use crate::policy::desired::{REFRESH_INTERVAL, Structure};
 use crate::policy::{Calculator, Desired, Update};
 use crate::reconciler::dns::Dns;
 use crate::reconciler::drift::{Drift, PAUSE_MAX};
-use crate::reconciler::enforcer::{ChangedBy, Enforcer};
+use crate::reconciler::enforcer::Enforcer;
 use crate::reconciler::foreign_drops::ForeignDrops;
 use crate::reconciler::listing::Listing;
 use crate::reconciler::live_trace::LiveTrace;
@@ -127,8 +127,8 @@ pub(crate) struct ControlLoop<N> {
     /// When the packets for staged policies are counted; `None` without such policies.
     count_at: Option<Instant>,
     /// How often the whole table is compared with the kernel.
-    refresh_interval: Option<Duration>,
-    refresh_at: Option<Instant>,
+    pub(super) refresh_interval: Option<Duration>,
+    pub(super) refresh_at: Option<Instant>,
     /// When the table is compared earlier, because another process may have changed it again.
     pub(super) recheck_at: Option<Instant>,
     pub(super) drift: Drift,
@@ -496,44 +496,12 @@ impl<N: Nft> ControlLoop<N> {
         }
     }
 
-    /// Compares the table after another process may have changed it.
-    async fn on_foreign_change(&mut self, changed_by: Option<ChangedBy>) {
-        let Some(changed_by) = changed_by else { return };
-        self.drift.add_process(changed_by);
-        tokio::time::sleep(self.drift.pause()).await;
-        let events = self.enforcer.drain();
-        if let Some(changed_by) = self.enforcer.foreign_change(&events) {
-            self.drift.add_process(changed_by);
-        }
-        self.audit().await;
-    }
-
     /// Notes a change that the kernel gets next, and that must be saved within `delay`.
     async fn record_revision(&mut self, delay: Duration) {
         self.save_timer.on_change(delay);
 
         if let Some(writer) = &mut self.writer {
             writer.record_revision(self.durable_revision).await;
-        }
-    }
-
-    /// Lists the table and undoes changes by other processes.
-    async fn audit(&mut self) {
-        self.recheck_at = None;
-        self.schedule_refresh();
-        if self.wanted.is_none() {
-            return self.keep_last_ruleset().await;
-        }
-        match self.enforcer.audit().await {
-            Ok(found) => {
-                let is_new = !found.is_empty();
-                self.drift.add(found);
-                if is_new {
-                    warn!("another process changed the table, undoing it: {}", self.drift);
-                    self.enforce().await;
-                }
-            }
-            Err(error) => self.on_failed(&error),
         }
     }
 
@@ -550,10 +518,6 @@ impl<N: Nft> ControlLoop<N> {
         if wanted.rendered.policies.has_staged() {
             self.count_at = Some(Instant::now() + COUNT_INTERVAL);
         }
-    }
-
-    fn schedule_refresh(&mut self) {
-        self.refresh_at = self.refresh_interval.and_then(|interval| Instant::now().checked_add(interval));
     }
 
     fn save(&mut self) {

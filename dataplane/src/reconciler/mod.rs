@@ -4,11 +4,12 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! `save_timer` decides when the ruleset is saved, and `before_sync` keeps that ruleset until store and interfaces are known.
-//! `drift` collects changes by other processes for the report. `live_trace` and `foreign_drops` add the chains that trace
+//! `audit` undoes changes by other processes, and `drift` collects them for the report. `live_trace` and `foreign_drops` add the chains that trace
 //! real packets, `local_rules` those that only this host has, and `dns` what rules by name need. `nat` adjusts the settings
 //! of the host to its NAT rules, and `nat_steps` calls it from the loop. `past_docker` runs beside the loop, and keeps our
 //! rules in iptables.
 
+mod audit;
 mod before_sync;
 mod control_loop;
 mod disarmed;
