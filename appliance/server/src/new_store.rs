@@ -13,11 +13,10 @@ use appliance_agent::connections::login_access::Access;
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Search};
 use appliance_agent::dns_names::Names;
 use appliance_agent::enforce::last_rules::LastRules;
-use appliance_agent::enforce::policy_copy::PolicyCopy;
+use appliance_agent::enforce::policy_copy::{Checks, Comparison, PolicyCopy};
 use appliance_agent::{own_network, services};
 use appliance_analysis::access::Unknown;
 use appliance_analysis::evaluator::{Changes, Host};
-use appliance_analysis::openings::{narrows_ssh, openings};
 use appliance_analysis::prepared_source::PreparedSource;
 use appliance_analysis::replacement::Replacement;
 use appliance_analysis::tracer::Tracer;
@@ -211,12 +210,11 @@ impl NewStore {
         let name = &self.policy.node;
 
         // This is the decision of the history guard.
-        let before = last.of_host(&earlier);
-        let after = self.policy.of_host(&next);
-        let opens = || !openings(before, after, network, own.now).is_empty();
         let must_keep_ssh = *was_held && self.policy.has_endpoint_of(protection.as_ref());
-        let closes_ssh = || must_keep_ssh && narrows_ssh(before, after, network, own.now, host::ssh_ports);
-        let is_held = !self.has_consent && (opens() || closes_ssh());
+        let checks = Checks { openings: true, ssh: must_keep_ssh };
+        let compare =
+            || Comparison::new(last.of_host(&earlier), self.policy.of_host(&next), network, own.now, checks);
+        let is_held = !self.has_consent && !matches!(compare(), Comparison::Harmless);
         if is_held {
             warnings.push(CommandWarning::new(WarningReason::Kept, HELD));
         }

@@ -13,7 +13,6 @@ use appliance_resources::name_list::NAMED_MAX;
 use appliance_resources::nat::Nat;
 use appliance_resources::network::{HostNetwork, Interface};
 use appliance_resources::packet::TCP;
-use appliance_resources::protection::{Ssh, configuration_key};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ProtocolName, parse_net};
 
 pub use crate::access::Way;
@@ -87,9 +86,9 @@ pub fn narrows_ssh(
     now: Time,
     find_ports: impl FnOnce() -> BTreeSet<u16>,
 ) -> bool {
-    let mut ssh_ports = recorded_ssh_ports(before);
+    let mut ssh_ports = before.tracer.ssh_of(before.node).ports;
     if ssh_ports.is_empty() {
-        ssh_ports = &find_ports() | &recorded_ssh_ports(after);
+        ssh_ports = &find_ports() | &after.tracer.ssh_of(after.node).ports;
     }
 
     let renamed = with_later_name(before, after, now);
@@ -110,13 +109,6 @@ pub fn narrows_ssh(
     let ends = |policy| future_ends_at_ports(policy, &ssh_ports, now);
     let samples = SampleTimes::new(&ends(after), &ends(before), now);
     !samples.is_complete || samples.times.into_iter().any(loses_ssh_at)
-}
-
-fn recorded_ssh_ports(policy: PolicyOfHost<'_>) -> BTreeSet<u16> {
-    match policy.tracer.object(&configuration_key(policy.node)) {
-        Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own).ports,
-        _ => BTreeSet::new(),
-    }
 }
 
 /// The ends of the host's NAT, and of its policies that have a rule for one of these ports.

@@ -7,11 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use appliance_analysis::tracer::{Delivery, Peer, Question, Tracer};
 use appliance_protocol::queries::login_check::Login;
+use appliance_resources::Message;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 use appliance_resources::packet::{self, CLIENT_PORT, Path, TCP, UDP};
-use appliance_resources::protection::{SSH_PORT, Ssh, configuration_key};
+use appliance_resources::protection::SSH_PORT;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Message};
 
 use super::login_cause;
 use super::tunnel::{Opening, any_client};
@@ -317,10 +317,7 @@ impl Loss<'_> {
 
 /// The ports that `protect` has found, before the change or else with it.
 fn ssh_ports(before: &Tracer, after: &Tracer, host: &str) -> BTreeSet<u16> {
-    let stored = |cluster: &Tracer| match cluster.object(&configuration_key(host))? {
-        AnyResource::FelixConfiguration(own) => Some(Ssh::of(own).ports).filter(|ports| !ports.is_empty()),
-        _ => None,
-    };
+    let stored = |cluster: &Tracer| Some(cluster.ssh_of(host).ports).filter(|ports| !ports.is_empty());
     stored(before).or_else(|| stored(after)).unwrap_or_else(|| [SSH_PORT].into())
 }
 

@@ -12,13 +12,15 @@ use appliance_dataplane::Update;
 use appliance_registry::bans::{self, Bans};
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
+use appliance_resources::KeptProtection;
 use appliance_resources::blocks::ban::Ban;
 use appliance_resources::expiry::Time;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{KeptProtection, Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+
+use super::stored_history::endpoint_key;
 
 /// The records that decide about the packets of a host.
 #[derive(Default)]
@@ -32,19 +34,40 @@ pub struct PolicyCopy {
 
 /// What a comparison of two copies looks for.
 #[derive(Clone, Copy)]
-pub(super) struct Checks {
-    pub(super) openings: bool,
-    pub(super) ssh: bool,
+pub struct Checks {
+    /// Connections that only the later policy admits.
+    pub openings: bool,
+    /// Clients that lose SSH.
+    pub ssh: bool,
 }
 
 /// The first reason that a comparison has found against the later policy.
-pub(super) enum Comparison {
+pub enum Comparison {
     Opens(BTreeSet<Opening>),
     ClosesSsh,
     Harmless,
 }
 
 impl Comparison {
+    /// Compares two policies of this host, for the history guard and for the plans that predict it. The call blocks.
+    pub fn new(
+        before: PolicyOfHost<'_>,
+        after: PolicyOfHost<'_>,
+        network: &HostNetwork,
+        now: Time,
+        checks: Checks,
+    ) -> Comparison {
+        let found = if checks.openings { openings(before, after, network, now) } else { BTreeSet::new() };
+
+        if !found.is_empty() {
+            Comparison::Opens(found)
+        } else if checks.ssh && narrows_ssh(before, after, network, now, host::ssh_ports) {
+            Comparison::ClosesSsh
+        } else {
+            Comparison::Harmless
+        }
+    }
+
     /// The result if the policies cannot be compared.
     pub(super) fn unknown() -> Comparison {
         Comparison::Opens([Opening::Unknown].into())
@@ -106,10 +129,10 @@ impl PolicyCopy {
 
     /// Whether these records have the endpoint that has protected the host so far.
     pub fn has_endpoint_of(&self, protection: Option<&KeptProtection>) -> bool {
-        let key =
-            protection.map(|kept| Key::from(ResourceKey::global(Kind::HostEndpoint, &kept.endpoint).path()));
+        let Some(kept) = protection else { return false };
+        let key = endpoint_key(&kept.endpoint);
 
-        key.is_some_and(|key| self.records.iter().any(|record| record.key == key))
+        self.records.iter().any(|record| record.key == key)
     }
 
     /// The call blocks.
@@ -132,17 +155,7 @@ impl PolicyCopy {
 
         let earlier = self.prepare(now);
         let later = next.prepare(now);
-        let before = self.of_host(&earlier);
-        let after = next.of_host(&later);
-
-        let found = if checks.openings { openings(before, after, &network, now) } else { BTreeSet::new() };
-        if !found.is_empty() {
-            Comparison::Opens(found)
-        } else if checks.ssh && narrows_ssh(before, after, &network, now, host::ssh_ports) {
-            Comparison::ClosesSsh
-        } else {
-            Comparison::Harmless
-        }
+        Comparison::new(self.of_host(&earlier), next.of_host(&later), &network, now, checks)
     }
 
     pub fn write(self, mut out: impl Write) -> io::Result<()> {

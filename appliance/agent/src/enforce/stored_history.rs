@@ -95,6 +95,6 @@ impl ClusterHistory for StoredHistory {
     }
 }
 
-fn endpoint_key(name: &str) -> Key {
+pub(super) fn endpoint_key(name: &str) -> Key {
     Key::from(ResourceKey::global(Kind::HostEndpoint, name).path())
 }

@@ -28,8 +28,10 @@ pub(crate) async fn run(yes: bool, env: &mut Environment) -> Result<ExitStatus, 
 
     // What a host has reported leaves out the protection that this command puts back, so a person gets only the plan if there is one.
     let has_shown_plan = untried.is_complete && env.console.screen().is_some();
-    for (host, opens) in preview.opens.iter().filter(|_| !has_shown_plan) {
-        env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
+    if !has_shown_plan {
+        for (host, opens) in &preview.opens {
+            env.console.err(format!("On {host}, the present rules of the cluster would allow: {opens}\n"));
+        }
     }
 
     let question =

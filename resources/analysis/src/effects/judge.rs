@@ -3,10 +3,10 @@
 use appliance_planner::as_command::is_shared;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path, TCP, UDP};
-use appliance_resources::protection::{DNS_PORT, LOCAL_TIER, SSH_PORT, Ssh, configuration_key};
+use appliance_resources::protection::{DNS_PORT, LOCAL_TIER, SSH_PORT, Ssh};
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{Action, AnyResource, ResourceKey};
+use appliance_resources::{Action, ResourceKey};
 
 use super::conflicts::Conflict;
 use super::finding::{Cause, Exemption, Finding, Obstacle};
@@ -46,10 +46,7 @@ impl<'a> Judge<'a> {
         let last = states.len() - 1;
         let cluster = states[last];
 
-        let mut ssh = match cluster.objects().get(&configuration_key(host)) {
-            Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
-            _ => Ssh::default(),
-        };
+        let mut ssh = cluster.ssh_of(host);
         if ssh.ports.is_empty() {
             ssh.ports.insert(SSH_PORT);
         }

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use appliance_resources::address::{Family, partition};
 use appliance_resources::nat::{Nat, PortForward};
 use appliance_resources::packet::{CLIENT_PORT, Message, Path, TCP};
-use appliance_resources::protection::{SSH_PORT, Ssh, configuration_key};
+use appliance_resources::protection::{SSH_PORT, Ssh};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, PolicyType, Port, Rule, is_visible_to_others, parse_net};
 use ipnet::IpNet;
@@ -311,10 +311,7 @@ fn with_links(state: &Tracer, host: &str, mut addresses: Vec<IpAddr>) -> Vec<IpA
 }
 
 fn ssh_of(state: &Tracer, host: &str, found: &FoundPorts) -> Ssh {
-    let mut ssh = match state.object(&configuration_key(host)) {
-        Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
-        _ => Ssh::default(),
-    };
+    let mut ssh = state.ssh_of(host);
 
     ssh.ports.extend(found.get(host).into_iter().flatten());
     if ssh.ports.is_empty() {

@@ -41,6 +41,7 @@ use appliance_resources::host::nat::NatRule;
 use appliance_resources::nat::{Nat, admission};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::{self, end_observation, endpoint_key};
+use appliance_resources::protection::{Ssh, configuration_key};
 use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey};
 
 pub(crate) use self::answer::steps;
@@ -252,6 +253,14 @@ impl Tracer {
     /// The object with this key.
     pub fn object(&self, key: &ResourceKey) -> Option<&AnyResource> {
         self.objects().get(key)
+    }
+
+    /// What `protect` has recorded about the SSH server of a host. It has no ports if the host was not protected by that command.
+    pub fn ssh_of(&self, host: &str) -> Ssh {
+        match self.object(&configuration_key(host)) {
+            Some(AnyResource::FelixConfiguration(own)) => Ssh::of(own),
+            _ => Ssh::default(),
+        }
     }
 }
 
