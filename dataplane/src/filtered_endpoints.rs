@@ -53,7 +53,7 @@ pub(crate) fn closes_anything(text: &str) -> bool {
 }
 
 /// The lines that are in force. A trial does not count, because it ends by itself.
-fn lasting_lines(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn lasting_lines(text: &str) -> impl Iterator<Item = &str> {
     let active = if is_dormant(text) { "" } else { text };
 
     let mut in_trial = false;

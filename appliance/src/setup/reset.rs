@@ -19,7 +19,7 @@ const BOOT_COPY: &str = "/var/lib/appliance-boot";
 /// The warnings for a gateway.
 const NAT_ENDS: &str = "the port forwards and the masquerading of this host end, so the machines behind it lose those connections";
 const NAT_ENDS_AT_BOOT: &str = "the port forwards and the masquerading of this host end at the next boot, unless net.ipv4.ip_forward \
-    is set. Only a node that has these rules switches forwarding on for them";
+    is set, or a node runs here and keeps these rules, as it does while it waits to join a cluster";
 
 /// The arguments of `reset`.
 #[derive(Debug, clap::Args)]

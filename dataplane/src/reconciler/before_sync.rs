@@ -32,6 +32,8 @@ impl<N: Nft> ControlLoop<N> {
             return;
         }
 
+        self.nat_host.iter_mut().for_each(|host| host.kept.forget_table());
+
         let adopted = self.earlier_listing.take().and_then(|Listing { generation, table, is_intact }| {
             self.enforcer.adopt_listing(generation, table).then_some(is_intact)
         });

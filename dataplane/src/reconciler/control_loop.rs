@@ -284,6 +284,7 @@ impl<N: Nft> ControlLoop<N> {
                 self.check_dns().await;
                 let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
                 self.on_foreign_change(changed_by).await;
+                self.forward_for_last_ruleset().await;
             }
             Wake::Audit => self.audit().await,
             Wake::Retry => self.enforce().await,

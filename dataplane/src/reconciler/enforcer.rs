@@ -105,6 +105,12 @@ impl<N: Nft> Enforcer<N> {
         self.run(vec![operations]).await.inspect_err(|_| self.mark_stale())
     }
 
+    /// The table in the kernel, unless it must be listed again.
+    pub(crate) fn known_table(&self) -> Option<&Actual> {
+        let TableCache::Valid(actual) = &self.cache else { return None };
+        Some(actual)
+    }
+
     /// Whether the table is known to have this set.
     pub(crate) fn has_set(&self, name: &str) -> bool {
         matches!(&self.cache, TableCache::Valid(actual) if actual.sets.contains_key(name))

@@ -6,8 +6,8 @@
 //! `save_timer` decides when the ruleset is saved, and `before_sync` keeps that ruleset until store and interfaces are known.
 //! `audit` undoes changes by other processes, and `drift` collects them for the report. `live_trace` and `foreign_drops` add the chains that trace
 //! real packets, `local_rules` those that only this host has, and `dns` what rules by name need. `nat` adjusts the settings
-//! of the host to its NAT rules, and `nat_steps` calls it from the loop. `past_docker` runs beside the loop, and keeps our
-//! rules in iptables.
+//! of the host to its NAT rules, and `nat_steps` calls it from the loop. `kept_forwarding` does so for the last ruleset,
+//! whose NAT `listed_guard` reads. `past_docker` runs beside the loop, and keeps our rules in iptables.
 
 mod audit;
 mod before_sync;
@@ -18,7 +18,9 @@ mod drift;
 mod enforcer;
 mod foreign_drops;
 mod full_limits;
+mod kept_forwarding;
 mod kernel_change;
+mod listed_guard;
 mod listing;
 mod live_trace;
 mod local_rules;
@@ -221,8 +223,9 @@ pub async fn keep_last_ruleset(options: Options, released: impl Future<Output = 
     let (_inputs_sender, inputs) = mpsc::channel(1);
     let (_interfaces_sender, interfaces) = watch::channel(None);
     let (report, _) = watch::channel(Report::default());
-    let (_iptables, keeping_iptables) = past_docker::task(options.table.clone());
+    let (iptables, keeping_iptables) = past_docker::task(options.table.clone());
     let mut control_loop = ControlLoop::new(options, kernel, report);
+    control_loop.nat_host = Some(NatHost::new(iptables));
 
     tokio::select! {
         () = control_loop.run(inputs, interfaces, std::future::pending()) => {}

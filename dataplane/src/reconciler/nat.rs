@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::connections::stale_nat::NatChange;
+use crate::reconciler::kept_forwarding::KeptForwarding;
 use crate::reconciler::past_docker::IptablesTask;
 use crate::rule_renderer::nat::{Guard, NatOptions};
 
@@ -33,6 +34,7 @@ const BOUND_SOCKETS_MAX: usize = 256;
 /// The host of a node that enforces in a real kernel.
 pub(super) struct NatHost {
     pub(super) iptables: IptablesTask,
+    pub(super) kept: KeptForwarding,
     interfaces: Interfaces,
     /// Whether no interface has our tag. Then a host without NAT needs no further look at its settings.
     has_no_tag: bool,
@@ -56,6 +58,7 @@ impl NatHost {
     pub(super) fn new(iptables: IptablesTask) -> NatHost {
         NatHost {
             iptables,
+            kept: KeptForwarding::default(),
             interfaces: Interfaces::default(),
             has_no_tag: false,
             compared: Some(Vec::new()),

@@ -19,6 +19,13 @@ impl<N: Nft> ControlLoop<N> {
         }
     }
 
+    /// Adjusts the host to the NAT of the last ruleset, as long as there is no wanted table.
+    pub(super) async fn forward_for_last_ruleset(&mut self) {
+        if let (Some(host), None) = (&mut self.nat_host, &self.wanted) {
+            host.kept.update(&mut self.enforcer).await;
+        }
+    }
+
     /// Returns whether the table needs other rules for NAT or IPVS. Settings, sockets and services change without an event, so this
     /// runs each second too.
     pub(super) async fn update_host_options(&mut self) -> bool {

@@ -38,6 +38,9 @@ const POSTROUTING: &str = "nat-postrouting";
 /// A table with NAT has one of these chains.
 pub(crate) const NAT_HOOKS: [&str; 2] = [PREROUTING, POSTROUTING];
 
+/// The chain that has the [`Guard`].
+pub(crate) const FORWARD: &str = "nat-forward";
+
 const PORTS: &str = "nat/ports";
 const TO_TARGET: &str = "nat/to_target";
 
@@ -370,7 +373,7 @@ fn add_forward_chain(table: &mut Table<'_>, to_targets: &[Vec<Expr>], masquerade
     }
 
     let priority = FORWARD_PRIORITY + ipvs::delay(table, HookPoint::Forward);
-    add_chain(table, "nat-forward", Some(Hook::filter(HookPoint::Forward, priority)), rules);
+    add_chain(table, FORWARD, Some(Hook::filter(HookPoint::Forward, priority)), rules);
 }
 
 /// The matches for the later packets of connections that the guard has admitted. It must not accept every reply: if only one

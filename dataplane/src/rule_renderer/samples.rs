@@ -17,7 +17,7 @@ use crate::nft::{Chain, Expr, Family, Interim, LogPrefix, Op, Per, RateLimit, Ru
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
-const DENIED: &str = "denied";
+pub(crate) const DENIED: &str = "denied";
 const REJECTED: &str = "rejected";
 
 /// The label of their counters.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod forwarding;
+mod kept_rules;
 mod ordinary_rule;
 mod other_programs;
 mod running_flows;
