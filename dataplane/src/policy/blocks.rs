@@ -14,12 +14,17 @@ use crate::nft::{ByFamily, Element, Elements, Family, Set, SetKind};
 use crate::policy::desired::{Blocked, SetId};
 use crate::policy::prefix_set::{PrefixSet, is_address, members_of};
 
+/// In the name of a set, this is followed by the end of its blocks.
+const UNTIL: &str = "until_";
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Blocks {
     /// The members of all sets, by their end and by whether they are single addresses. No set is empty.
     sets: BTreeMap<(Blocked, bool), ByFamily<PrefixSet>>,
     /// The addresses of the bans, by their owner and their end. Ends are rounded, so there are few.
     bans: BTreeMap<String, BTreeMap<Option<Time>, Elements>>,
+    /// The bans that the store may lack.
+    kept: Vec<Ban>,
 }
 
 impl Blocks {
@@ -56,6 +61,16 @@ impl Blocks {
             for net in nets.iter().filter_map(Element::net) {
                 self.change(net, end, PrefixSet::remove);
             }
+        }
+    }
+
+    /// Replaces the bans that apply whatever the store has.
+    pub(crate) fn set_kept(&mut self, bans: Vec<Ban>) {
+        for ban in &bans {
+            self.change(ban.net, ban.end, PrefixSet::add);
+        }
+        for ban in std::mem::replace(&mut self.kept, bans) {
+            self.change(ban.net, ban.end, PrefixSet::remove);
         }
     }
 
@@ -97,11 +112,16 @@ impl Blocks {
     }
 }
 
+/// The end in the name of a set of blocked addresses, if it has one.
+pub(crate) fn end_in_name(set: &str) -> Option<Time> {
+    Some(Time(set.rsplit_once(UNTIL)?.1.parse().ok()?))
+}
+
 fn id(blocked: Blocked, are_addresses: bool) -> SetId {
     let end = match blocked {
         Blocked::Always => "always".to_owned(),
         Blocked::Timed => "timed".to_owned(),
-        Blocked::Until(end) => format!("until_{}", end.0),
+        Blocked::Until(end) => format!("{UNTIL}{}", end.0),
     };
     SetId(format!("b:{}_{end}", if are_addresses { "addresses" } else { "nets" }).into())
 }

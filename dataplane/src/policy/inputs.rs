@@ -33,6 +33,8 @@ pub enum Update {
     },
     /// No ban exists, except those of the following updates.
     NoBans,
+    /// These bans are enforced beside those of the store, and replace the last such list.
+    KeptBans(Vec<Ban>),
     /// The resource does not exist or cannot be decoded.
     Deleted(ResourceKey),
     /// What a host reports about its interfaces.

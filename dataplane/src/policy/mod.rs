@@ -22,7 +22,7 @@
 
 mod active_policies;
 pub(crate) mod bindings;
-mod blocks;
+pub(crate) mod blocks;
 pub mod desired;
 mod desired_report;
 mod domains;
@@ -159,6 +159,10 @@ impl Calculator {
             Update::NoBans => {
                 self.changed = self.changed.max(Changed::Members);
                 return self.blocks.remove_bans();
+            }
+            Update::KeptBans(bans) => {
+                self.changed = self.changed.max(Changed::Members);
+                return self.blocks.set_kept(bans);
             }
             Update::Deleted(key) => (key, None, None),
             Update::Addresses { node, interfaces } => return self.on_addresses(&node, interfaces),

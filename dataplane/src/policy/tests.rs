@@ -467,7 +467,7 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
                 current.insert(ResourceKey::global(Kind::GlobalNetworkSet, name), update.clone())
             }
             Update::Deleted(key) => current.remove(key),
-            Update::NoBans => unreachable!("the generator deletes bans one by one"),
+            Update::NoBans | Update::KeptBans(_) => unreachable!("the generator deletes bans one by one"),
             // No resource has this key.
             Update::Addresses { node, .. } => {
                 current.insert(ResourceKey::global(Kind::NodeReport, node), update.clone())

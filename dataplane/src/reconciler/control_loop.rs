@@ -139,6 +139,8 @@ pub(crate) struct ControlLoop<N> {
     /// Whether the table at the start was compared with the saved ruleset.
     pub(super) compared_with_disk: bool,
     pub(super) earlier_listing: Option<Listing>,
+    /// Whether the calculation waits for the bans in the kernel.
+    needs_kernel_bans: bool,
 }
 
 impl<N: Nft> ControlLoop<N> {
@@ -182,6 +184,7 @@ impl<N: Nft> ControlLoop<N> {
             armed_at: None,
             compared_with_disk: false,
             earlier_listing: options.listing,
+            needs_kernel_bans: false,
         }
     }
 
@@ -313,6 +316,10 @@ impl<N: Nft> ControlLoop<N> {
                 let table = matches!(self.state, State::Enforced).then_some(self.render.table.as_str());
                 return self.live_trace.on_command(id, command, &reply, table);
             }
+            Input::KeepBans(keeps) => {
+                self.needs_kernel_bans = keeps;
+                return self.on_updates(vec![Update::KeptBans(Vec::new())]);
+            }
             Input::Hold(lost) => return self.reporter.lost_changes(Some(lost)),
             Input::InSync { revision } => {
                 // After lost changes, the revisions of the store can be lower than the last enforced one.
@@ -388,6 +395,14 @@ impl<N: Nft> ControlLoop<N> {
 
     /// Enforces the new policy, if the last changes led to one.
     async fn apply_changes(&mut self, has_only_bans: bool) {
+        if self.needs_kernel_bans {
+            match self.bans_in_kernel().await {
+                Ok(bans) => self.on_updates(vec![Update::KeptBans(bans)]),
+                Err(error) => return self.reporter.failed(error.to_string()),
+            }
+            self.needs_kernel_bans = false;
+        }
+
         let desired = self.calculator.flush();
         let (stored_changed, mut replaced) = (desired.is_some(), None);
         if let Some(desired) = desired {

@@ -4,6 +4,7 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! `save_timer` decides when the ruleset is saved, and `before_sync` keeps that ruleset until store and interfaces are known.
+//! `kept_bans` keeps its timed bans for longer, if the store may lack them.
 //! `audit` undoes changes by other processes, and `drift` collects them for the report. `live_trace` and `foreign_drops` add the chains that trace
 //! real packets, `local_rules` those that only this host has, and `dns` what rules by name need. `nat` adjusts the settings
 //! of the host to its NAT rules, and `nat_steps` calls it from the loop. `kept_forwarding` does so for the last ruleset,
@@ -18,6 +19,7 @@ mod drift;
 mod enforcer;
 mod foreign_drops;
 mod full_limits;
+mod kept_bans;
 mod kept_forwarding;
 mod kernel_change;
 mod listed_guard;
@@ -84,6 +86,8 @@ pub enum Input {
         /// The revision of the store.
         revision: u64,
     },
+    /// With `true` before the first [`Input::InSync`], the timed bans in the kernel stay in force. With `false`, only the store counts again.
+    KeepBans(bool),
     /// The store lacks changes that this host has enforced. Nothing more arrives until the next [`Input::InSync`].
     Hold(Box<LostChanges>),
     /// A command for a trace of real packets.

@@ -110,7 +110,7 @@ impl Trials {
             Update::Ban { name, .. } => {
                 running.keys.contains(&ResourceKey::global(Kind::GlobalNetworkSet, name))
             }
-            Update::Addresses { .. } | Update::NoBans => false,
+            Update::Addresses { .. } | Update::NoBans | Update::KeptBans(_) => false,
         };
         if !is_overridden {
             running.calculator.on_update(update.clone());

@@ -54,6 +54,11 @@ pub(crate) fn with_timer(mut object: AnyResource, timer: u16) -> AnyResource {
     object
 }
 
+/// Whether an end stands for a timer, and not for a time.
+pub(crate) fn is_timer(end: Time) -> bool {
+    u16::try_from(end.0).is_ok()
+}
+
 /// The name of the set of a timer.
 pub(crate) fn set(timer: u16) -> String {
     format!("timer_{timer}")

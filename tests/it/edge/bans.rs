@@ -102,4 +102,58 @@ fn device_that_has_lost_bans_still_enforces_its_own_copy_without_the_cluster() {
     let block = || ctl(&cluster.nodes[DEVICE], &format!("block {} --local --for 1h", client.ipv4));
     eventually("a local block", block, |result| result.code == 0);
     assert!(is_banned(&cluster, &client));
+
+    let kernel = cluster.hosts[DEVICE].namespace.shell("nft list ruleset");
+    assert!(kernel.contains("192.0.2.3"), "the last ban has survived the crash: {kernel}");
+}
+
+#[test]
+fn restart_without_the_cluster_keeps_the_bans_in_the_kernel_until_the_cluster_decides() {
+    let (mut cluster, client, _listeners) = with_device();
+    let other = cluster.network.host(201);
+    let is_banned_over_ipv6 =
+        |cluster: &Cluster| !packets::tcp(&client.namespace, cluster.hosts[DEVICE].ipv6.into(), SERVICE);
+    let site = ipnet::Ipv6Net::new(client.ipv6, 64).unwrap().trunc();
+    assert!(!is_banned_over_ipv6(&cluster));
+
+    // The copy stands for a disk that lacks the bans, whenever the device writes them.
+    eventually("the first ruleset to be saved", || saved_ruleset(&cluster), |saved| !saved.is_empty());
+    cluster.nodes[DEVICE].stop();
+    let device = cluster.hosts[DEVICE].namespace.clone();
+    let data = cluster.nodes[DEVICE].data_dir().display().to_string();
+    assert_eq!(device.shell(&format!("cp -a {data} {data}.before")), "");
+    cluster.nodes[DEVICE].run();
+
+    for banned in [client.ipv4.to_string(), other.ipv4.to_string(), site.to_string()] {
+        run(&cluster, &format!("block {banned} --by test --for 1h"));
+    }
+    cluster.nodes[DEVICE].stop();
+    let _ = ctl(&cluster.nodes[0], &format!("unblock {} --by test", other.ipv4)).success();
+    cluster.nodes[0].stop();
+
+    // The device reboots with the newer ruleset.
+    let run_dir = cluster.nodes[DEVICE].run_dir().display().to_string();
+    let reboot = format!(
+        "cp {data}/dataplane/ruleset.nft {data}.before/dataplane; rm -r {data} {run_dir}; mv {data}.before {data}; nft flush ruleset"
+    );
+    assert_eq!(device.shell(&reboot), "");
+
+    for (round, local) in ["192.0.2.8", "192.0.2.9"].into_iter().enumerate() {
+        if round > 0 {
+            cluster.nodes[DEVICE].kill();
+        }
+        cluster.nodes[DEVICE].spawn();
+
+        let block = || ctl(&cluster.nodes[DEVICE], &format!("block {local} --local --for 1h"));
+        eventually("a local block", block, |result| result.code == 0);
+        eventually_true("the kernel to have it", || device.shell("nft list ruleset").contains(local));
+        assert!(is_banned(&cluster, &client) && is_banned(&cluster, &other) && is_banned_over_ipv6(&cluster));
+    }
+
+    let _ = ctl(&cluster.nodes[DEVICE], "unblock 192.0.2.8 --local").success();
+    assert!(!device.shell("nft list ruleset").contains("192.0.2.8"), "a local block is no ban");
+
+    cluster.nodes[0].run();
+    eventually_true("the lifted ban to end", || !is_banned(&cluster, &other));
+    assert!(is_banned(&cluster, &client));
 }

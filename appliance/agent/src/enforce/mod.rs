@@ -12,6 +12,7 @@ pub mod enforcer;
 pub mod guard_files;
 mod guard_recorder;
 pub mod history_guard;
+mod kept_bans;
 pub mod last_rules;
 pub mod network_reporter;
 pub mod policy_copy;

@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::enforce::history_guard::HistoryGuard;
+use crate::enforce::kept_bans::KeptBans;
 use crate::enforce::policy_copy;
 use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
@@ -68,6 +69,7 @@ pub(crate) struct Syncer {
     refusals: watch::Sender<Refusals>,
     translator: Translator,
     trials: TrialEvents,
+    kept_bans: KeptBans,
     guard: HistoryGuard,
     last_enforced: Option<u64>,
     removed: bool,
@@ -100,6 +102,7 @@ impl Syncer {
             refusals,
             translator,
             trials,
+            kept_bans: KeptBans::Undecided,
             guard,
             last_enforced,
             removed,
@@ -238,6 +241,11 @@ impl Syncer {
         let updates = off_runtime(|| self.translator.on_list_with_bans(records, bans));
         off_runtime(|| self.guard.on_list(revision, &updates))?;
 
+        let store = (self.raft.clone(), self.reader.clone());
+        if self.kept_bans.begin(self.is_current, store) && !self.pass_on(Input::KeepBans(true)).await? {
+            return Ok(None);
+        }
+
         let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
         let listed =
             self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;
@@ -245,8 +253,12 @@ impl Syncer {
     }
 
     async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, Fatal> {
+        let passed_on = watcher.progress();
         let events = tokio::select! {
             events = watcher.next() => events,
+            () = self.kept_bans.ended(passed_on) => {
+                return Ok(self.pass_on(Input::KeepBans(false)).await?.then_some(State::Watching { watcher }));
+            }
             trial = self.trials.next_start() => {
                 let revision = watcher.progress().0;
                 let start = Input::Updates { revision, updates: Vec::new(), trials: vec![trial] };

@@ -190,6 +190,7 @@ mod tests {
             Update::Ban { name, .. } => format!("+{name}"),
             Update::Deleted(key) => format!("-{}", key.name),
             Update::NoBans => "no bans".to_owned(),
+            Update::KeptBans(_) => unreachable!("only the dataplane keeps bans"),
             Update::Addresses { node, interfaces } if interfaces.is_empty() => format!("{node} is silent"),
             Update::Addresses { node, .. } => format!("{node} reports"),
         };
