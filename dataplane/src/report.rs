@@ -16,6 +16,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::watch;
 
 use crate::policy::DesiredReport;
+use crate::saved_ruleset::BootFolders;
 
 /// What a node reports about its enforcement.
 pub type Report = NodeReportStatus;
@@ -35,14 +36,16 @@ pub(crate) struct Reporter {
     desired: Arc<DesiredReport>,
     /// When the kernel enforces the policy again, if an operator has disarmed this host.
     disarmed_until: Option<String>,
+    boot_folders: BootFolders,
     sender: watch::Sender<Report>,
 }
 
 impl Reporter {
-    pub(crate) fn new(sender: watch::Sender<Report>) -> Reporter {
+    pub(crate) fn new(sender: watch::Sender<Report>, boot_folders: BootFolders) -> Reporter {
         let report =
             Report { message: "waiting for the store and the interfaces".to_owned(), ..Report::default() };
-        let reporter = Reporter { report, desired: Arc::default(), disarmed_until: None, sender };
+        let reporter =
+            Reporter { report, desired: Arc::default(), disarmed_until: None, boot_folders, sender };
         reporter.publish();
         reporter
     }
@@ -60,6 +63,9 @@ impl Reporter {
         desired: &Arc<DesiredReport>,
         quarantined: &BTreeMap<ResourceKey, String>,
     ) {
+        // A command that sees its revision must also see that it cannot be saved.
+        self.check_saves();
+
         self.report.revision = revision;
         self.report.state = EnforcementState::Enforcing;
         self.report.message.clear();
@@ -117,6 +123,16 @@ impl Reporter {
         if self.report.docker_problems != gaps {
             warn_of_new(&gaps, &self.report.docker_problems);
             self.report.docker_problems = gaps;
+            self.publish();
+        }
+    }
+
+    /// Reports why the next boot would load older rules.
+    pub(crate) fn check_saves(&mut self) {
+        let gaps = self.boot_folders.gaps();
+        if self.report.save_problems != gaps {
+            warn_of_new(&gaps, &self.report.save_problems);
+            self.report.save_problems = gaps;
             self.publish();
         }
     }

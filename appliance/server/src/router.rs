@@ -68,7 +68,7 @@ impl Api {
             response.headers_mut().insert(VERSION_HEADER, HeaderValue::from_static(VERSION));
         }
         if !is_anonymous && call.ctl_version().is_some() && self.has_live_reports().unwrap_or(false) {
-            let value = if enforcement::knows_silent_host(self.cluster()) { "true" } else { "false" };
+            let value = if enforcement::knows_problem(self) { "true" } else { "false" };
             response.headers_mut().insert(SILENT_HOSTS_HEADER, HeaderValue::from_static(value));
         }
         let (verb, resource) = labels(target.as_ref());

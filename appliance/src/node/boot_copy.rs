@@ -10,29 +10,29 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_cluster::data_dir::layout::DATAPLANE;
-use appliance_dataplane::saved_ruleset::RULESET_FILE;
+use appliance_dataplane::saved_ruleset::{BootFolders, NEW_FILE, RULESET_FILE};
 
 /// The copy can be older than the saved ruleset by this time.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until it is aborted.
-pub(super) async fn run(data_dir: PathBuf) {
+/// Runs until it is aborted. `boot_folders` receives the errors.
+pub(super) async fn run(data_dir: PathBuf, boot_folders: BootFolders) {
     let folders = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
     let Some(folder) = std::env::split_paths(&folders).find(|folder| folder.ends_with("appliance-boot"))
     else {
         return std::future::pending().await;
     };
-    let (saved, copy) = (data_dir.join(DATAPLANE).join(RULESET_FILE), folder.join(RULESET_FILE));
+    let saved = data_dir.join(DATAPLANE).join(RULESET_FILE);
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
     let needs_copy = device(&data_dir) != device(&folder);
     if !needs_copy || !saved.exists() {
         // The data was moved or deleted, so an earlier copy has a policy that no longer applies.
-        let _ = fs::remove_file(&copy);
+        let _ = fs::remove_file(folder.join(RULESET_FILE));
     }
     if !needs_copy {
         return std::future::pending().await;
     }
-    let mut copier = Copier { saved, copy, copied: None, has_warned: false };
+    let mut copier = Copier { saved, folder, copied: None, boot_folders };
     loop {
         let update = tokio::task::spawn_blocking(move || {
             copier.update();
@@ -46,24 +46,25 @@ pub(super) async fn run(data_dir: PathBuf) {
 
 struct Copier {
     saved: PathBuf,
-    copy: PathBuf,
+    folder: PathBuf,
     /// The saved ruleset, at the position up to which it is copied. While it is open, no other file gets its inode.
     copied: Option<File>,
-    has_warned: bool,
+    boot_folders: BootFolders,
 }
 
 impl Copier {
     fn update(&mut self) {
-        let result = self.copy_changes();
-        if let Err(error) = &result
-            && !self.has_warned
-        {
-            tracing::warn!(
-                "cannot write {}, so the host may boot with an older policy: {error}",
-                self.copy.display()
-            );
+        // Only a new copy proves that an error is over.
+        if self.boot_folders.has_error(&self.folder) {
+            self.copied = None;
         }
-        self.has_warned = result.is_err();
+        let is_new_copy = self.copied.is_none();
+
+        // A call that has found nothing to copy must not end an error that a probe has predicted meanwhile.
+        let error = self.copy_changes().err();
+        if is_new_copy || error.is_some() {
+            self.boot_folders.set_error(&self.folder, error.as_ref());
+        }
     }
 
     /// A ban is appended to the saved ruleset. Any other change replaces the file.
@@ -73,22 +74,23 @@ impl Copier {
             saved => saved?,
         };
         let now = saved.metadata()?;
+        let path = self.folder.join(RULESET_FILE);
         if let Some(mut copied) = self.copied.take()
             && copied.metadata()?.ino() == now.ino()
         {
             if copied.stream_position()? < now.len() {
-                let mut copy = File::options().append(true).open(&self.copy)?;
+                let mut copy = File::options().append(true).open(&path)?;
                 io::copy(&mut copied, &mut copy)?;
                 copy.sync_all()?;
             }
             self.copied = Some(copied);
             return Ok(());
         }
-        let temporary = self.copy.with_extension("new");
+        let temporary = self.folder.join(NEW_FILE);
         let mut new = File::create(&temporary)?;
         io::copy(&mut saved, &mut new)?;
         new.sync_all()?;
-        fs::rename(&temporary, &self.copy)?;
+        fs::rename(&temporary, &path)?;
         self.copied = Some(saved);
         Ok(())
     }
@@ -110,8 +112,13 @@ mod tests {
     #[test]
     fn copy_follows_appends_and_replacements_until_the_end() {
         let folder = tempfile::tempdir().unwrap();
-        let [saved, copy, next] = ["saved", "copy", "next"].map(|name| folder.path().join(name));
-        let mut copier = Copier { saved: saved.clone(), copy: copy.clone(), copied: None, has_warned: false };
+        let [saved, copy, next] = ["saved", RULESET_FILE, "next"].map(|name| folder.path().join(name));
+        let mut copier = Copier {
+            saved: saved.clone(),
+            folder: folder.path().to_owned(),
+            copied: None,
+            boot_folders: BootFolders::default(),
+        };
         fs::write(&saved, "table").unwrap();
         copier.update();
         let inode = fs::metadata(&copy).unwrap().ino();

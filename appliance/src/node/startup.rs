@@ -39,6 +39,7 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_cluster::{VERSION, host};
+use appliance_dataplane::saved_ruleset::BootFolders;
 use appliance_registry::default_content;
 use appliance_registry::parallel::off_runtime;
 use appliance_registry::registry::Registry;
@@ -134,6 +135,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
     registry.local_rules().open(&config.run_dir);
     let tracer = LocalTracer::new(&identity.node_name);
+    let boot_folders = BootFolders::default();
     let context = EnforcerContext {
         settings: config.enforcer(),
         data_dir: &data_dir,
@@ -148,6 +150,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         alarms: &cluster.alarms,
         tracer: &tracer,
         dns: Default::default(),
+        boot_folders: boot_folders.clone(),
         kernel,
         listing: last_ruleset.release().await,
     };
@@ -187,7 +190,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_identity::save(data_dir.path(), &identity)?;
     }
     member.start_tasks(&cluster, &mut tasks);
-    tasks::of_store(&mut tasks, &config, &cluster, &registry);
+    tasks::of_store(&mut tasks, &config, &cluster, &registry, boot_folders);
     tasks::of_identity(&mut tasks, &cluster, &identity);
     if !identity.removed {
         tasks::of_member(&mut tasks, &config, &cluster, &identity, addresses.peer_port);

@@ -15,6 +15,7 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::recovery::{lost_data, lost_identity, periodic_snapshots, replaced_host, successor};
 use appliance_cluster::tasks::{Lifetime, Tasks};
+use appliance_dataplane::saved_ruleset::BootFolders;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
@@ -27,14 +28,20 @@ use super::{boot_copy, queued_bans};
 use crate::config::Config;
 
 /// Starts the compaction of the store, the copy for the boot unit, the alarm about lost data, and the periodic snapshots.
-pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHandle, registry: &Registry) {
+pub(super) fn of_store(
+    tasks: &mut Tasks,
+    config: &Config,
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    boot_folders: BootFolders,
+) {
     let ClusterHandle { records, node_name, .. } = cluster;
     let clock = cluster.housekeeping_clock.clone();
     tasks.spawn(
         "compaction",
         compaction::run(records.clone(), registry.history().clone(), clock, node_name.clone()),
     );
-    tasks.spawn("boot copy", boot_copy::run(config.data_dir.clone()));
+    tasks.spawn("boot copy", boot_copy::run(config.data_dir.clone(), boot_folders));
     tasks.spawn("lost data", lost_data::run(cluster.clone()));
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };

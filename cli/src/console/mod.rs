@@ -28,6 +28,7 @@ use crate::console::outcome::{Outcome, WayBack};
 use crate::console::pager::Pager;
 use crate::console::progress::Progress;
 use crate::exit::{CommandError, ExitStatus};
+use crate::facts::lagging;
 use crate::output::{json, printable};
 use crate::views::page::Page;
 use crate::views::screen::Screen;
@@ -219,8 +220,13 @@ impl Console {
         self.outcome.clone()
     }
 
-    /// Names the hosts that lack the change of the command, unless its view has done so.
+    /// Names the hosts that lack the change of the command, unless its view has done so, and those that cannot save it.
     pub(crate) fn print_missing(&mut self) {
+        let unsaved = std::mem::take(&mut self.outcome.record().unsaved);
+        if let Some(warning) = lagging::unsaved(&unsaved) {
+            self.warn(warning);
+        }
+
         let Some((missing, intent)) = self.outcome.take_missing() else { return };
         let lines = missing.lines(intent);
 

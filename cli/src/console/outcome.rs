@@ -54,6 +54,9 @@ pub(crate) struct Record {
     /// Why the change is not in force, until that is printed.
     #[serde(skip)]
     pub(crate) missing: Option<NotInForce>,
+    /// The hosts that cannot save the change for their next boot, until that is printed.
+    #[serde(skip)]
+    pub(crate) unsaved: Vec<String>,
     /// The logins that a warning about a lock-out has covered.
     #[serde(skip)]
     pub(crate) closed_logins: Vec<Login>,

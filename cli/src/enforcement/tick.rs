@@ -1,7 +1,7 @@
 //! Asks the node whether a stored change is in force, and notes in the outcome of the command if it is not.
 //!
 //! For a person, the command waits a moment for the hosts. A script never waits, and asks only if the node has said in its last response
-//! that a host is down.
+//! that it knows of a problem, such as a host that is down.
 
 use std::time::Duration;
 
@@ -24,12 +24,20 @@ const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// Checks the changes that the command has stored. If it has none, it may repeat an earlier command, so all changes count.
 pub(crate) async fn check_command(client: &Client) {
+    check(client, of_command(client)).await;
+}
+
+/// Notes only which of the hosts that the command concerns cannot save their rules.
+pub(super) async fn check_saves(client: &Client) {
+    let _ = ask_and_note(client, of_command(client)).await;
+}
+
+fn of_command(client: &Client) -> EnforcementQuery {
     let stored = client.outcome().record().stored.clone();
-    let query = match stored {
+    match stored {
         Some(revisions) if !client.has_lost_response() => between(*revisions.start(), *revisions.end()),
         _ => EnforcementQuery::default(),
-    };
-    check(client, query).await;
+    }
 }
 
 /// Checks the revision that has begun or ended a trial.
@@ -51,7 +59,7 @@ async fn check(client: &Client, query: EnforcementQuery) {
 
     let _activity = client.progress().begin("waiting until the hosts enforce the change");
     let query = EnforcementQuery { only_silent: !is_for_person, ..query };
-    let not_in_force = poll(query, async |query| ask(client, query).await).await;
+    let not_in_force = poll(query, async |query| ask_and_note(client, query).await).await;
     client.outcome().record().missing = not_in_force;
 }
 
@@ -87,6 +95,13 @@ pub(super) fn pause_after(waited: Duration) -> Duration {
     (waited / 4).clamp(POLL_MIN, POLL_MAX)
 }
 
+async fn ask_and_note(client: &Client, query: EnforcementQuery) -> Result<Enforcement, ClientError> {
+    let response = ask(client, query).await?;
+
+    client.outcome().record().unsaved.clone_from(&response.unsaved);
+    Ok(response)
+}
+
 pub(super) async fn ask(client: &Client, query: EnforcementQuery) -> Result<Enforcement, ClientError> {
     let after = query.after.map(|revision| revision.to_string());
     let revision = query.revision.map(|revision| revision.to_string());
@@ -109,7 +124,7 @@ mod tests {
     fn lagging(causes: &[LagCause]) -> Enforcement {
         let host =
             |cause: &LagCause| LaggingHost { name: "h".to_owned(), cause: *cause, silent_seconds: None };
-        Enforcement { revision: 7, lagging: causes.iter().map(host).collect(), enforcing: 0 }
+        Enforcement { revision: 7, lagging: causes.iter().map(host).collect(), ..Enforcement::default() }
     }
 
     #[tokio::test(start_paused = true)]

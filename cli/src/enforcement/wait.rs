@@ -90,7 +90,12 @@ async fn wait(
         let reports = &Report::read_list(&reports);
         let unaffected = unaffected(client, &status.members, reports, revision).await;
         match progress(&status.members, reports, &unaffected, revision) {
-            Progress::Enforced => return check_written(client, written, reports, &unaffected).await,
+            Progress::Enforced => {
+                if reports.iter().any(|report| !report.save_problems.is_empty()) {
+                    tick::check_saves(client).await;
+                }
+                return check_written(client, written, reports, &unaffected).await;
+            }
             Progress::Blocked(members) => {
                 let members = with_reasons(&members);
                 return Err(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use appliance_protocol::enforcement::{Enforcement, LagCause, LaggingHost};
+use appliance_resources::Message;
 use appliance_resources::command::CommandSpec;
 use appliance_resources::name_list::{NAMED_MAX, first_names};
 
@@ -94,6 +95,17 @@ impl NotInForce {
 /// One sentence without a full stop for each cause, such as `db2 has not answered for 3 h`.
 pub(crate) fn causes(hosts: &[LaggingHost]) -> Vec<String> {
     by_cause(hosts).into_iter().map(|(cause, hosts)| sentence(cause, &hosts)).collect()
+}
+
+/// The warning about the hosts that enforce a change, but cannot save it.
+pub(crate) fn unsaved(hosts: &[String]) -> Option<Message> {
+    let first = hosts.first()?;
+    let names = first_names(hosts, NAMED_MAX);
+    let problem = format!(
+        "the rules of {names} cannot be saved, so a reboot would bring the old ones back. For the reason: "
+    );
+
+    Some(Message::from(problem).ctl(format!("status {first}")))
 }
 
 fn by_cause(hosts: &[LaggingHost]) -> BTreeMap<LagCause, Vec<&LaggingHost>> {

@@ -159,8 +159,8 @@ impl<N: Nft> ControlLoop<N> {
             },
             rendered: Cache::default(),
             always_open: options.always_open,
-            reporter: Reporter::new(report),
-            writer: options.state_dir.as_deref().map(RulesetWriter::new),
+            reporter: Reporter::new(report, options.boot_folders.clone()),
+            writer: options.state_dir.as_deref().map(|path| RulesetWriter::new(path, &options.boot_folders)),
             revision: 0,
             durable_revision: 0,
             wanted: None,
@@ -283,6 +283,7 @@ impl<N: Nft> ControlLoop<N> {
                 let generation = self.enforcer.generation();
                 self.check_disarmed(generation);
                 self.check_limits();
+                self.reporter.check_saves();
                 self.are_listeners_outdated = true;
                 self.check_dns().await;
                 let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));

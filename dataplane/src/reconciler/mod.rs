@@ -59,6 +59,7 @@ use crate::reconciler::control_loop::ControlLoop;
 use crate::reconciler::nat::NatHost;
 use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
+use crate::saved_ruleset::BootFolders;
 use crate::traffic::RuleNames;
 use crate::trial::TrialChange;
 
@@ -112,6 +113,8 @@ pub struct Options {
     pub nft: PathBuf,
     /// The directory for the last enforced ruleset; `None` to save nothing.
     pub state_dir: Option<PathBuf>,
+    /// Receives the errors of the saves, also from the task that copies the saved ruleset.
+    pub boot_folders: BootFolders,
     /// Cluster connections that policy cannot close. They change when members join, leave or move.
     pub always_open: watch::Receiver<AlwaysOpen>,
     /// The rules that only this host enforces.
@@ -141,6 +144,7 @@ impl Options {
             table: render.table,
             nft: PathBuf::from("nft"),
             state_dir: None,
+            boot_folders: BootFolders::default(),
             always_open: watch::channel(render.always_open).1,
             local_rules: watch::channel(LocalObjects::new()).1,
             samples: false,

@@ -8,6 +8,7 @@
 //!
 //! `restore` loads a script at start if the kernel has no policy. `writer` writes the files while policy is enforced.
 //! A large script is not replaced for a change of blocks: `last_script` appends the commands of `block_changes`, and a new checksum.
+//! `boot_folders` has the errors of the saves for the report, and those that `probe` predicts.
 //!
 //! **Order of writes.** The revision is written before the kernel is changed. So a start without a leader can refuse a
 //! local store that is older than the policy in the kernel. A disk that does not answer must not stop enforcement:
@@ -19,10 +20,12 @@
 //! The timed bans of a replica do not raise the revision, because its store can lose them in a power cut.
 
 mod block_changes;
+mod boot_folders;
 mod checksum;
 mod from_kernel;
 mod last_script;
 mod notes;
+mod probe;
 mod restore;
 mod revision_file;
 mod script_files;
@@ -30,10 +33,11 @@ mod script_files;
 mod tests;
 mod writer;
 
+pub use boot_folders::BootFolders;
 pub use from_kernel::save_from_kernel;
 pub(crate) use notes::{DnsNotes, Notes};
 pub use restore::{RestoreError, Restored, closes_anything, restore};
 pub use revision_file::{REVISION_FILE, last_revision};
-pub use script_files::{PREVIOUS_FILE, RULESET_FILE, ScriptFileError};
+pub use script_files::{NEW_FILE, PREVIOUS_FILE, RULESET_FILE, ScriptFileError};
 pub(crate) use script_files::{SavedScript, SavedScripts};
 pub(crate) use writer::RulesetWriter;

@@ -16,6 +16,9 @@ pub const RULESET_FILE: &str = "ruleset.nft";
 /// The ruleset before it.
 pub const PREVIOUS_FILE: &str = "ruleset.previous.nft";
 
+/// The next ruleset, while it is being written.
+pub const NEW_FILE: &str = "ruleset.nft.new";
+
 /// Why there is no usable script.
 #[derive(Debug, thiserror::Error)]
 pub enum ScriptFileError {
@@ -127,12 +130,11 @@ pub(super) fn write(directory: &Path, text: &str) -> io::Result<RunningChecksum>
     fs::create_dir_all(directory)?;
     sync_revision(directory)?;
     let path = directory.join(RULESET_FILE);
-    let new = directory.join(format!("{RULESET_FILE}.new"));
-    let mut file = File::create(&new)?;
-    let mut written = RunningChecksum::default();
-    file.write_all(text.as_bytes())?;
-    file.write_all(written.line_after(text).as_bytes())?;
-    file.sync_all()?;
+    let new = directory.join(NEW_FILE);
+
+    // A partial file would take the last free space from the store.
+    let written = write_new(&new, text).inspect_err(|_| drop(fs::remove_file(&new)))?;
+
     match fs::read(&path) {
         Ok(bytes) if checksum::verify(&bytes).valid => fs::rename(&path, directory.join(PREVIOUS_FILE))?,
         Ok(_) => warn!("{} has no valid checksum and is replaced", path.display()),
@@ -141,6 +143,16 @@ pub(super) fn write(directory: &Path, text: &str) -> io::Result<RunningChecksum>
     }
     fs::rename(&new, &path)?;
     File::open(directory)?.sync_all()?;
+    Ok(written)
+}
+
+fn write_new(path: &Path, text: &str) -> io::Result<RunningChecksum> {
+    let mut file = File::create(path)?;
+    let mut written = RunningChecksum::default();
+
+    file.write_all(text.as_bytes())?;
+    file.write_all(written.line_after(text).as_bytes())?;
+    file.sync_all()?;
     Ok(written)
 }
 

@@ -86,7 +86,7 @@ fn script_without_checksum_is_used_only_if_it_is_complete() {
 #[tokio::test]
 async fn last_revision_is_known_unless_the_file_is_damaged() {
     let directory = tempfile::tempdir().unwrap();
-    let mut writer = RulesetWriter::new(directory.path());
+    let mut writer = RulesetWriter::new(directory.path(), &Default::default());
     assert_eq!(last_revision(directory.path()), None);
     for revision in [7, 1_000_000_042, 8] {
         writer.record_revision(revision).await;
@@ -106,12 +106,12 @@ async fn last_revision_is_known_unless_the_file_is_damaged() {
 async fn saved_ruleset_matches_the_kernel_until_the_next_change() {
     let directory = tempfile::tempdir().unwrap();
     let matches = || SavedScripts::read(directory.path()).unwrap().match_kernel;
-    let mut writer = RulesetWriter::new(directory.path());
+    let mut writer = RulesetWriter::new(directory.path(), &Default::default());
     writer.record_revision(7).await;
     writer.save(&ruleset("a"), super::Notes::default());
     writer.finish().await;
     assert!(matches());
-    let mut writer = RulesetWriter::new(directory.path());
+    let mut writer = RulesetWriter::new(directory.path(), &Default::default());
     writer.record_revision(8).await;
     assert!(writer.is_save_needed() && !matches(), "the kernel may have a newer policy");
     writer.save(&ruleset("a"), super::Notes::default());
@@ -147,7 +147,7 @@ async fn wait_for_revision(directory: &Path, revision: u64) {
 #[tokio::test]
 async fn hanging_disk_delays_a_change_only_until_the_time_limit() {
     let directory = tempfile::tempdir().unwrap();
-    let mut writer = RulesetWriter::new(directory.path());
+    let mut writer = RulesetWriter::new(directory.path(), &Default::default());
     let ruleset_file = hang_writes(directory.path(), "ruleset.nft.new");
     writer.record_revision(1).await;
     writer.save(&ruleset("a"), super::Notes::default());

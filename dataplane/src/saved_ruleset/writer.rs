@@ -1,7 +1,7 @@
 //! Writes the state files in the background, so that a slow or hanging disk does not stop enforcement.
 //!
 //! Each file has a task that writes the newest value, one write at a time. The writes run on threads that nothing else
-//! uses: name lookups and other blocking work of the process cannot delay them.
+//! uses: name lookups and other blocking work of the process cannot delay them. A failed save is repeated until it succeeds.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use tracing::warn;
 
 use crate::nft::Ruleset;
 use crate::rule_renderer::samples;
+use crate::saved_ruleset::boot_folders::BootFolders;
 use crate::saved_ruleset::last_script::LastScript;
 use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, RevisionRecord};
@@ -30,6 +31,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the end of the program waits for the last writes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The pause after a failed save. It doubles up to the limit, because each attempt may write a large file.
+const RETRY_FIRST: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
 /// One thread each for the revision, the ruleset and reading.
 const THREADS: usize = 3;
 
@@ -39,6 +44,8 @@ struct Change {
     /// Counts the changes, because several can have the same revision.
     number: u64,
     record: RevisionRecord,
+    /// Whether no other change waits for the same save.
+    is_first_unsaved: bool,
 }
 
 /// Writes the revision and the ruleset.
@@ -55,24 +62,45 @@ pub(crate) struct RulesetWriter {
 }
 
 impl RulesetWriter {
-    /// Writes to `directory`.
-    pub(crate) fn new(directory: &Path) -> RulesetWriter {
+    /// Writes to `directory`, and notes the errors in `folders`.
+    pub(crate) fn new(directory: &Path, folders: &BootFolders) -> RulesetWriter {
+        folders.set_error(directory, None);
+
         let (directory, threads) = (directory.to_owned(), dedicated_threads());
         let (change, changes) = watch::channel(Change::default());
         let (written_sender, written) = watch::channel(0);
         let (ruleset, rulesets) = watch::channel((0, Ruleset::default(), Notes::default()));
         let tasks = [
-            tokio::spawn(write_revisions(directory.clone(), threads.clone(), changes, written_sender)),
-            tokio::spawn(write_rulesets(directory.clone(), threads.clone(), rulesets, change.clone())),
+            tokio::spawn(write_revisions(
+                directory.clone(),
+                threads.clone(),
+                changes,
+                written_sender,
+                folders.clone(),
+            )),
+            tokio::spawn(write_rulesets(
+                directory.clone(),
+                threads.clone(),
+                rulesets,
+                change.clone(),
+                folders.clone(),
+            )),
         ];
         RulesetWriter { directory, threads, change, written, ruleset, tasks, reading: None }
     }
 
-    /// Writes the revision that the kernel gets next. Returns after [`REVISION_TIMEOUT`] at the latest; then the
-    /// revision is written as soon as the disk answers.
+    /// Writes the revision that the kernel gets next, and probes the folders. Returns after [`REVISION_TIMEOUT`] at the latest;
+    /// then the revision is written as soon as the disk answers.
     pub(crate) async fn record_revision(&mut self, revision: u64) {
-        let number = self.change.borrow().number + 1;
-        self.change.send_replace(Change { number, record: RevisionRecord { revision, saved: false } });
+        let last = *self.change.borrow();
+        let number = last.number + 1;
+        let record = RevisionRecord { revision, saved: false };
+        self.change.send_replace(Change {
+            number,
+            record,
+            is_first_unsaved: last.record.saved || number == 1,
+        });
+
         let written = self.written.wait_for(|written| *written >= number);
         if timeout(REVISION_TIMEOUT, written).await.is_err() {
             warn!("the disk does not answer; changing the kernel before revision {revision} is written");
@@ -146,11 +174,19 @@ async fn write_revisions(
     threads: Handle,
     mut changes: watch::Receiver<Change>,
     written: watch::Sender<u64>,
+    folders: BootFolders,
 ) {
     while changes.changed().await.is_ok() {
-        let Change { number, record } = *changes.borrow_and_update();
+        let Change { number, record, is_first_unsaved } = *changes.borrow_and_update();
         let directory = directory.clone();
-        let write = threads.spawn_blocking(move || revision_file::write(&directory, record));
+        let folders = folders.clone();
+
+        let write = threads.spawn_blocking(move || {
+            if !record.saved {
+                folders.probe(is_first_unsaved);
+            }
+            revision_file::write(&directory, record)
+        });
         if let Err(error) = write.await.unwrap_or_else(|panic| Err(panic.into())) {
             warn!("cannot write revision {}: {error}", record.revision);
         }
@@ -163,28 +199,56 @@ async fn write_rulesets(
     threads: Handle,
     mut rulesets: watch::Receiver<(u64, Ruleset, Notes)>,
     change: watch::Sender<Change>,
+    folders: BootFolders,
 ) {
     let mut on_disk = None;
-    while rulesets.changed().await.is_ok() {
-        let (number, ruleset, notes) = rulesets.borrow_and_update().clone();
-        let (directory, last) = (directory.clone(), on_disk.take());
-        let write = threads.spawn_blocking(move || -> io::Result<LastScript> {
-            let saved = LastScript::save(&directory, last, ruleset)?;
-            notes.write(&directory)?;
-            Ok(saved)
-        });
-        match write.await.unwrap_or_else(|panic| Err(panic.into())) {
-            Ok(saved) => on_disk = Some(saved),
-            Err(error) => {
-                warn!("cannot save the last ruleset for the next boot: {error}");
-                continue;
-            }
+    let mut retry = None;
+    loop {
+        let is_stopping = match retry {
+            Some(pause) => matches!(timeout(pause, rulesets.changed()).await, Ok(Err(_))),
+            None => rulesets.changed().await.is_err(),
+        };
+        if is_stopping && retry.is_none() {
+            return;
         }
-        // A newer change is not in this ruleset.
-        change.send_if_modified(|change| {
-            let saved = change.number == number && !change.record.saved;
-            change.record.saved |= saved;
-            saved
+
+        let (number, ruleset, notes) = rulesets.borrow_and_update().clone();
+        let folder = directory.clone();
+        let last = on_disk.take();
+        let write = threads.spawn_blocking(move || -> io::Result<_> {
+            let saved = LastScript::save(&folder, last, ruleset)?;
+            Ok((saved, notes.write(&folder)))
         });
+        let result = write.await.unwrap_or_else(|panic| Err(panic.into()));
+        folders.set_error(&directory, result.as_ref().err());
+
+        // The boot needs no notes, so their failure is only logged.
+        let result = result.and_then(|(saved, notes_written)| {
+            on_disk = Some(saved);
+            notes_written
+        });
+        retry = match (result, retry) {
+            (Ok(()), _) => {
+                mark_saved(&change, number);
+                None
+            }
+            (Err(error), None) => {
+                warn!("cannot save the last ruleset for the next boot, will try again: {error}");
+                Some(RETRY_FIRST)
+            }
+            (Err(_), Some(pause)) => Some(RETRY_MAX.min(2 * pause)),
+        };
+        if is_stopping {
+            return;
+        }
     }
+}
+
+/// Does nothing after a newer change, which the saved ruleset lacks.
+fn mark_saved(change: &watch::Sender<Change>, number: u64) {
+    change.send_if_modified(|change| {
+        let saved = change.number == number && !change.record.saved;
+        change.record.saved |= saved;
+        saved
+    });
 }

@@ -69,6 +69,7 @@ impl Coverage {
                 .chain(report.lost_changes.iter().map(|lost| gap(GapKind::LostChanges, lost.message())))
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .chain(report.dns_problems.iter().chain(&report.docker_problems).cloned())
+                .chain(report.save_problems.iter().cloned())
                 .collect(),
         };
         for reported in &report.endpoints {

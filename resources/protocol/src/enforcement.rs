@@ -9,7 +9,7 @@ pub struct EnforcementQuery {
     pub after: Option<u64>,
     /// `revision`: the last change that counts. The default is the newest one.
     pub revision: Option<u64>,
-    /// `onlySilent`: only the hosts count that the node knows to be down, so it need not ask the leader.
+    /// `onlySilent`: only the problems count that the node knows of, such as a host that is down, so it need not ask the leader.
     pub only_silent: bool,
 }
 
@@ -23,6 +23,9 @@ pub struct Enforcement {
     pub lagging: Vec<LaggingHost>,
     /// How many other hosts can be affected. They are counted only for a query with `after`, and only if a host lags.
     pub enforcing: usize,
+    /// The hosts that can be affected by one of the changes and cannot save their rules for the next boot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsaved: Vec<String>,
 }
 
 /// A host that lacks a change which can affect it.

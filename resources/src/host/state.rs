@@ -29,7 +29,8 @@ object! {
         /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
         /// further sources), LocalRule (root has added a rule without the cluster), DnsName (a rule by name
         /// does not follow DNS), PastDocker (the node cannot change iptables for --past-docker),
-        /// LostChanges (the cluster has lost changes that the host has enforced) or Other.
+        /// LostChanges (the cluster has lost changes that the host has enforced), Unsaved (a reboot would bring older rules
+        /// back) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -91,6 +92,8 @@ string_enum! {
         PastDocker,
         /// The host keeps its last rules, because the cluster has lost changes that the host has enforced.
         LostChanges,
+        /// The node cannot save its rules, so the next boot would load older ones.
+        Unsaved,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -155,7 +158,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 14] = [
+    pub const ALL: [GapKind; 15] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -169,6 +172,7 @@ impl GapKind {
         GapKind::DnsName,
         GapKind::PastDocker,
         GapKind::LostChanges,
+        GapKind::Unsaved,
         GapKind::Other,
     ];
 
@@ -182,6 +186,8 @@ impl GapKind {
             GapKind::FullLimit | GapKind::DnsName => false,
             // No rule of iptables can accept what the policy drops.
             GapKind::PastDocker => false,
+            // The kernel has the current rules.
+            GapKind::Unsaved => false,
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated

@@ -85,6 +85,8 @@ object! {
         "dnsProblems" => dns_problems: Vec<Gap>,
         /// Why the node cannot change iptables for rules with --past-docker.
         "dockerProblems" => docker_problems: Vec<Gap>,
+        /// Why the node cannot save its rules for the next boot.
+        "saveProblems" => save_problems: Vec<Gap>,
         /// The rules and blocks that root has added with --local.
         "localRules" => local_rules: Vec<Gap>,
         /// The objects that the host cannot enforce.

@@ -11,3 +11,4 @@ mod released_data;
 mod stored_data;
 mod tasks;
 mod units;
+mod unsaved_rules;

@@ -19,7 +19,7 @@ use appliance_dataplane::dns::Names;
 use appliance_dataplane::foreign_drops::FirstPacket;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::reconciler::Listing;
-use appliance_dataplane::saved_ruleset::{self, Restored};
+use appliance_dataplane::saved_ruleset::{self, BootFolders, Restored};
 use appliance_dataplane::traffic::RuleNames;
 use appliance_dataplane::{
     KernelSupport, Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe,
@@ -114,6 +114,8 @@ pub struct EnforcerContext<'a> {
     pub tracer: &'a LocalTracer,
     /// Receives the addresses of DNS names.
     pub dns: Names,
+    /// The errors of the saves for the next boot.
+    pub boot_folders: BootFolders,
     /// The result of [`Enforcer::check`].
     pub kernel: KernelSupport,
     /// The result of [`LastRulesetGuard::release`].
@@ -354,6 +356,7 @@ fn start_tasks(
     let options = Options {
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
+        boot_folders: context.boot_folders.clone(),
         always_open: context.always_open.clone(),
         local_rules: registry.local_rules().subscribe(),
         labels: context.kernel.labels,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
-use appliance_resources::host::state::{HostState, lost_changes_message};
+use appliance_resources::host::state::{GapKind, HostState, lost_changes_message};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, EnforcementState, Kind, LostChanges, Message, NodeReport,
     NodeReportStatus, ObjectMeta, Refusal, ResourceKey,
@@ -277,6 +277,13 @@ impl NodeReports {
     /// Whether a node has lost its connection since its last report.
     pub fn has_disconnected(&self) -> bool {
         lock(&self.received).latest.values().any(|report| report.disconnected_since().is_some())
+    }
+
+    /// Whether a node has reported a gap of this kind.
+    pub fn has_gap(&self, kind: GapKind) -> bool {
+        let received = lock(&self.received);
+
+        received.latest.values().flat_map(|report| &report.host_state).any(|state| state.has_gap(kind))
     }
 
     /// Sets the nodes with which the leader has no contact now, and the time since the last contact.

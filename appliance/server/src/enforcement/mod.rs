@@ -19,6 +19,7 @@ use appliance_cluster::records::SILENT;
 use appliance_protocol::enforcement::{Enforcement, EnforcementQuery, LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
+use appliance_resources::host::state::GapKind;
 use appliance_storage::Key;
 use http::StatusCode;
 
@@ -40,7 +41,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
 
     let query = EnforcementQuery { revision: query.revision.or(Some(reader.revision().0)), ..query };
     let hosts = if query.only_silent {
-        standing::of_silent(api.cluster())?
+        standing::of_known_problems(api)?
     } else {
         standing::of_members(api, |_| true).await?
     };
@@ -62,10 +63,14 @@ pub(crate) fn silent_hosts(cluster: &ClusterHandle) -> Result<BTreeSet<String>, 
     Ok(standing::of_silent(cluster)?.into_iter().map(|host| host.lag.name).collect())
 }
 
-/// Whether this node knows of a host that is down. Each response to `ctl` says so, and therefore this reads only memory.
-pub(crate) fn knows_silent_host(cluster: &ClusterHandle) -> bool {
-    cluster.records.reader().has_any(&Key::from(SILENT))
-        || (cluster.reports.has_disconnected() && cluster.records.raft().status().is_leader())
+/// Whether this node knows of a host that a script must hear of. Each response to `ctl` says so, and therefore this reads only memory.
+pub(crate) fn knows_problem(api: &Api) -> bool {
+    let ClusterHandle { records, reports, .. } = api.cluster();
+    let is_reported = reports.has_disconnected() || reports.has_gap(GapKind::Unsaved);
+
+    records.reader().has_any(&Key::from(SILENT))
+        || !api.options.report.borrow().save_problems.is_empty()
+        || (is_reported && records.raft().status().is_leader())
 }
 
 async fn decide(
@@ -92,11 +97,16 @@ async fn decide(
     lagging.sort_by(|one, other| one.name.cmp(&other.name));
     lagging.dedup_by(|one, other| one.name == other.name);
 
+    let unsaved = hosts.iter().filter(|host| host.is_unsaved);
+    let unsaved = unsaved.map(|host| Standing { up_to_date: query.after, ..host.clone() });
+    let unsaved = missed_changes::affected(registry, unsaved.collect(), revision).await?;
+    let unsaved = BTreeSet::from_iter(unsaved.into_iter().map(|host| host.name));
+
     let mut enforcing = 0;
     if query.after.is_some() && !query.only_silent && !lagging.is_empty() {
         let before_change = hosts.into_iter().map(|host| Standing { up_to_date: query.after, ..host });
         let concerned = missed_changes::affected(registry, before_change.collect(), revision).await?;
         enforcing = concerned.len().saturating_sub(lagging.len());
     }
-    Ok(Enforcement { revision, lagging, enforcing })
+    Ok(Enforcement { revision, lagging, enforcing, unsaved: Vec::from_iter(unsaved) })
 }

@@ -8,6 +8,7 @@ use appliance_cluster::records::{self, MemberRecord, author};
 use appliance_cluster::status::node_reports::{HostStatus, refused_keys};
 use appliance_protocol::enforcement::{LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
+use appliance_resources::host::state::{GapKind, HostState};
 use appliance_resources::{EnforcementState, NodeReportStatus};
 use appliance_storage::{Fatal, Key, Reader};
 use tokio::sync::watch;
@@ -23,6 +24,8 @@ pub(super) struct Standing {
     pub(super) lag: LaggingHost,
     /// The keys of the objects that the host has, but does not enforce.
     pub(super) refused: Vec<String>,
+    /// Whether the host cannot save its rules for the next boot.
+    pub(super) is_unsaved: bool,
 }
 
 impl Standing {
@@ -36,6 +39,7 @@ impl Standing {
         let standing = |cause, up_to_date, silent_ms: Option<u64>| Standing {
             up_to_date,
             refused: report.map(|report| report.refused.clone()).unwrap_or_default(),
+            is_unsaved: report.is_some_and(is_unsaved),
             lag: LaggingHost {
                 name: name.to_owned(),
                 cause,
@@ -123,13 +127,37 @@ pub(super) fn of_silent(cluster: &ClusterHandle) -> Result<Vec<Standing>, ApiErr
     Ok(hosts)
 }
 
-/// This node knows its own state earlier than the leader does.
+/// The silent members, and the connected ones with a problem that this node knows of without a request to the leader.
+pub(super) fn of_known_problems(api: &Api) -> Result<Vec<Standing>, ApiError> {
+    let cluster = api.cluster();
+    let mut hosts = of_silent(cluster)?;
+
+    let is_leader = cluster.records.raft().status().is_leader();
+    let mut reports = if is_leader { host_reports::received(cluster) } else { Hosts::new() };
+    reports.insert(cluster.member, own_status(cluster, &api.options.report));
+
+    for (id, report) in reports.iter().filter(|(_, report)| is_unsaved(report)) {
+        if let Some(member) = cluster.records.get_local::<MemberRecord>(&records::member_key(*id))? {
+            // The client does not wait for a connected host, so that host counts as up to date.
+            let standing = Standing::new(&member.value.name, Some(report), None, author::now_ms());
+            hosts.push(Standing { up_to_date: Some(u64::MAX), ..standing });
+        }
+    }
+    Ok(hosts)
+}
+
+fn is_unsaved(report: &HostStatus) -> bool {
+    report.connected && report.host_state.as_ref().is_some_and(|state| state.has_gap(GapKind::Unsaved))
+}
+
+/// This node knows its own state earlier than the leader does. Of its gaps, the result has only those of the saves.
 pub(super) fn own_status(cluster: &ClusterHandle, report: &watch::Receiver<NodeReportStatus>) -> HostStatus {
     let report = report.borrow();
     HostStatus {
         state: report.state,
         revision: report.revision,
         connected: true,
+        host_state: Some(HostState { gaps: report.save_problems.clone(), ..HostState::default() }),
         lost_changes: report.lost_changes.clone(),
         contested_members: cluster.reports.contested(),
         refused: refused_keys(&report.refusals, &report.endpoints),

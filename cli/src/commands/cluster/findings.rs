@@ -36,7 +36,8 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
             findings
                 .push(Message::from(format!("{} is only partly protected: ", member.name)).then(gap.text()));
         }
-        for gap in state.gaps.iter().filter(|gap| gap.kind == GapKind::PastDocker) {
+        for gap in state.gaps.iter().filter(|gap| matches!(gap.kind, GapKind::PastDocker | GapKind::Unsaved))
+        {
             findings.push(Message::from(format!("{}: ", member.name)).then(gap.text()));
         }
         for problem in state.drop_problems.iter().take(DROP_PROBLEMS_MAX) {

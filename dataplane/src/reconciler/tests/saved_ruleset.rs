@@ -138,14 +138,14 @@ async fn table_newer_than_the_saved_ruleset_is_replaced_only_if_it_is_empty() {
         Operation::DeleteMapElement { map: "endpoints/input".to_owned(), interface: "eth0".to_owned() },
     ] {
         let (state, fake) = after_stop().await;
-        RulesetWriter::new(state.path()).record_revision(2).await;
+        RulesetWriter::new(state.path(), &Default::default()).record_revision(2).await;
         change_while_stopped(&fake, vec![operation]);
         let running = Running::start_in(fake.clone(), Some(state.path()));
         tokio::time::sleep(Duration::from_secs(400)).await;
         assert_eq!(running.report.borrow().drift.repairs, 0, "it may be the last change of this program");
     }
     let (state, fake) = after_stop().await;
-    RulesetWriter::new(state.path()).record_revision(2).await;
+    RulesetWriter::new(state.path(), &Default::default()).record_revision(2).await;
     let elements = fake.with(|fake| fake.actual().maps.clone());
     let delete = |(map, elements): (String, Option<BTreeMap<String, _>>)| {
         let interfaces = elements.unwrap_or_default().into_keys().collect::<Vec<_>>();
@@ -175,7 +175,7 @@ async fn change_between_load_and_listing_is_undone() {
 async fn previous_ruleset_is_loaded_if_nft_refuses_the_last_one() {
     let (state, fake) = after_stop().await;
     let newer = Ruleset { sets: BTreeMap::new(), ..Ruleset::new("appliance") };
-    let writer = RulesetWriter::new(state.path());
+    let writer = RulesetWriter::new(state.path(), &Default::default());
     writer.save(&newer, crate::saved_ruleset::Notes::default());
     writer.finish().await;
     change_while_stopped(&fake, vec![Operation::DeleteTable]);
