@@ -36,6 +36,7 @@ pub(crate) struct Reporter {
     desired: Arc<DesiredReport>,
     /// When the kernel enforces the policy again, if an operator has disarmed this host.
     disarmed_until: Option<String>,
+    is_too_old: bool,
     boot_folders: BootFolders,
     sender: watch::Sender<Report>,
 }
@@ -44,8 +45,14 @@ impl Reporter {
     pub(crate) fn new(sender: watch::Sender<Report>, boot_folders: BootFolders) -> Reporter {
         let report =
             Report { message: "waiting for the store and the interfaces".to_owned(), ..Report::default() };
-        let reporter =
-            Reporter { report, desired: Arc::default(), disarmed_until: None, boot_folders, sender };
+        let reporter = Reporter {
+            report,
+            desired: Arc::default(),
+            disarmed_until: None,
+            is_too_old: false,
+            boot_folders,
+            sender,
+        };
         reporter.publish();
         reporter
     }
@@ -164,6 +171,12 @@ impl Reporter {
         self.publish();
     }
 
+    /// Reports that this host keeps its rules until it is upgraded.
+    pub(crate) fn too_old(&mut self) {
+        self.is_too_old = true;
+        self.publish();
+    }
+
     /// Reports that the last change failed. The old policy is still in force.
     pub(crate) fn failed(&mut self, reason: String) {
         if self.report.state != EnforcementState::WaitingForSync {
@@ -202,6 +215,11 @@ impl Reporter {
             Some(until) => Cow::Owned(Report {
                 state: EnforcementState::Disarmed,
                 message: format!("disarmed by an operator until {until}: the policy is not enforced"),
+                ..self.report.clone()
+            }),
+            None if self.is_too_old => Cow::Owned(Report {
+                state: EnforcementState::WaitingForSync,
+                message: "because its version is too old for the cluster, so it needs an upgrade".to_owned(),
                 ..self.report.clone()
             }),
             None if self.report.lost_changes.is_some() => Cow::Owned(Report {

@@ -397,6 +397,8 @@ object! {
         "deleted" => deleted: Vec<ObjectName>,
         /// With showObjects, the manifests of the objects that the command asks for, also of those that exist already.
         "objects" => objects: Vec<Value> as Shape::List(&Shape::AnyObject),
+        /// With local: whether the kernel lacks the change. A warning says why.
+        "notInForce" => not_in_force: bool,
         /// The name of the Trial that has started.
         "trial" => trial: Option<String>,
     }

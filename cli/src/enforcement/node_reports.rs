@@ -52,6 +52,11 @@ impl Report {
     pub(crate) fn read_list(list: &Value) -> Vec<Report> {
         object::items(list).iter().map(Report::read).collect()
     }
+
+    /// Whether the node does not support the feature level of the cluster. Released nodes report that in the same way.
+    pub(super) fn is_too_old(&self) -> bool {
+        self.refusals.iter().any(|refusal| refusal.kind == Kind::ClusterInformation.name())
+    }
 }
 
 impl Deref for Report {

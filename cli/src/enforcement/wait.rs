@@ -1,8 +1,8 @@
 //! `--wait`: waits until every member reports that it enforces a revision, and checks the written objects.
 //!
-//! If enforcement is switched off on a member (`Disabled`, `Disarmed`), the wait ends at once with an error. A member that two
-//! machines claim to be does not count as enforcing, because its report speaks for only one of them. A member without a
-//! connection counts if the node says that none of the changes which it lacks can affect it.
+//! If enforcement is switched off on a member (`Disabled`, `Disarmed`), or if its version is too old, the wait ends at once with an
+//! error. A member that two machines claim to be does not count as enforcing, because its report speaks for only one of them. A member
+//! without a connection counts if the node says that none of the changes which it lacks can affect it.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -36,6 +36,8 @@ enum Progress {
     Waiting(Vec<Behind>),
     /// Enforcement is switched off on these members.
     Blocked(Vec<Behind>),
+    /// These members enforce no change until they are upgraded.
+    TooOld(Vec<Behind>),
 }
 
 /// Ends a command that writes, with the check for its [`tick`].
@@ -102,6 +104,10 @@ async fn wait(
                     "revision {revision} is stored, but enforcement is switched off on {members}"
                 )
                 .into());
+            }
+            Progress::TooOld(members) => {
+                let members = with_reasons(&members);
+                return Err(format!("revision {revision} is stored, but not enforced by {members}").into());
             }
             Progress::Waiting(members) if started.elapsed() >= flags.timeout => {
                 let members = with_reasons(&members);
@@ -224,6 +230,7 @@ fn progress(
 
     let mut waiting = Vec::new();
     let mut blocked = Vec::new();
+    let mut too_old = Vec::new();
     for MemberStatus { id, name, .. } in members {
         let report = reports.iter().find(|report| report.node == *name);
         let state = report.map(|report| report.state.to_string()).filter(|state| !state.is_empty());
@@ -241,6 +248,11 @@ fn progress(
             Some(Report { state: Known(Enforcing), .. }) if reached >= revision => continue,
             _ if unaffected.contains(name.as_str()) => continue,
             Some(report) if report.disconnected.is_some() => format!("not connected, at revision {reached}"),
+            Some(report) if report.is_too_old() => {
+                let reason = "its version is too old for the cluster, so it needs an upgrade";
+                too_old.push((name.clone(), reason.to_owned()));
+                continue;
+            }
             Some(report) if report.lost_changes.is_some() => {
                 String::from("the cluster has lost changes; see `appliance ctl cluster resume --help`")
             }
@@ -251,6 +263,7 @@ fn progress(
 
     match (blocked.is_empty(), waiting.is_empty()) {
         (false, _) => Progress::Blocked(blocked),
+        _ if !too_old.is_empty() => Progress::TooOld(too_old),
         (true, false) => Progress::Waiting(waiting),
         (true, true) => Progress::Enforced,
     }

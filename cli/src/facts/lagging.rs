@@ -18,6 +18,8 @@ pub(crate) enum NotInForce {
     Earlier(Vec<LaggingHost>),
     /// A connected host has refused or skipped a trial. The state of the trial names it.
     Untried,
+    /// The kernel lacks the change of a command with `--local`. A warning of the node says why.
+    Local,
     /// The node has not responded in time.
     Unknown,
 }
@@ -53,7 +55,9 @@ impl NotInForce {
     /// What follows the result of the command, such as `, on 1 of 2 hosts`.
     pub(crate) fn share(&self) -> String {
         match self {
-            NotInForce::Change(Enforcement { enforcing: 0, .. }) => ", but not in force".to_owned(),
+            NotInForce::Change(Enforcement { enforcing: 0, .. }) | NotInForce::Local => {
+                ", but not in force".to_owned()
+            }
             NotInForce::Change(Enforcement { enforcing, lagging, .. }) => {
                 format!(", on {enforcing} of {} hosts", enforcing.saturating_add(lagging.len()))
             }
@@ -66,6 +70,7 @@ impl NotInForce {
         let (hosts, start, stays) = match self {
             NotInForce::Change(enforcement) => (&enforcement.lagging, "What", "stays"),
             NotInForce::Earlier(hosts) => (hosts, "Changes are missing, so what", "may stay"),
+            NotInForce::Local => return Vec::new(),
             NotInForce::Untried => return vec!["Not all hosts enforce the whole trial.".to_owned()],
             NotInForce::Unknown => {
                 return vec!["The node has not said in time whether the hosts enforce this.".to_owned()];
@@ -133,6 +138,12 @@ fn sentence(cause: LagCause, hosts: &[&LaggingHost]) -> String {
         (LagCause::Disarmed, _) => format!("{names} {} disarmed", form("is", "are")),
         (LagCause::Disabled, _) => format!("{names} {} with --no-enforce", form("runs", "run")),
         (LagCause::KeepsRules, _) => format!("{names} {} older rules", form("keeps its", "keep their")),
+        (LagCause::TooOld, _) => {
+            format!(
+                "{names} {has} a version that is too old for the cluster, and {} an upgrade",
+                form("needs", "need")
+            )
+        }
         (LagCause::Contested, _) => format!("{names} {} claimed by two machines", form("is", "are each")),
         (LagCause::Unknown, _) => {
             format!("{names} {has} not yet reported which rules {}", form("it enforces", "they enforce"))
@@ -145,7 +156,7 @@ fn end(cause: LagCause, hosts: usize) -> &'static str {
     match cause {
         LagCause::Silent if hosts == 1 => "until it returns",
         LagCause::Silent => "until they return",
-        LagCause::Behind | LagCause::Unknown => "until then",
+        LagCause::Behind | LagCause::TooOld | LagCause::Unknown => "until then",
         _ => "until that is resolved; see `appliance cluster check`",
     }
 }

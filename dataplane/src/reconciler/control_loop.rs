@@ -321,6 +321,7 @@ impl<N: Nft> ControlLoop<N> {
                 self.needs_kernel_bans = keeps;
                 return self.on_updates(vec![Update::KeptBans(Vec::new())]);
             }
+            Input::TooOld => return self.reporter.too_old(),
             Input::Hold(lost) => return self.reporter.lost_changes(Some(lost)),
             Input::InSync { revision } => {
                 // After lost changes, the revisions of the store can be lower than the last enforced one.

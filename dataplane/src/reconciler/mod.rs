@@ -91,6 +91,8 @@ pub enum Input {
     KeepBans(bool),
     /// The store lacks changes that this host has enforced. Nothing more arrives until the next [`Input::InSync`].
     Hold(Box<LostChanges>),
+    /// This version cannot enforce the rules of the cluster. Nothing more arrives from the store.
+    TooOld,
     /// A command for a trace of real packets.
     LiveTrace {
         /// The same for all commands of a trace.

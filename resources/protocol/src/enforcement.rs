@@ -58,6 +58,8 @@ pub enum LagCause {
     Disabled,
     /// The history guard keeps the last rules of the host.
     KeepsRules,
+    /// Its version does not support the feature level of the cluster.
+    TooOld,
     /// Two machines claim to be the host, and its report speaks for only one of them.
     Contested,
     /// There is no report, for example without a leader. A cause of a later version has this value too.

@@ -28,8 +28,8 @@ pub const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revis
 pub const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");
 /// In a response: the positions of the `Warning` headers whose cause a later write can remove, from 0 and separated by commas.
 pub const STATE_WARNINGS_HEADER: HeaderName = HeaderName::from_static("appliance-state-warnings");
-/// In a response to `ctl`: `true` if the node knows of a host that is down or cannot save its rules, else `false`. Such a node serves
-/// `/cluster/enforcement`.
+/// In a response to `ctl`: `true` if the node knows of a host that is down, is too old or cannot save its rules, else `false`. Such a
+/// node serves `/cluster/enforcement`.
 pub const SILENT_HOSTS_HEADER: HeaderName = HeaderName::from_static("appliance-silent-hosts");
 /// Twice in a response to `ctl`: the first and the last revision that can be those of a deletion, whose Status names none.
 pub const DELETED_WITHIN_HEADER: HeaderName = HeaderName::from_static("appliance-deleted-within");

@@ -10,5 +10,6 @@ mod platforms;
 mod released_data;
 mod stored_data;
 mod tasks;
+mod too_old;
 mod units;
 mod unsaved_rules;

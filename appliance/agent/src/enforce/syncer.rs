@@ -207,6 +207,7 @@ impl Syncer {
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
+        self.stop_if_too_old().await?;
         let awaits_handover = self.guard.awaits_handover();
 
         // A consent follows the writes that protect this host again, and the list must have them.
@@ -265,6 +266,11 @@ impl Syncer {
                 return Ok(self.pass_on(start).await?.then_some(State::Watching { watcher }));
             }
         };
+
+        // The level can rise without a change of policy.
+        if events.is_ok() {
+            self.stop_if_too_old().await?;
+        }
         match events {
             Ok(events) if !events.iter().any(|event| is_needed(&event.key)) => {
                 Ok(Some(State::Watching { watcher }))
@@ -339,6 +345,7 @@ impl Syncer {
         let start = Instant::now();
         loop {
             tokio::time::sleep(HOLD_INTERVAL).await;
+            self.stop_if_too_old().await?;
 
             let has_changed = self
                 .reader
@@ -355,10 +362,8 @@ impl Syncer {
     /// Sends a message, and waits while the queue is full. Returns false if the dataplane has stopped.
     async fn pass_on(&mut self, input: Input) -> Result<bool, Fatal> {
         // The level is raised before the first object that needs it is written, so it is known here.
-        let level = feature_level::of_cluster(&self.reader)?;
-        if level > feature_level::supported() {
-            self.keep_last_ruleset(level).await;
-        }
+        self.stop_if_too_old().await?;
+
         let refusals = &self.translator.refusals;
         self.refusals.send_if_modified(|sent| {
             let changed = sent != refusals;
@@ -370,6 +375,15 @@ impl Syncer {
         Ok(self.inputs.send(input).await.is_ok())
     }
 
+    /// Returns only if this version supports the feature level of the cluster.
+    async fn stop_if_too_old(&mut self) -> Result<(), Fatal> {
+        let level = feature_level::of_cluster(&self.reader)?;
+        if level > feature_level::supported() {
+            self.keep_last_ruleset(level).await;
+        }
+        Ok(())
+    }
+
     /// This version cannot enforce what the cluster may contain. The host keeps its last ruleset until it is
     /// upgraded and restarted.
     async fn keep_last_ruleset(&mut self, level: u32) -> Infallible {
@@ -378,9 +392,14 @@ impl Syncer {
              enforced last stays in force and changes no more",
             feature_level::supported()
         );
+
+        // `--wait` recognises a host that is too old by the kind of this refusal.
         let (kind, name) = (Kind::ClusterInformation, "default");
         let refusal = Refusal { kind: kind.name().to_owned(), name: name.to_owned(), reason: reason.clone() };
         self.refusals.send_replace([(ResourceKey::global(kind, name), refusal)].into());
+
+        // If the dataplane has stopped, the node ends anyway.
+        let _ = self.inputs.send(Input::TooOld).await;
         loop {
             tracing::error!("{reason}");
             tokio::time::sleep(LOG_INTERVAL).await;

@@ -29,6 +29,8 @@ pub struct Peers {
     pub seen: BTreeMap<MemberId, Vec<IpAddr>>,
     /// The feature level of the cluster.
     pub feature_level: u32,
+    /// Members that do not support this level.
+    pub too_old: BTreeSet<MemberId>,
 }
 
 impl Peers {
@@ -53,6 +55,7 @@ struct Member {
     demoted: bool,
     restricted: bool,
     seen: Vec<IpAddr>,
+    level: u32,
 }
 
 impl PeerRecords {
@@ -101,6 +104,9 @@ impl PeerRecords {
                 peers.feature_level = feature_level::level_of(&record.value);
             }
         }
+
+        let too_old = self.members.values().filter(|member| member.level < peers.feature_level);
+        peers.too_old = too_old.map(|member| member.addresses.id).collect();
         peers
     }
 }
@@ -110,8 +116,9 @@ impl Member {
         let member = records::decode::<MemberRecord>(&record.value);
         let member = member.inspect_err(|error| tracing::warn!("the record {} {error}", record.key)).ok()?;
         let addresses = MemberAddresses::from(&member);
+        let level = member.supported_level();
         let MemberRecord { demoted, restricted, seen, .. } = member;
-        Some(Member { record: record.clone(), addresses, demoted, restricted, seen })
+        Some(Member { record: record.clone(), addresses, demoted, restricted, seen, level })
     }
 }
 

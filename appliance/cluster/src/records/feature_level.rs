@@ -221,6 +221,11 @@ pub fn of_cluster(reader: &Reader) -> Result<u32, Fatal> {
     Ok(record.map_or(0, |record| level_of(&record.value)))
 }
 
+/// Whether this version is too old for the cluster, so that the host keeps its last rules.
+pub fn is_too_old(reader: &Reader) -> bool {
+    of_cluster(reader).is_ok_and(|level| level > supported())
+}
+
 /// A record that cannot be read was written by a version that this one cannot follow.
 pub(crate) fn level_of(record: &[u8]) -> u32 {
     records::decode::<LevelRecord>(record).map_or(u32::MAX, |record| record.level)

@@ -199,6 +199,7 @@ pub struct NodeReports {
     sent: watch::Sender<Vec<u8>>,
     received: Arc<Mutex<ReceivedReports>>,
     contested: Arc<Mutex<BTreeSet<MemberId>>>,
+    too_old: watch::Sender<BTreeSet<MemberId>>,
 }
 
 impl NodeReports {
@@ -211,6 +212,7 @@ impl NodeReports {
             sent: watch::Sender::default(),
             received: Arc::default(),
             contested: Arc::default(),
+            too_old: watch::Sender::default(),
         }
     }
 
@@ -222,6 +224,11 @@ impl NodeReports {
     /// The ids of these members, for the report of this node.
     pub fn contested(&self) -> Vec<String> {
         lock(&self.contested).iter().map(MemberId::to_string).collect()
+    }
+
+    /// The members whose records say that they do not support the feature level of the cluster. Every node knows them.
+    pub fn too_old(&self) -> BTreeSet<MemberId> {
+        self.too_old.borrow().clone()
     }
 
     /// Sets the report of this node.
@@ -321,6 +328,8 @@ impl NodeReports {
             if peers.borrow_and_update().feature_level >= REPLICAS {
                 send_if_changed(&self.sent, own.borrow_and_update().clone());
             }
+            send_if_changed(&self.too_old, peers.borrow().too_old.clone());
+
             let is_replica = roles.borrow().is_replica;
             let stored = tokio::select! {
                 // The reports for a new term arrive after its beginning.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use appliance_agent::connections::blocked;
 use appliance_agent::disarm_reporter;
 use appliance_analysis::effects::Change;
+use appliance_cluster::records::feature_level;
 use appliance_planner::block::Block;
 use appliance_planner::request::Request;
 use appliance_registry::error::ApiError;
@@ -57,14 +58,15 @@ pub(crate) async fn run(
     let LocalDone { plan, commands } = api.write(call, author.clone()).local_command(command)?;
 
     let mut status = plan.status(shows_objects);
-    if !command.dry_run && !commands.is_empty() {
+    if !command.dry_run {
         record(api, call, &author, command, &commands, &mut status);
-        if !wait_until_enforced(api).await {
-            let message = Message::from("the kernel does not have this change yet; ")
-                .mention("status")
-                .then(" says why, and `appliance disarm` needs no node");
-            status.warn([CommandWarning::new(WarningReason::NotEnforced, message)]);
-        } else if let Request::Block(Block::Addresses { nets, .. }) = command.request {
+        status.not_in_force = !wait_until_enforced(api).await;
+        status.warn(enforcement_warning(api, status.not_in_force));
+
+        if let Request::Block(Block::Addresses { nets, .. }) = command.request
+            && !commands.is_empty()
+            && !status.not_in_force
+        {
             let (nets, open) = (nets.clone(), api.cluster().always_open.borrow().clone());
             if let Ok(Err(error)) = spawn_blocking(move || blocked::end_connections_of(nets, &open)).await {
                 let message = format!("open connections can continue after the block: {error}");
@@ -110,19 +112,56 @@ fn record(
     }
 }
 
+/// Returns whether the kernel has the local rules. It does not wait if they cannot get there.
 async fn wait_until_enforced(api: &Api) -> bool {
-    let (mut report, wanted) = (api.options.report.clone(), api.registry.local_rules().subscribe());
-    if report.borrow().state == EnforcementState::Disabled {
-        return false;
-    }
+    let mut report = api.options.report.clone();
+    let wanted = api.registry.local_rules().subscribe();
+    let is_too_old = feature_level::is_too_old(api.registry.reader());
+
+    // A node can add local rules to a policy that it has loaded itself, but not to the last ruleset of an earlier process.
+    let has_policy =
+        |report: &NodeReportStatus| report.state == EnforcementState::Enforcing || report.revision > 0;
+    let is_hopeless = |report: &NodeReportStatus| {
+        let keeps_rules = is_too_old || report.lost_changes.is_some();
+        report.state == EnforcementState::Disabled || (keeps_rules && !has_policy(report))
+    };
     let is_enforced = |report: &NodeReportStatus| {
         let wanted = wanted.borrow();
-        matches!(report.state, EnforcementState::Enforcing | EnforcementState::Disarmed)
-            && report
-                .local_rules
-                .iter()
-                .map(|rule| &rule.message)
-                .eq(wanted.values().flat_map(|local| &local.description))
+        let reported = report.local_rules.iter().map(|rule| &rule.message);
+
+        has_policy(report)
+            && report.state != EnforcementState::Failed
+            && reported.eq(wanted.values().flat_map(|local| &local.description))
     };
-    matches!(timeout(ENFORCEMENT_TIMEOUT, report.wait_for(is_enforced)).await, Ok(Ok(_)))
+
+    let decided = report.wait_for(|report| is_enforced(report) || is_hopeless(report));
+    matches!(timeout(ENFORCEMENT_TIMEOUT, decided).await, Ok(Ok(report)) if is_enforced(&report))
+}
+
+fn enforcement_warning(api: &Api, is_missing: bool) -> Option<CommandWarning> {
+    let too_old = format!(
+        "{} has a version that is too old for the cluster, and needs an upgrade",
+        api.options.node_name
+    );
+
+    let (reason, message) = match (is_missing, feature_level::is_too_old(api.registry.reader())) {
+        (false, false) => return None,
+        (false, true) => (
+            WarningReason::Other,
+            format!("{too_old}. It enforces this change, but no new one of the cluster").into(),
+        ),
+        (true, true) => {
+            let message = format!(
+                "the kernel does not have this change, because {too_old}. `appliance disarm` needs no node"
+            );
+            (WarningReason::NotEnforced, message.into())
+        }
+        (true, false) => {
+            let message = Message::from("the kernel does not have this change yet; ")
+                .mention("status")
+                .then(" says why, and `appliance disarm` needs no node");
+            (WarningReason::NotEnforced, message)
+        }
+    };
+    Some(CommandWarning::new(reason, message))
 }

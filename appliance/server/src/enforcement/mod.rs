@@ -70,6 +70,7 @@ pub(crate) fn knows_problem(api: &Api) -> bool {
 
     records.reader().has_any(&Key::from(SILENT))
         || !api.options.report.borrow().save_problems.is_empty()
+        || !standing::too_old(api.cluster()).is_empty()
         || (is_reported && records.raft().status().is_leader())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::silent_hosts::{self, SilentRecord};
-use appliance_cluster::records::{self, MemberRecord, author};
+use appliance_cluster::records::{self, MemberId, MemberRecord, author, feature_level};
 use appliance_cluster::status::node_reports::{HostStatus, refused_keys};
 use appliance_protocol::enforcement::{LagCause, LaggingHost};
 use appliance_registry::error::ApiError;
@@ -97,9 +97,13 @@ pub(super) async fn of_members(
     let contested: BTreeSet<&String> = connected.flat_map(|report| &report.contested_members).collect();
 
     let silent = silent_hosts::all(&cluster.records)?;
+    let too_old = too_old(cluster);
     let now_ms = author::now_ms();
     let standing = |MemberRecord { id, name, .. }: &MemberRecord| {
         let mut standing = Standing::new(name, reports.get(id), silent.get(id), now_ms);
+        if too_old.contains(id) && !matches!(standing.lag.cause, LagCause::Disabled | LagCause::Disarmed) {
+            standing.lag.cause = LagCause::TooOld;
+        }
         if contested.contains(&id.to_string()) {
             standing.up_to_date = None;
             standing.lag.cause = LagCause::Contested;
@@ -143,7 +147,29 @@ pub(super) fn of_known_problems(api: &Api) -> Result<Vec<Standing>, ApiError> {
             hosts.push(Standing { up_to_date: Some(u64::MAX), ..standing });
         }
     }
+
+    for id in too_old(cluster) {
+        if let Some(member) = cluster.records.get_local::<MemberRecord>(&records::member_key(id))? {
+            let mut standing = Standing::new(&member.value.name, reports.get(&id), None, author::now_ms());
+            if standing.lag.cause != LagCause::Disabled {
+                standing.lag.cause = LagCause::TooOld;
+                hosts.retain(|host| host.lag.name != standing.lag.name);
+                hosts.push(standing);
+            }
+        }
+    }
     Ok(hosts)
+}
+
+/// The members that do not support the feature level of the cluster. The record of this node can be that of its previous version.
+pub(super) fn too_old(cluster: &ClusterHandle) -> BTreeSet<MemberId> {
+    let mut members = cluster.reports.too_old();
+
+    members.remove(&cluster.member);
+    if feature_level::is_too_old(cluster.records.reader()) {
+        members.insert(cluster.member);
+    }
+    members
 }
 
 fn is_unsaved(report: &HostStatus) -> bool {

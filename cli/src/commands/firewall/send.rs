@@ -19,7 +19,7 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::facts::consequences;
-use crate::facts::lagging::Intent;
+use crate::facts::lagging::{Intent, NotInForce};
 use crate::views::change::Made;
 use crate::write::change::{self, Change};
 use crate::write::gate::{self, Choice, Examined, Passage, TrialCause, WriteKind};
@@ -97,8 +97,11 @@ impl Command {
         flags: &ChangeFlags,
         status: &CommandStatus,
     ) -> Result<(), CommandError> {
-        // The node responds to a local command only when it enforces the change.
+        // The node responds to a local command only when it enforces the change, or knows that it does not.
         if flags.is_dry_run() || self.spec.local {
+            if status.not_in_force {
+                self.client.outcome().record().missing = Some(NotInForce::Local);
+            }
             print(env, flags, status);
             return Ok(());
         }
