@@ -148,6 +148,11 @@ impl Disk {
         self.state().cut();
     }
 
+    /// What a power cut would leave now. The disk goes on working.
+    pub(crate) fn image(&self) -> Image {
+        self.state().image()
+    }
+
     /// The content after the power cut, if there was one.
     pub(crate) fn after_cut(&self) -> Option<Image> {
         self.state().after_cut.clone()
@@ -257,23 +262,27 @@ impl DiskState {
         if self.after_cut.is_some() {
             return;
         }
+        self.after_cut = Some(self.image());
+        if let Some(run) = self.on_power_cut.take() {
+            run();
+        }
+    }
+
+    fn image(&mut self) -> Image {
         let rng = &mut self.rng;
-        let mut after_cut =
-            Image { files: BTreeMap::new(), state_files: self.state_files.after_power_cut(rng) };
+        let mut image = Image { files: BTreeMap::new(), state_files: self.state_files.after_power_cut(rng) };
+
         for (name, file) in &self.files {
             if file.synced || rng.percent(50) {
-                after_cut.files.insert(name.clone(), file.after_power_cut(rng));
+                image.files.insert(name.clone(), file.after_power_cut(rng));
             }
         }
         for (name, bytes) in &self.deleted {
             if rng.percent(50) {
-                after_cut.files.insert(name.clone(), bytes.clone());
+                image.files.insert(name.clone(), bytes.clone());
             }
         }
-        self.after_cut = Some(after_cut);
-        if let Some(run) = self.on_power_cut.take() {
-            run();
-        }
+        image
     }
 }
 

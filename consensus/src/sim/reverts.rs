@@ -202,12 +202,16 @@ fn run_schedule(seed: u64) -> bool {
     let is_minority = 2 * reverted.len() < cluster.voters.len();
 
     cluster.write(rng.below(4));
-    let images: Vec<Image> = reverted.iter().map(|id| cluster.stop(*id).expect("it runs")).collect();
+    let images: Vec<Image> = reverted.iter().map(|id| cluster.running[id].disk.image()).collect();
     let revert = |cluster: &mut Cluster<'_>| {
         reverted.iter().for_each(|id| _ = cluster.stop(*id));
         reverted.iter().zip(&images).for_each(|(id, image)| cluster.start(*id, image));
     };
-    revert(&mut cluster);
+
+    // Without a restart, the first lost write has the index that the entry of the next election gets.
+    if rng.percent(50) {
+        revert(&mut cluster);
+    }
 
     let mut has_leader = false;
     for _ in 0..rng.between(1, 2) {
