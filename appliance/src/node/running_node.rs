@@ -57,7 +57,7 @@ pub(crate) struct RunningNode {
 
 impl RunningNode {
     /// Runs until a signal, an error, or a request to restart.
-    pub(crate) async fn run(mut self, mut signals: Signals) -> Result<Ending, BoxError> {
+    pub(crate) async fn run(mut self, signals: &mut Signals) -> Result<Ending, BoxError> {
         let result = tokio::select! {
             signal = signals.next() => {
                 tracing::info!("{signal}: stopping; the kernel keeps its rules; a second signal exits at once");
@@ -71,9 +71,12 @@ impl RunningNode {
             failure = self.servers.listeners.failed() => self.task_failed(failure).await,
         };
         // A restart keeps the process. After STOPPING, systemd would kill it, because it does not exit.
-        if !matches!(result, Ok(Ending::Restart)) {
-            systemd::notify(systemd::STOPPING);
+        if matches!(result, Ok(Ending::Restart)) {
+            self.stop(false).await;
+            return result;
         }
+
+        systemd::notify(systemd::STOPPING);
         let is_requested = matches!(result, Ok(Ending::Stop));
         tokio::select! {
             () = self.stop(is_requested) => result,

@@ -79,13 +79,20 @@ pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let result = runtime.block_on(start_and_run(config));
+    let signals = runtime.block_on(async { Signals::listen() });
+    let mut signals = signals.map_err(|error| format!("cannot listen for signals: {error}"))?;
+
+    let result = runtime.block_on(start_and_run(config, &mut signals));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
-    result
+
+    // The restarted program would not know that it was told to stop.
+    match result {
+        Ok(Ending::Restart) if signals.has_arrived() => Ok(Ending::Stop),
+        result => result,
+    }
 }
 
-async fn start_and_run(config: Config) -> Result<Ending, BoxError> {
-    let mut signals = Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
+async fn start_and_run(config: Config, signals: &mut Signals) -> Result<Ending, BoxError> {
     // This task is not among the watched ones, because systemd stops the node if it ends.
     tokio::spawn(systemd::feed_watchdog());
     let started = tokio::select! {
